@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::transport::Transport;
 use crate::watch::Events;
-use crate::{Api, Error, Kubeconfig, Object, Resource, WatchOptions};
+use crate::{Api, Error, Kubeconfig, Object, Resource, WatchOptions, lookout};
 
 /// Where the API servers are and who calls. Without a certificate the caller is anonymous.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientOptions {
     /// `https://host:port` of gRPC doors; equal doors of one cluster.
     pub endpoints: Vec<String>,
@@ -36,14 +36,22 @@ pub struct Client {
 impl Client {
     /// Connects nothing yet. Must be called within a tokio runtime.
     pub fn new(options: ClientOptions) -> Result<Client, Error> {
-        let name = options.user_agent.split('/').next().unwrap_or_default();
-        Ok(Client { field_manager: name.into(), transport: Arc::new(Transport::new(&options)?), guard: None })
+        Client::start(options, None)
     }
 
-    /// From a kubeconfig whose server is a gRPC door; `user_agent` is `name/version`.
+    fn start(options: ClientOptions, kubeconfig: Option<&Path>) -> Result<Client, Error> {
+        let user_agent = options.user_agent.clone();
+        let field_manager = user_agent.split('/').next().unwrap_or_default().into();
+        let transport = Arc::new(Transport::new(options)?);
+        keelson_process::spawn(lookout::run(Arc::downgrade(&transport), kubeconfig.map(Path::to_owned), user_agent));
+        Ok(Client { field_manager, transport, guard: None })
+    }
+
+    /// From a kubeconfig whose server is a gRPC door; `user_agent` is `name/version`. The client follows changes of
+    /// the file, and of those that it names.
     pub fn from_kubeconfig(path: impl AsRef<Path>, user_agent: &str) -> Result<Client, Error> {
-        let kubeconfig = Kubeconfig::read(path).map_err(|error| Error::Configuration(error.to_string()))?;
-        Client::new(kubeconfig.into_options(user_agent))
+        let kubeconfig = Kubeconfig::read(&path).map_err(|error| Error::Configuration(error.to_string()))?;
+        Client::start(kubeconfig.into_options(user_agent), Some(path.as_ref()))
     }
 
     /// A client whose writes commit only while the Lease is held as the guard says.
@@ -115,8 +123,8 @@ impl Client {
             allow_bookmarks: true,
             timeout_seconds: i64::try_from(timeout).unwrap_or(i64::MAX),
         };
-        let stream = self.transport.watch(request).await?;
-        Ok(Events::new(self.clone(), stream))
+        let (stream, server) = self.transport.watch(request).await?;
+        Ok(Events::new(self.clone(), stream, server))
     }
 }
 

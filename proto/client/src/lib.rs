@@ -15,6 +15,7 @@ mod key;
 mod kubeconfig;
 pub mod labels;
 pub mod leader;
+mod lookout;
 mod object;
 mod options;
 pub mod placement;

@@ -1,14 +1,18 @@
 //! The way to the API servers: one HTTP/2 connection to each, made when it is first needed, and a current one.
 //!
 //! A call that cannot reach the current API server tries the next and stays there. A read is simply repeated; a write
-//! is repeated only if the connection could not be made, since otherwise it may have happened.
+//! is repeated only if the connection could not be made, since otherwise it may have happened. Calls and watches at a
+//! server that has been left, by another call or by the lookout, end as lost.
 
+use std::collections::HashMap;
 use std::error::Error as _;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_process::choice::Choice;
 use keelson_wire::api::api_client::ApiClient;
 use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
+use parking_lot::Mutex;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status, Streaming};
 
@@ -26,87 +30,115 @@ const MAX_ANSWER: usize = 256 << 20;
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-struct Server {
-    name: String,
-    client: ApiClient<Channel>,
+pub(crate) struct Transport {
+    pub(crate) choice: Choice,
+    lines: Mutex<Lines>,
 }
 
-pub(crate) struct Transport {
-    servers: Vec<Server>,
-    current: AtomicUsize,
+struct Lines {
+    options: ClientOptions,
+    open: HashMap<Arc<str>, ApiClient<Channel>>,
+    /// Connections live here, whichever thread needs one first.
+    runtime: tokio::runtime::Handle,
 }
 
 impl Transport {
     /// Connects nothing yet. Must be called within a tokio runtime.
-    pub(crate) fn new(options: &ClientOptions) -> Result<Transport, Error> {
-        if options.endpoints.is_empty() {
-            return Err(Error::Configuration("no endpoint is given".to_owned()));
+    pub(crate) fn new(options: ClientOptions) -> Result<Transport, Error> {
+        let choice = Choice::new(&options.endpoints);
+        let choice = choice.ok_or_else(|| Error::Configuration("no endpoint is given".to_owned()))?;
+        check(&options)?;
+        let lines = Lines { options, open: HashMap::new(), runtime: tokio::runtime::Handle::current() };
+        Ok(Transport { choice, lines: Mutex::new(lines) })
+    }
+
+    /// Takes other servers or another identity for what begins from now on. What is under way keeps its connection.
+    pub(crate) fn renew(&self, options: ClientOptions) -> Result<(), Error> {
+        let mut lines = self.lines.lock();
+        if lines.options != options {
+            check(&options)?;
+            self.choice.replace(&options.endpoints);
+            lines.options = options;
+            lines.open.clear();
         }
-        let servers = options.endpoints.iter().map(|name| server(name, options)).collect::<Result<_, _>>()?;
-        Ok(Transport { servers, current: AtomicUsize::new(0) })
+        Ok(())
     }
 
-    fn current(&self) -> (usize, &Server) {
-        let place = self.current.load(Ordering::Relaxed) % self.servers.len();
-        (place, &self.servers[place])
+    pub(crate) fn line(&self, server: &Arc<str>) -> Result<ApiClient<Channel>, Error> {
+        let mut lines = self.lines.lock();
+        if let Some(line) = lines.open.get(server) {
+            return Ok(line.clone());
+        }
+        let runtime = lines.runtime.clone();
+        let _within = runtime.enter();
+        let channel = endpoint(server, &lines.options)?.connect_lazy();
+        let line = ApiClient::new(channel).max_decoding_message_size(MAX_ANSWER);
+        lines.open.insert(server.clone(), line.clone());
+        Ok(line)
     }
 
-    /// Moves on from a server that failed, unless another call has done so.
-    fn leave(&self, place: usize) {
-        let next = (place + 1) % self.servers.len();
-        let _ = self.current.compare_exchange(place, next, Ordering::Relaxed, Ordering::Relaxed);
+    /// Connections that nobody uses go stale unseen.
+    pub(crate) fn close_unused(&self) {
+        let used = [self.choice.current(), self.choice.first()];
+        self.lines.lock().open.retain(|server, _| used.contains(server));
+    }
+
+    /// What a server answers, unless it is left before. One that fails is left.
+    pub(crate) async fn answer<T>(
+        &self,
+        server: &str,
+        answer: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = self.choice.left(server) => Err(Status::unavailable("it was left for another one")),
+        };
+        if answer.as_ref().is_err_and(is_lost) {
+            self.choice.pass_on(server);
+        }
+        answer
     }
 
     pub(crate) async fn call(&self, call: CallRequest) -> Result<CallResponse, Error> {
         let reads = matches!(call.verb(), Verb::Get | Verb::List);
-        let mut attempts_left = self.servers.len() + usize::from(reads);
+        let mut attempts = 0;
         loop {
-            let (place, server) = self.current();
+            let server = self.choice.current();
+            let mut line = self.line(&server)?;
             let mut request = Request::new(call.clone());
             request.set_timeout(CALL_TIMEOUT);
             trace::inject(request.metadata_mut());
-            let status = match server.client.clone().call(request).await {
+            let status = match self.answer(&server, Box::pin(line.call(request))).await {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };
-            if !is_lost(&status) {
-                return Err(transport_error(server, &status));
-            }
-            self.leave(place);
-            attempts_left -= 1;
-            let repeatable = reads || never_connected(&status);
-            if !repeatable || attempts_left == 0 {
-                return Err(transport_error(server, &status));
+            attempts += 1;
+            let repeatable = is_lost(&status) && (reads || never_connected(&status));
+            if !repeatable || attempts >= self.choice.all().len() + usize::from(reads) {
+                return Err(transport_error(&server, &status));
             }
         }
     }
 
-    pub(crate) async fn watch(&self, watch: WatchRequest) -> Result<Streaming<WatchResponse>, Error> {
-        let (place, server) = self.current();
+    /// The stream, and the server that it comes from.
+    pub(crate) async fn watch(&self, watch: WatchRequest) -> Result<(Streaming<WatchResponse>, Arc<str>), Error> {
+        let server = self.choice.current();
+        let mut line = self.line(&server)?;
         let mut request = Request::new(watch);
         trace::inject(request.metadata_mut());
-        match server.client.clone().watch(request).await {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) => {
-                if is_lost(&status) {
-                    self.leave(place);
-                }
-                Err(transport_error(server, &status))
-            }
+        match self.answer(&server, Box::pin(line.watch(request))).await {
+            Ok(response) => Ok((response.into_inner(), server)),
+            Err(status) => Err(transport_error(&server, &status)),
         }
-    }
-
-    /// An open stream broke: the next one goes elsewhere if there is an elsewhere.
-    pub(crate) fn stream_broke(&self, status: &Status) -> Error {
-        let (place, server) = self.current();
-        if is_lost(status) {
-            self.leave(place);
-        }
-        transport_error(server, status)
     }
 }
 
-fn server(name: &str, options: &ClientOptions) -> Result<Server, Error> {
+fn check(options: &ClientOptions) -> Result<(), Error> {
+    options.endpoints.iter().try_for_each(|name| endpoint(name, options).map(drop))
+}
+
+fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
     let configuration = |error: &dyn std::fmt::Display| Error::Configuration(format!("endpoint {name}: {error}"));
     let mut endpoint = Endpoint::from_shared(name.to_owned())
         .and_then(|endpoint| endpoint.user_agent(options.user_agent.clone()))
@@ -119,7 +151,7 @@ fn server(name: &str, options: &ClientOptions) -> Result<Server, Error> {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     if name.starts_with("https://") {
-        let mut tls = ClientTlsConfig::new();
+        let mut tls = ClientTlsConfig::new().timeout(CONNECT_TIMEOUT);
         if let Some(ca) = &options.ca {
             tls = tls.ca_certificate(Certificate::from_pem(ca));
         }
@@ -128,8 +160,7 @@ fn server(name: &str, options: &ClientOptions) -> Result<Server, Error> {
         }
         endpoint = endpoint.tls_config(tls).map_err(|error| configuration(&error))?;
     }
-    let client = ApiClient::new(endpoint.connect_lazy()).max_decoding_message_size(MAX_ANSWER);
-    Ok(Server { name: name.to_owned(), client })
+    Ok(endpoint)
 }
 
 /// The server was not reached or went away, rather than refused.
@@ -152,7 +183,7 @@ fn never_connected(status: &Status) -> bool {
     false
 }
 
-fn transport_error(server: &Server, status: &Status) -> Error {
+pub(crate) fn transport_error(server: &str, status: &Status) -> Error {
     let mut message = format!("{}: {}", status.code(), status.message());
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -162,5 +193,5 @@ fn transport_error(server: &Server, status: &Status) -> Error {
         }
         cause = error.source();
     }
-    Error::Transport { endpoint: server.name.clone(), message }
+    Error::Transport { endpoint: server.to_owned(), message }
 }

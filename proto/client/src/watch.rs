@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tonic::Streaming;
 
 use crate::client::status_error;
+use crate::transport::transport_error;
 use crate::{Client, Error};
 
 /// The annotation on the bookmark that ends the initial events (KEP-3157).
@@ -51,12 +53,13 @@ struct BookmarkMeta {
 pub(crate) struct Events {
     client: Client,
     stream: Streaming<WatchResponse>,
+    server: Arc<str>,
     waiting: VecDeque<wire::WatchEvent>,
 }
 
 impl Events {
-    pub(crate) fn new(client: Client, stream: Streaming<WatchResponse>) -> Events {
-        Events { client, stream, waiting: VecDeque::new() }
+    pub(crate) fn new(client: Client, stream: Streaming<WatchResponse>, server: Arc<str>) -> Events {
+        Events { client, stream, server, waiting: VecDeque::new() }
     }
 
     async fn next(&mut self) -> Result<Option<wire::WatchEvent>, Error> {
@@ -78,10 +81,10 @@ impl Events {
     }
 
     async fn message(&mut self) -> Result<Option<Vec<wire::WatchEvent>>, Error> {
-        match self.stream.message().await {
+        match self.client.transport().answer(&self.server, self.stream.message()).await {
             Ok(Some(response)) => Ok(Some(response.events)),
             Ok(None) => Ok(None),
-            Err(status) => Err(self.client.transport().stream_broke(&status)),
+            Err(status) => Err(transport_error(&self.server, &status)),
         }
     }
 }

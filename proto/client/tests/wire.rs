@@ -32,6 +32,10 @@ struct Script {
 #[tonic::async_trait]
 impl Api for Script {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
+        // The client looks whether this server works.
+        if request.get_ref().target.as_ref().is_some_and(|target| target.resource == "services") {
+            return Ok(Response::new(answer(200, json!({}))));
+        }
         self.calls.lock().unwrap().push(request.into_inner());
         let answer = self.answers.lock().unwrap().pop_front();
         answer.map(Response::new).ok_or_else(|| Status::failed_precondition("the script is at its end"))
@@ -167,4 +171,28 @@ async fn a_status_is_an_error_with_its_reason() {
     assert_eq!(error.to_string(), "no");
     let error = api.get("a").await.unwrap_err();
     assert!(error.is_transport(), "{error}");
+}
+
+#[tokio::test]
+async fn a_server_that_hangs_is_left_for_one_that_the_kubeconfig_names_later() {
+    let script = Script::default();
+    script.answers.lock().unwrap().push_back(answer(200, config_map("a", "1")));
+    let working = serve(script).await;
+    // The kernel takes connections for it, and nobody reads them.
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let hanging_at = hanging.local_addr().unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let name = |server: String| {
+        let kubeconfig = json!({"current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "c"}}],
+            "clusters": [{"name": "c", "cluster": {"server": server}}]});
+        std::fs::write(file.path(), kubeconfig.to_string()).unwrap();
+    };
+    name(format!("http://{hanging_at}"));
+    let api = Client::from_kubeconfig(file.path(), "tester/1").unwrap().namespaced::<ConfigMap>("ns");
+    name(format!("http://{hanging_at},http://{working}"));
+    let object = ConfigMap::default();
+    let (read, written) = tokio::join!(api.get("a"), api.create(&object));
+    assert_eq!(read.unwrap().metadata.name.as_deref(), Some("a"));
+    let error = written.expect_err("a write that may have happened is not repeated");
+    assert!(error.to_string().contains("left for another one"), "{error}");
 }

@@ -5,6 +5,7 @@
 //! metrics, logs and traces, configuration files, and an orderly end.
 
 pub mod allocator;
+pub mod choice;
 pub mod configuration;
 pub mod descriptors;
 mod eager;
