@@ -149,10 +149,12 @@ impl Parts {
             Some(path) => Some(Issuer::load(path, issuer_name)?),
             None => None,
         };
-        let read = |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| Error::Read(path.clone(), error));
+        let readable = |path: &PathBuf| {
+            std::fs::read_to_string(path).map(|_| path.clone()).map_err(|error| Error::Read(path.clone(), error))
+        };
         let trusted = Trusted {
-            clients: read(&options.client_ca_file)?,
-            proxies: options.requestheader_client_ca_file.as_ref().map(read).transpose()?,
+            clients: readable(&options.client_ca_file)?,
+            proxies: options.requestheader_client_ca_file.as_ref().map(readable).transpose()?,
             proxy_names: options.requestheader_allowed_names.clone(),
         };
         Ok(Parts { authenticator: Authenticator::new(options.token_auth_file.as_ref(), verifier)?, issuer, trusted })

@@ -1,6 +1,7 @@
 //! What the options come to: the facts about this cluster that kinds and plugins need.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use ipnet::IpNet;
 use keelson_process::identity::TlsFiles;
@@ -24,11 +25,11 @@ pub struct Settings {
     pub trusted: Trusted,
 }
 
-/// Whose certificates count: CAs in PEM.
+/// Whose certificates count: files of CAs, which may change.
 #[derive(Debug, Clone)]
 pub struct Trusted {
-    pub clients: String,
-    pub proxies: Option<String>,
+    pub clients: PathBuf,
+    pub proxies: Option<PathBuf>,
     /// The common names of proxies; none means all that the CA has signed.
     pub proxy_names: Vec<String>,
 }

@@ -7,7 +7,7 @@ use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Event, Informer, InformerOptions, Subscription};
 use keelson_client::leader::{self, LeaderOptions};
 use keelson_client::{Cached, Client, ObjectKey};
-use keelson_process::identity::{ClientAuth, TlsMaterial};
+use keelson_process::identity::{ClientAuth, TlsFiles};
 use keelson_process::supervision::{Inbox, Spec, supervise};
 use keelson_process::{Process, Shutdown};
 use tokio::sync::{Notify, mpsc, watch};
@@ -24,8 +24,6 @@ use crate::service::{Caches, FLUSH, Mail, Scheduler, Turns};
 /// Why the scheduler ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("cannot use {path}: {source}")]
-    Certificate { path: String, source: std::io::Error },
     #[error("cannot serve health and metrics: {0}")]
     Identity(#[from] keelson_process::identity::Error),
     #[error("cannot listen at {address}: {source}")]
@@ -176,11 +174,7 @@ async fn serve_health(options: &Options, process: &Process) -> Result<(), Error>
     }
     let tls = match (&options.tls_cert_file, &options.tls_private_key_file) {
         (Some(certificate), Some(key)) => {
-            let read = |path: &std::path::Path| {
-                std::fs::read(path).map_err(|source| Error::Certificate { path: path.display().to_string(), source })
-            };
-            let material = TlsMaterial { ca: Vec::new(), certificate: read(certificate)?, key: read(key)? };
-            Some(material.server_config(ClientAuth::None)?)
+            Some(TlsFiles::new(certificate, certificate, key).server_config(ClientAuth::None)?)
         }
         _ => None,
     };

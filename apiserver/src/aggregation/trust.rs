@@ -15,7 +15,7 @@ const NAME: &str = "extension-apiserver-authentication";
 
 /// Puts right what is not.
 pub async fn publish(cluster: &Cluster) -> Result<(), StatusError> {
-    let data = data(&cluster.settings().trusted);
+    let data = data(&cluster.settings().trusted).map_err(StatusError::internal)?;
     let Some(kind) = cluster.registry().find_resource("", "configmaps") else { return Ok(()) };
     let present = cluster.cached("", "configmaps", NAMESPACE, NAME).map(|entry| entry.value()).transpose()?;
     match present {
@@ -38,14 +38,14 @@ pub async fn publish(cluster: &Cluster) -> Result<(), StatusError> {
     }
 }
 
-fn data(trusted: &Trusted) -> Value {
+fn data(trusted: &Trusted) -> std::io::Result<Value> {
     let list = |names: &[&str]| json!(names).to_string();
-    let mut data = json!({ "client-ca-file": trusted.clients });
+    let mut data = json!({ "client-ca-file": std::fs::read_to_string(&trusted.clients)? });
     if let Some(proxies) = &trusted.proxies {
         let names: Vec<&str> = trusted.proxy_names.iter().map(String::as_str).collect();
         for (key, value) in [
             ("requestheader-allowed-names", list(&names)),
-            ("requestheader-client-ca-file", proxies.clone()),
+            ("requestheader-client-ca-file", std::fs::read_to_string(proxies)?),
             ("requestheader-extra-headers-prefix", list(&[identity::EXTRA])),
             ("requestheader-group-headers", list(&[identity::GROUP])),
             ("requestheader-uid-headers", list(&[identity::UID])),
@@ -54,5 +54,5 @@ fn data(trusted: &Trusted) -> Value {
             data[key] = value.into();
         }
     }
-    data
+    Ok(data)
 }

@@ -1,13 +1,13 @@
 //! The gRPC door: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside the messages.
 
-use std::{net::SocketAddr, path::Path, pin::Pin, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt, stream};
 use keelson_objects::status::StatusError;
 use keelson_process::{
     Shutdown,
-    identity::{Identity, TlsFiles},
+    identity::{self, ClientAuth, Identity, TlsFiles},
 };
 use keelson_wire::api::{
     CallRequest, CallResponse, Options as WireOptions, Target, Verb as WireVerb, WatchEvent, WatchRequest,
@@ -15,10 +15,11 @@ use keelson_wire::api::{
     api_server::{Api, ApiServer},
     watch_event,
 };
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tonic::{
     Request as Call, Response, Status,
-    transport::{Certificate, Identity as TonicIdentity, Server, ServerTlsConfig, server::TcpIncoming},
+    transport::{Server, server::TcpIncoming},
 };
 
 use super::{body, discovery};
@@ -32,6 +33,9 @@ use crate::{
 
 /// Streams of one connection at once.
 const STREAMS: u32 = 10_000;
+/// Handshakes at once, and how long one may take.
+const HANDSHAKES: usize = 4096;
+const HANDSHAKE: Duration = Duration::from_secs(10);
 /// A list can be larger than a request may.
 const ANSWER_LIMIT: usize = 1 << 30;
 
@@ -48,10 +52,8 @@ struct Door {
 pub enum Error {
     #[error("the gRPC door cannot listen at {0}: {1}")]
     Bind(SocketAddr, std::io::Error),
-    #[error("the gRPC door cannot read {0}: {1}")]
-    Read(std::path::PathBuf, std::io::Error),
     #[error("the gRPC door's TLS is not usable: {0}")]
-    Tls(#[from] tonic::transport::Error),
+    Tls(#[from] identity::Error),
 }
 
 /// Binds and serves in the background until the shutdown.
@@ -61,10 +63,8 @@ pub async fn serve(
     pipeline: Arc<Pipeline>,
     shutdown: Shutdown,
 ) -> Result<SocketAddr, Error> {
-    let read = |path: &Path| std::fs::read(path).map_err(|error| Error::Read(path.to_owned(), error));
-    let config = ServerTlsConfig::new()
-        .identity(TonicIdentity::from_pem(read(&tls.certificate)?, read(&tls.key)?))
-        .client_ca_root(Certificate::from_pem(read(&tls.ca)?));
+    let mut config = tls.server_config(ClientAuth::Required)?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
     let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
     let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
     let discovery = Derived::new(|kinds, _| discovery::everything(kinds));
@@ -72,14 +72,13 @@ pub async fn serve(
         .max_decoding_message_size(2 * BODY_LIMIT)
         .max_encoding_message_size(ANSWER_LIMIT);
     let server = Server::builder()
-        .tls_config(config)?
         .max_concurrent_streams(STREAMS)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(15)))
         .add_service(service);
     tokio::spawn(async move {
-        let ended = server.serve_with_incoming_shutdown(connections(listener), shutdown.begun_owned()).await;
+        let ended = server.serve_with_incoming_shutdown(secured(listener, config), shutdown.begun_owned()).await;
         if let Err(error) = ended {
             tracing::error!(%error, "the gRPC door failed");
             shutdown.fail(format!("the gRPC door failed: {error}"));
@@ -91,6 +90,24 @@ pub async fn serve(
 /// Their events and answers go out at once. What the server's builder says of that does not hold for a listener of our own.
 fn connections(listener: TcpListener) -> TcpIncoming {
     TcpIncoming::from(listener).with_nodelay(Some(true))
+}
+
+/// Those whose handshake succeeds. The TLS that tonic brings would not follow a renewed certificate.
+fn secured(
+    listener: TcpListener,
+    config: rustls::ServerConfig,
+) -> impl Stream<Item = std::io::Result<TlsStream<TcpStream>>> {
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let handshakes = connections(listener).map(move |connection| {
+        let acceptor = acceptor.clone();
+        async move { tokio::time::timeout(HANDSHAKE, acceptor.accept(connection?)).await? }
+    });
+    handshakes.buffer_unordered(HANDSHAKES).filter(|shaken| {
+        if let Err(error) = shaken {
+            tracing::debug!(%error, "a handshake at the gRPC door failed");
+        }
+        std::future::ready(shaken.is_ok())
+    })
 }
 
 impl Door {
@@ -274,9 +291,6 @@ fn event(item: &WatchItem) -> WatchEvent {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
-    use tokio::net::TcpStream;
-
     use super::*;
 
     #[tokio::test]

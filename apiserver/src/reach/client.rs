@@ -54,8 +54,8 @@ impl Client {
 
 #[derive(Default)]
 pub struct Reach {
-    /// The one used last stands last.
-    clients: Mutex<Vec<(Access, Client)>>,
+    /// The one used last stands last. Each with the certificate that it shows: a renewed one makes a new client.
+    clients: Mutex<Vec<(Access, Client, Vec<u8>)>>,
 }
 
 impl Reach {
@@ -65,7 +65,8 @@ impl Reach {
     /// What is wrong with the names or the certificates, in words.
     pub fn client(&self, cluster: &Cluster, access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
         let mut clients = self.clients.lock();
-        if let Some(place) = clients.iter().position(|(known, _)| known == access) {
+        let shown = own.map_or(&[][..], |own| &own.certificate);
+        if let Some(place) = clients.iter().position(|(known, _, its)| known == access && its == shown) {
             let known = clients.remove(place);
             let client = known.1.clone();
             clients.push(known);
@@ -75,7 +76,7 @@ impl Reach {
         if clients.len() == CLIENTS {
             clients.remove(0);
         }
-        clients.push((access.clone(), client.clone()));
+        clients.push((access.clone(), client.clone(), shown.to_vec()));
         Ok(client)
     }
 }

@@ -1,6 +1,7 @@
 //! The root CA publisher: every namespace has the cluster's CA in a ConfigMap, for pods to trust the API server by.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_client::{Client, ObjectKey, Patch};
 use serde_json::json;
+use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
@@ -20,6 +22,8 @@ pub const CONTROLLER: &str = "root-ca-certificate-publisher-controller";
 
 pub const NAME: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";
+/// How often the file is looked at: a cluster's CA can be changed while it runs.
+const LOOK: Duration = Duration::from_secs(2);
 
 const DESCRIPTION: &str = "kubernetes.io/description";
 const DESCRIPTION_TEXT: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.";
@@ -34,12 +38,14 @@ pub const ENTRY: Entry = Entry {
         let ca = std::fs::read_to_string(path)
             .map_err(|error| format!("cannot read root CA file {}: {error}", path.display()))?;
         let workers = options.concurrency.concurrent_serviceaccount_token_syncs;
-        entry::ready(move |context| async move { start(&context, workers, ca).await })
+        let path = path.clone();
+        entry::ready(move |context| async move { start(&context, workers, path, ca).await })
     },
 };
 
-/// Starts the publisher of this CA (PEM) with so many workers.
-pub async fn start(context: &Context, workers: usize, ca: String) {
+/// Starts the publisher of the CA in a file, which holds `ca` (PEM) now, with so many workers.
+pub async fn start(context: &Context, workers: usize, path: PathBuf, ca: String) {
+    let (read, ca) = watch::channel(ca);
     let queue = context.queue();
     let named = format!("metadata.name={NAME}");
     let (namespaces, published) = (context.informer(), context.own_informer(InformerOptions::default().fields(named)));
@@ -53,14 +59,24 @@ pub async fn start(context: &Context, workers: usize, ca: String) {
     published.synced().await;
     context.start_workers(CONTROLLER, workers, &queue, publisher);
     context.spawn_vital(CONTROLLER, follow::objects(namespaces.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, follow::namespaces_of(published, namespaces, queue));
+    context.spawn_vital(CONTROLLER, follow::namespaces_of(published, namespaces.clone(), queue.clone()));
+    context.spawn_vital(CONTROLLER, async move {
+        loop {
+            tokio::time::sleep(LOOK).await;
+            let now = std::fs::read_to_string(&path).unwrap_or_default();
+            if !now.is_empty() && now != *read.borrow() {
+                read.send_replace(now);
+                namespaces.store().iter().for_each(|(key, _)| queue.add(key.clone()));
+            }
+        }
+    });
 }
 
 struct Publisher {
     client: Client,
     namespaces: Informer<Namespace>,
     published: Informer<ConfigMap>,
-    ca: String,
+    ca: watch::Receiver<String>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -103,8 +119,9 @@ impl Reconciler for Publisher {
         let namespace = meta::name(&namespace.metadata);
         let present = self.published.get(namespace, NAME);
         let api = self.client.namespaced::<ConfigMap>(namespace);
-        let outcome = match (plan(present.as_deref(), &self.ca), &present) {
-            (Plan::Restore, Some(present)) => api.patch(NAME, &Patch::Merge(restoration(present, &self.ca))).await,
+        let ca = self.ca.borrow().clone();
+        let outcome = match (plan(present.as_deref(), &ca), &present) {
+            (Plan::Restore, Some(present)) => api.patch(NAME, &Patch::Merge(restoration(present, &ca))).await,
             (Plan::Create, _) => {
                 let metadata = ObjectMeta {
                     name: Some(NAME.to_owned()),
@@ -112,7 +129,7 @@ impl Reconciler for Publisher {
                     annotations: Some(BTreeMap::from([(DESCRIPTION.to_owned(), DESCRIPTION_TEXT.to_owned())])),
                     ..Default::default()
                 };
-                api.create(&ConfigMap { metadata, data: Some(data(&self.ca)), ..Default::default() }).await
+                api.create(&ConfigMap { metadata, data: Some(data(&ca)), ..Default::default() }).await
             }
             _ => return Ok(None),
         };

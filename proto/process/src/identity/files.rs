@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -53,31 +54,12 @@ impl TlsFiles {
     pub fn load(&self) -> Result<TlsMaterial, Error> {
         Ok(TlsMaterial { ca: read(&self.ca)?, certificate: read(&self.certificate)?, key: read(&self.key)? })
     }
-
-    /// A server's configuration without ALPN protocols: the caller sets what it speaks.
-    pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
-        self.load()?.server_config(client_auth)
-    }
-
-    /// A client's configuration that presents the certificate and trusts the CA alone.
-    pub fn client_config(&self) -> Result<ClientConfig, Error> {
-        self.load()?.client_config()
-    }
 }
 
 impl TlsMaterial {
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
         crate::process::identity_provider();
-        let builder = ServerConfig::builder();
-        let builder = match client_auth {
-            ClientAuth::None => builder.with_no_client_auth(),
-            ClientAuth::Optional | ClientAuth::Required => {
-                let verifier = WebPkiClientVerifier::builder(Arc::new(roots(&self.ca)?));
-                let verifier =
-                    if client_auth == ClientAuth::Optional { verifier.allow_unauthenticated() } else { verifier };
-                builder.with_client_cert_verifier(verifier.build()?)
-            }
-        };
+        let builder = ServerConfig::builder().with_client_cert_verifier(client_verifier(&self.ca, client_auth)?);
         Ok(builder.with_single_cert(chain(&self.certificate)?, key(&self.key)?)?)
     }
 
@@ -88,7 +70,16 @@ impl TlsMaterial {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
+pub(super) fn client_verifier(ca: &[u8], client_auth: ClientAuth) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let builder = || roots(ca).map(|roots| WebPkiClientVerifier::builder(Arc::new(roots)));
+    Ok(match client_auth {
+        ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
+        ClientAuth::Optional => builder()?.allow_unauthenticated().build()?,
+        ClientAuth::Required => builder()?.build()?,
+    })
+}
+
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
@@ -107,7 +98,7 @@ pub(super) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
         .map_err(|error| Error::Pem { what: "the private key".to_owned(), reason: error.to_string() })
 }
 
-fn roots(pem: &[u8]) -> Result<RootCertStore, Error> {
+pub(super) fn roots(pem: &[u8]) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in chain(pem)? {
         roots.add(certificate)?;
@@ -116,11 +107,11 @@ fn roots(pem: &[u8]) -> Result<RootCertStore, Error> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::identity::Identity;
 
-    fn material() -> TlsMaterial {
+    pub fn material() -> TlsMaterial {
         let ca_key = rcgen::KeyPair::generate().expect("a key");
         let mut ca = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
         ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -3,6 +3,7 @@
 //! An identity is a client certificate's common name (the user) and organizations (the groups), as Kubernetes reads them.
 
 mod files;
+mod live;
 mod peer;
 mod trust;
 

@@ -58,7 +58,7 @@ impl Trust {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().expect("it was installed before").clone()
 }
 

@@ -1,0 +1,219 @@
+//! TLS configurations that follow their files: a renewed certificate or another CA counts from the next handshake on, and
+//! connections that are open stay so.
+//!
+//! Each handshake reads the files, which costs far less than its signature. Sessions are not resumed: that would let a peer in by
+//! what was trusted before.
+
+use std::fmt::{self, Debug, Formatter};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+use super::files::{ClientAuth, Error, TlsFiles, chain, client_verifier, key, read, roots};
+use super::trust::provider;
+
+impl TlsFiles {
+    /// A server's configuration without ALPN protocols: the caller sets what it speaks. It follows the files.
+    pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
+        crate::process::identity_provider();
+        let verifier = Live::new(&[&self.ca], Box::new(move |ca| client_verifier(&ca[0], client_auth)))?;
+        let mut config = ServerConfig::builder().with_client_cert_verifier(verifier).with_cert_resolver(self.own()?);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        Ok(config)
+    }
+
+    /// A client's configuration that presents the certificate and trusts the CA alone. It follows the files.
+    pub fn client_config(&self) -> Result<ClientConfig, Error> {
+        crate::process::identity_provider();
+        let make = |ca: &[Vec<u8>]| Ok(WebPkiServerVerifier::builder(Arc::new(roots(&ca[0])?)).build()?);
+        let verifier = Live::new(&[&self.ca], Box::new(make))?;
+        let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+        let mut config = builder.with_client_cert_resolver(self.own()?);
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+
+    fn own(&self) -> Result<Arc<Live<CertifiedKey>>, Error> {
+        let make = |pem: &[Vec<u8>]| Ok(Arc::new(CertifiedKey::from_der(chain(&pem[0])?, key(&pem[1])?, &provider())?));
+        Live::new(&[&self.certificate, &self.key], Box::new(make))
+    }
+}
+
+type Contents = Vec<Vec<u8>>;
+type Make<Made> = Box<dyn Fn(&[Vec<u8>]) -> Result<Arc<Made>, Error> + Send + Sync>;
+
+/// What is made of some files.
+struct Live<Made: ?Sized> {
+    paths: Vec<PathBuf>,
+    make: Make<Made>,
+    /// What was read last, and the last that could be made.
+    last: Mutex<(Contents, Arc<Made>)>,
+}
+
+fn contents(paths: &[PathBuf]) -> Result<Contents, Error> {
+    paths.iter().map(|path| read(path)).collect()
+}
+
+impl<Made: ?Sized> Live<Made> {
+    fn new(paths: &[&Path], make: Make<Made>) -> Result<Arc<Self>, Error> {
+        let paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
+        let contents = contents(&paths)?;
+        let made = make(&contents)?;
+        Ok(Arc::new(Self { paths, make, last: Mutex::new((contents, made)) }))
+    }
+
+    /// Files that are missing or do not fit together change nothing: a key and its certificate are not replaced in one step.
+    fn now(&self) -> Arc<Made> {
+        let contents = contents(&self.paths);
+        let mut last = self.last.lock();
+        if let Some(contents) = contents.ok().filter(|contents| *contents != last.0) {
+            match (self.make)(&contents) {
+                Ok(made) => last.1 = made,
+                Err(error) => tracing::warn!(files = ?self.paths, %error, "going on with what the files held before"),
+            }
+            last.0 = contents;
+        }
+        last.1.clone()
+    }
+
+    /// For questions whose answer does not hang on the files.
+    fn any(&self) -> Arc<Made> {
+        self.last.lock().1.clone()
+    }
+}
+
+impl<Made: ?Sized> Debug for Live<Made> {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        self.paths.fmt(formatter)
+    }
+}
+
+impl ResolvesServerCert for Live<CertifiedKey> {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.now())
+    }
+}
+
+impl ResolvesClientCert for Live<CertifiedKey> {
+    fn resolve(&self, _issuers: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.now())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// What the verifiers of clients and of servers have in common, though rustls gives them no common trait.
+macro_rules! signatures {
+    ($($method:ident),*) => {
+        $(fn $method(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, rustls::Error> {
+            self.any().$method(message, certificate, signed)
+        })*
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            provider().signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Live<WebPkiServerVerifier> {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.now().verify_server_cert(certificate, intermediates, name, ocsp, now)
+    }
+
+    signatures!(verify_tls12_signature, verify_tls13_signature);
+}
+
+impl ClientCertVerifier for Live<dyn ClientCertVerifier> {
+    fn offer_client_auth(&self) -> bool {
+        self.any().offer_client_auth()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.any().client_auth_mandatory()
+    }
+
+    /// None, which lets a client show what it has: the names could not change with the files.
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.now().verify_client_cert(certificate, intermediates, now)
+    }
+
+    signatures!(verify_tls12_signature, verify_tls13_signature);
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+    use crate::identity::files::tests::material;
+
+    #[tokio::test]
+    async fn a_ca_is_changed_in_steps_under_an_open_connection() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let write = |path: &Path, content: &[u8]| std::fs::write(path, content).expect("written");
+        let (old, new) = (material(), material());
+        let [server, client] = ["server", "client"].map(|name| {
+            let file = directory.path().join(name);
+            let files = TlsFiles::new(file.with_file_name("ca"), file.with_extension("crt"), file);
+            write(&files.ca, &old.ca);
+            write(&files.certificate, &old.certificate);
+            write(&files.key, &old.key);
+            files
+        });
+        let acceptor = TlsAcceptor::from(Arc::new(server.server_config(ClientAuth::Required).expect("a server")));
+        let connector = TlsConnector::from(Arc::new(client.client_config().expect("a client")));
+        let shake = async || {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            tokio::try_join!(connector.connect("localhost".try_into().expect("a name"), near), acceptor.accept(far))
+        };
+        let (mut near, mut far) = shake().await.expect("all is old");
+
+        write(&server.key, &new.key);
+        shake().await.expect("half of a renewal changes nothing");
+        write(&server.certificate, &new.certificate);
+        shake().await.expect_err("the server's CA is not known yet");
+        write(&server.ca, &[&old.ca[..], &new.ca].concat());
+        shake().await.expect("both are trusted");
+        write(&server.ca, &new.ca);
+        shake().await.expect_err("the client's CA is known no more");
+        write(&client.key, &new.key);
+        write(&client.certificate, &new.certificate);
+        shake().await.expect("all is new");
+
+        near.write_u8(7).await.expect("sent");
+        assert_eq!(far.read_u8().await.expect("the first connection is open"), 7);
+    }
+}
