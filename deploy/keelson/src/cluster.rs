@@ -87,6 +87,8 @@ pub struct Ports {
     pub api_grpc: u16,
     /// Where other machines join.
     pub join: u16,
+    /// Where workers renew their certificates.
+    pub certificates: u16,
     pub controllers: u16,
     pub scheduler: u16,
     /// Of the first member; the others follow.
@@ -142,6 +144,14 @@ impl Cluster {
         Ok(Some(cluster))
     }
 
+    /// For commands that make none.
+    pub fn demand(layout: &Layout) -> Result<Self> {
+        Self::load(layout)?.ok_or_else(|| {
+            Error::new(format!("there is no cluster below {}", layout.root().display()))
+                .hint("make one with `keelson up`")
+        })
+    }
+
     pub fn save(&self, layout: &Layout) -> Result<()> {
         let text = serde_json::to_vec_pretty(self).expect("a cluster is always JSON");
         crate::files::write(&layout.cluster_file(), &text, 0o644)
@@ -154,6 +164,7 @@ impl Cluster {
                 api: 6443,
                 api_grpc: 6444,
                 join: 6445,
+                certificates: 6446,
                 controllers: 10257,
                 scheduler: 10259,
                 store_client: 2379,
@@ -169,6 +180,7 @@ impl Cluster {
             api: base,
             api_grpc: base + 1,
             join: base + 4,
+            certificates: base + 5,
             controllers: base + 2,
             scheduler: base + 3,
             store_client: base + 10,
@@ -287,7 +299,7 @@ mod tests {
             let ports = Cluster::new(slot, Network::Namespaces, 3, 3, PathBuf::new()).ports();
             let members = |first| (first..first + 9).collect::<Vec<u16>>();
             let mut all = vec![ports.api, ports.api_grpc, ports.join, ports.controllers, ports.scheduler];
-            all.extend([ports.node, ports.node_health, ports.proxy_health]);
+            all.extend([ports.certificates, ports.node, ports.node_health, ports.proxy_health]);
             for first in [ports.store_client, ports.store_peer, ports.store_health] {
                 all.extend(members(first));
             }

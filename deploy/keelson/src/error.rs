@@ -1,7 +1,9 @@
 //! Errors for a person at a terminal: what went wrong, and what to do next.
 
 use std::fmt::{Display, Formatter};
+use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -23,14 +25,29 @@ impl Error {
 
     /// `cannot <verb> <path>: <why>`.
     pub fn file(verb: &str, path: &Path, error: std::io::Error) -> Self {
-        let permission = error.kind() == std::io::ErrorKind::PermissionDenied;
         let this = Self::new(format!("cannot {verb} {}: {error}", path.display()));
-        if permission { this.hint("run the command as root, for example with sudo") } else { this }
+        match error.kind() {
+            ErrorKind::PermissionDenied => this.hint("run the command as root, for example with sudo"),
+            ErrorKind::StorageFull => this.hint("make room on that disk and type the command again"),
+            _ => this,
+        }
     }
 
     /// Anything else that was tried.
     pub fn tried(what: impl Display, error: impl Display) -> Self {
         Self::new(format!("cannot {what}: {error}"))
+    }
+}
+
+/// Work that may fail, or never end.
+pub async fn in_time<Done>(
+    what: &str,
+    limit: Duration,
+    work: impl Future<Output = std::result::Result<Done, impl Display>>,
+) -> Result<Done> {
+    match tokio::time::timeout(limit, work).await {
+        Ok(outcome) => outcome.map_err(|error| Error::tried(what, error)),
+        Err(_) => Err(Error::tried(what, format!("no answer in {} s", limit.as_secs()))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Files that are either the old or the new, never half of one.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -9,23 +9,67 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::error::{Error, Result};
 
-/// Writes a file whole: beside its place, synced, then renamed into it.
+/// Writes a file whole. One that is right already stays, so that a cluster starts on a full disk.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<()> {
-    let beside = path.with_extension("new");
+    let is_alike =
+        path.symlink_metadata().is_ok_and(|old| old.len() == content.len() as u64 && old.mode() & 0o777 == mode);
+    if is_alike && std::fs::read(path).is_ok_and(|old| old == content) {
+        return Ok(());
+    }
+    replace(path, content, mode)
+}
+
+pub fn copy(from: &Path, to: &Path, mode: u32) -> Result<()> {
+    replace(to, File::open(from).map_err(|error| Error::file("read", from, error))?, mode)
+}
+
+/// Beside its place, synced, then renamed into it.
+fn replace(path: &Path, mut content: impl Read, mode: u32) -> Result<()> {
+    // A command and the supervisor may write the same file.
+    let beside = path.with_added_extension(format!("{}.new", std::process::id()));
     let written = (|| {
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent)?;
         }
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&beside)?;
-        file.write_all(content)?;
+        // One that is there has a mode and an owner of its own.
+        let _ = std::fs::remove_file(&beside);
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;
+        io::copy(&mut content, &mut file)?;
         file.sync_all()?;
-        std::fs::rename(&beside, path)?;
-        match path.parent() {
-            Some(parent) => File::open(parent)?.sync_all(),
-            None => Ok(()),
-        }
+        std::fs::rename(&beside, path)
     })();
-    written.map_err(|error| Error::file("write", path, error))
+    if let Err(error) = written {
+        let _ = std::fs::remove_file(&beside);
+        return Err(Error::file("write", path, error));
+    }
+    path.parent().map_or(Ok(()), sync)
+}
+
+/// Makes the names in a directory outlive a power cut.
+pub fn sync(directory: &Path) -> Result<()> {
+    File::open(directory).and_then(|opened| opened.sync_all()).map_err(|error| Error::file("sync", directory, error))
+}
+
+pub fn rename(from: &Path, to: &Path) -> Result<()> {
+    std::fs::rename(from, to).map_err(|error| Error::file("move", from, error))
+}
+
+pub fn text(path: &Path) -> Result<String> {
+    std::fs::read_to_string(path).map_err(|error| Error::file("read", path, error))
+}
+
+/// Of what is in a directory, sorted; none if it is not there.
+pub fn names(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    names.sort();
+    names
+}
+
+/// Tells a file from one that takes its place, without reading either.
+pub fn stamp(path: &Path) -> Option<String> {
+    let file = path.metadata().ok()?;
+    Some(format!("{}-{}-{}.{}", file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
 }
 
 /// Makes a directory and those above it; the last one gets the mode if it is new.

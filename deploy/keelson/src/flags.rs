@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::plan::{self, Facts};
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct ComponentFlags {
     /// A flag for one component, such as apiserver=--v=4 or nodeagent-node-2=--max-pods=20; may be given again
     #[arg(long = "flag", value_name = "COMPONENT=FLAG", value_parser = component_flag)]
@@ -40,7 +40,7 @@ impl ComponentFlags {
 }
 
 /// Flags of one's own are stored with the cluster, so a wrong one would come back each time.
-fn check(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
+pub fn check(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
     let processes = plan::processes(cluster, layout, facts);
     for component in cluster.extra_flags.keys() {
         let mut meant = processes.iter().filter(|process| process.is(component)).peekable();

@@ -3,6 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
+/// The programs that lie beside `keelson`.
+pub const COMPONENTS: [&str; 7] =
+    ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge"];
+
+/// A component in a directory of programs. `cargo install` puts them among everybody else's, under longer names.
+pub fn program(binaries: &Path, component: &str) -> PathBuf {
+    let is_shared = !binaries.join("raftstore").exists() && binaries.join("keelson-raftstore").exists();
+    binaries.join(if is_shared { format!("keelson-{component}") } else { component.to_owned() })
+}
+
 /// The directories of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
@@ -51,6 +61,15 @@ impl Layout {
 
     pub fn node_state(&self, node: &str) -> PathBuf {
         self.state().join("nodes").join(node)
+    }
+
+    /// Archives that every node loads when it starts.
+    pub fn images(&self) -> PathBuf {
+        self.state().join("images")
+    }
+
+    pub fn backup_schedule(&self) -> PathBuf {
+        self.configuration().join("backups.json")
     }
 
     pub fn traces(&self) -> PathBuf {

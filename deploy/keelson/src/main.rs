@@ -1,6 +1,8 @@
 //! `keelson`: makes, stops, shows and explains a cluster on this machine.
 
 mod api;
+mod backup;
+mod certs;
 mod cluster;
 mod containerd;
 mod down;
@@ -8,6 +10,7 @@ mod error;
 mod files;
 mod firewall;
 mod flags;
+mod images;
 mod join;
 mod kubeconfig;
 mod layout;
@@ -18,12 +21,14 @@ mod person;
 mod pki;
 mod plan;
 mod progress;
+mod seal;
 mod slot;
 mod status;
 mod store;
 mod supervisor;
 mod trace;
 mod up;
+mod upgrade;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -100,6 +105,51 @@ enum Action {
         #[arg(short, long, default_value = "default")]
         namespace: String,
     },
+    /// Show which certificate ends when; renew them, or change the CA
+    Certs {
+        #[command(flatten)]
+        place: Place,
+        #[command(subcommand)]
+        action: Option<certs::Action>,
+    },
+    /// Save the store, the CA, keys and configuration in one file, once or again and again
+    Backup {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: backup::Options,
+    },
+    /// Make the cluster of a backup on this machine, and start it
+    Restore {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: backup::RestoreOptions,
+    },
+    /// Load images from files, for nodes that reach no registry
+    Images {
+        #[command(flatten)]
+        place: Place,
+        #[command(subcommand)]
+        action: images::Action,
+    },
+    /// Replace this machine's processes by the programs that are installed now, one after the other, while pods go on
+    Upgrade {
+        #[command(flatten)]
+        place: Place,
+        /// Return to the programs from before the last upgrade, and stay with them
+        #[arg(long)]
+        back: bool,
+        /// Directory of the component binaries [default: where keelson itself lies]
+        #[arg(long, value_name = "DIR", conflicts_with = "back")]
+        binaries: Option<PathBuf>,
+    },
+    /// What the systemd unit runs
+    #[command(hide = true)]
+    Boot {
+        #[command(flatten)]
+        place: Place,
+    },
     /// Look after the Raft store: members, backups, recovery
     Store {
         #[command(flatten)]
@@ -147,7 +197,11 @@ async fn act(action: Action) -> error::Result<()> {
         Err(error) => Err(error::Error::file("use", &place.root, error)),
     };
     match action {
-        Action::Up { place, options } => up::up(&layout(place)?, options).await,
+        Action::Up { place, options } => {
+            let layout = layout(place)?;
+            upgrade::hand_over(&layout, std::env::args_os().skip(1))?;
+            up::up(&layout, options).await
+        }
         Action::Down { place, purge } => down::down(&layout(place)?, purge).await,
         Action::Kubeconfig { place, options } => kubeconfig::print(&layout(place)?, &options),
         Action::Token { place, action } => join::act(&layout(place)?, action).await,
@@ -155,6 +209,23 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Status { place } => status::status(&layout(place)?).await,
         Action::Trace { place, object, namespace } => trace::trace(&layout(place)?, &object, &namespace).await,
         Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
+        Action::Certs { place, action } => certs::act(&layout(place)?, action).await,
+        Action::Backup { place, options } => backup::backup(&layout(place)?, options).await,
+        Action::Restore { place, options } => {
+            let layout = layout(place)?;
+            backup::restore(&layout, &options).await?;
+            up::up(&layout, up::Options::default()).await
+        }
+        Action::Images { place, action } => images::act(&layout(place)?, &action),
+        Action::Upgrade { place, back, binaries } => {
+            let layout = layout(place)?;
+            upgrade::turn(&layout, back).await?;
+            up::up(&layout, up::Options::of_programs(binaries)).await
+        }
+        Action::Boot { place } => {
+            let layout = layout(place)?;
+            supervisor::boot(&layout, upgrade::returned_to(&layout))
+        }
         Action::Completions { shell } => {
             let (mut command, mut text) = (Command::command(), Vec::new());
             clap_complete::generate(shell, &mut command, "keelson", &mut text);

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use crate::cluster::{Cluster, Network};
-use crate::layout::Layout;
+use crate::layout::{Layout, program};
 
 /// Where all pods have their addresses.
 pub const POD_NETWORK: &str = "10.244.0.0/16";
@@ -38,7 +38,12 @@ impl ProcessSpec {
         self.name == name || self.kind() == name
     }
 
-    fn kind(&self) -> &str {
+    /// What follows the kind in its name: its member or its node.
+    pub fn owner(&self) -> &str {
+        self.name.split_once('-').map_or("", |(_, owner)| owner)
+    }
+
+    pub fn kind(&self) -> &str {
         self.name.split('-').next().unwrap_or_default()
     }
 }
@@ -144,7 +149,7 @@ fn store(cluster: &Cluster, layout: &Layout, index: u8) -> ProcessSpec {
         .traces(&format!("raftstore-{name}"));
     ProcessSpec {
         name: format!("raftstore-{name}"),
-        program: cluster.binaries.join("raftstore"),
+        program: program(&cluster.binaries, "raftstore"),
         arguments: flags.list,
         namespace: None,
         stage: Stage::Store,
@@ -204,7 +209,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .traces("apiserver");
     ProcessSpec {
         name: "apiserver".to_owned(),
-        program: cluster.binaries.join("apiserver"),
+        program: program(&cluster.binaries, "apiserver"),
         arguments: flags.list,
         namespace: None,
         stage: Stage::Api,
@@ -223,7 +228,7 @@ fn controllers(cluster: &Cluster, layout: &Layout) -> ProcessSpec {
         .traces("controllers");
     ProcessSpec {
         name: "controllers".to_owned(),
-        program: cluster.binaries.join("controllers"),
+        program: program(&cluster.binaries, "controllers"),
         arguments: flags.list,
         namespace: None,
         stage: Stage::Control,
@@ -239,7 +244,7 @@ fn scheduler(cluster: &Cluster, layout: &Layout) -> ProcessSpec {
         .traces("scheduler");
     ProcessSpec {
         name: "scheduler".to_owned(),
-        program: cluster.binaries.join("scheduler"),
+        program: program(&cluster.binaries, "scheduler"),
         arguments: flags.list,
         namespace: None,
         stage: Stage::Control,
@@ -288,7 +293,7 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .traces(&name);
     ProcessSpec {
         name,
-        program: cluster.binaries.join("nodeproxy"),
+        program: program(&cluster.binaries, "nodeproxy"),
         arguments: flags.list,
         namespace: node_namespace(cluster, node),
         stage: Stage::Agent,
@@ -324,7 +329,7 @@ fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .traces(&agent_process(node));
     ProcessSpec {
         name: agent_process(node),
-        program: cluster.binaries.join("nodeagent"),
+        program: program(&cluster.binaries, "nodeagent"),
         arguments: flags.list,
         namespace: node_namespace(cluster, node),
         stage: Stage::Agent,

@@ -72,6 +72,7 @@ fn ports_are_free(slot: u8) -> bool {
         ports.api,
         ports.api_grpc,
         ports.join,
+        ports.certificates,
         ports.controllers,
         ports.scheduler,
         ports.store_client,

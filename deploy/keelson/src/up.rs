@@ -14,7 +14,8 @@ use crate::layout::Layout;
 use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::{
-    api, containerd, firewall, join, kubeconfig, machine, network, person, pki, plan, slot, store, supervisor,
+    api, backup, certs, containerd, firewall, join, kubeconfig, machine, network, person, pki, plan, slot, store,
+    supervisor, upgrade,
 };
 
 /// The names under which configurations ask for the CNI plugin.
@@ -23,7 +24,7 @@ pub const SERVED_LIMIT: Duration = Duration::from_secs(60);
 pub const READY_LIMIT: Duration = Duration::from_secs(120);
 const MEMBERS_LIMIT: Duration = Duration::from_secs(120);
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct Options {
     /// Nodes on this machine; with more than one, each has its own network namespace, containerd and agent [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=100))]
@@ -51,6 +52,13 @@ pub struct Options {
     /// Directory of the component binaries [default: where keelson itself lies]
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
+}
+
+impl Options {
+    /// Nothing but the programs is to change.
+    pub fn of_programs(binaries: Option<PathBuf>) -> Self {
+        Self { binaries, ..Self::default() }
+    }
 }
 
 fn odd_members(text: &str) -> std::result::Result<u8, String> {
@@ -81,18 +89,44 @@ fn domain(text: &str) -> std::result::Result<String, String> {
 
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
+    backup::refuse_half_restored(layout)?;
     let mut progress = Progress::new(8);
     let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
     let taken_up =
         async { Ok((crate::files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
     // Held to the end: of two that make one cluster, the second takes up what the first has made.
     let (_alone, cluster) = progress.step("Taking up the cluster's configuration", taken_up).await?;
+    certs::check(layout, &cluster)?;
+    replace_programs(layout, &cluster, &facts).await?;
     if !cluster.is_server() {
-        return join::take_up(layout, &cluster).await;
+        join::take_up(layout, &cluster).await?;
+        return upgrade::remember(layout, &cluster);
     }
     serve(layout, &cluster, &facts, &mut progress).await?;
+    upgrade::remember(layout, &cluster)?;
     println!("\nThe cluster is up: {} node(s), {} store member(s). Next:\n", cluster.nodes, cluster.members);
     next_commands(layout, &cluster)
+}
+
+/// Brings what runs already to the programs that are installed.
+async fn replace_programs(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
+    upgrade::keep_old(layout, cluster, facts).await?;
+    let outdated = upgrade::outdated(layout, cluster, facts);
+    if !outdated.is_empty() {
+        crate::flags::check(cluster, layout, facts)?;
+    }
+    if supervisor::is_outdated(layout) {
+        supervisor::end(layout).await;
+    }
+    if outdated.is_empty() {
+        return Ok(());
+    }
+    if cluster.is_server() {
+        issue(layout, cluster, facts)?;
+    }
+    network::ensure(cluster).await?;
+    start(layout, cluster)?;
+    upgrade::roll(layout, cluster, &outdated).await
 }
 
 /// Starts a server and what else runs on its machine, and returns when all of it is well. Takes six steps.
@@ -259,11 +293,15 @@ pub fn start(layout: &Layout, cluster: &Cluster) -> Result<()> {
 /// Puts the CNI plugin where the node agents look for it, under each of its names.
 fn install_plugins(layout: &Layout, binaries: &Path) -> Result<()> {
     let directory = layout.state().join("cni/bin");
-    let program = binaries.join("cni-bridge");
+    let program = crate::layout::program(binaries, "cni-bridge");
     let content = std::fs::read(&program).map_err(|error| Error::file("read", &program, error))?;
     crate::files::write(&directory.join("cni-bridge"), &content, 0o755)?;
     for name in PLUGINS {
         let link = directory.join(name);
+        // An agent may be about to call it.
+        if link.read_link().is_ok_and(|target| target == Path::new("cni-bridge")) {
+            continue;
+        }
         crate::files::remove(&link)?;
         std::os::unix::fs::symlink("cni-bridge", &link).map_err(|error| Error::file("create", &link, error))?;
     }

@@ -6,6 +6,7 @@ mod firewall;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
+use crate::layout::{COMPONENTS, program};
 use crate::plan::Facts;
 
 pub use address::is_here;
@@ -13,8 +14,6 @@ pub use firewall::advice as firewall_advice;
 
 /// Programs without which there are no containers, by the Debian package that brings each.
 const PROGRAMS: [(&str, &str); 3] = [("containerd", "containerd"), ("runc", "runc"), ("nft", "nftables")];
-const COMPONENTS: [&str; 7] =
-    ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge"];
 
 pub fn need_root() -> Result<()> {
     if nix::unistd::geteuid().is_root() {
@@ -40,9 +39,10 @@ pub fn check(binaries: &Path) -> Result<Facts> {
             .hint("mount them, for example with the package cgroupfs-mount"));
     }
     for component in COMPONENTS {
-        if !binaries.join(component).exists() {
-            return Err(Error::new(format!("{} has no {component}", binaries.display()))
-                .hint("build all components with `cargo build --release`, or run deploy/up, which does it"));
+        if !program(binaries, component).exists() {
+            return Err(Error::new(format!("{} has no {component}", binaries.display())).hint(
+                "run deploy/up, which builds all components, or give `cargo install` the flag --features components",
+            ));
         }
     }
     Ok(facts())

@@ -1,19 +1,17 @@
 //! The certificate authority of a cluster: one key, kept beside what it signs, readable by root only.
 
-use std::net::IpAddr;
-use std::path::Path;
+use std::net::{IpAddr, Ipv4Addr};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
 
+use super::{Certificate, Pair, Pairs};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 
-/// Certificates live a year and are renewed by `keelson up` when less than this is left.
 const LIFETIME_DAYS: i64 = 365;
-const RENEW_DAYS: i64 = 30;
 const AUTHORITY_DAYS: i64 = 3650;
 
 /// Whom a certificate speaks for.
@@ -25,50 +23,83 @@ pub struct Subject {
     pub addresses: Vec<IpAddr>,
 }
 
+impl Subject {
+    /// A node that is a machine of its own.
+    pub fn of_node(node: &str, address: IpAddr) -> Self {
+        Self {
+            common_name: format!("system:node:{node}"),
+            organizations: vec!["system:nodes".to_owned()],
+            dns_names: vec![node.to_owned()],
+            addresses: vec![IpAddr::from(Ipv4Addr::LOCALHOST), address],
+        }
+    }
+}
+
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
+    certificate: Certificate,
 }
 
 impl Authority {
     /// Takes up the cluster's CA, or makes one.
     pub fn ensure(layout: &Layout) -> Result<Self> {
-        crate::files::directory(&layout.pki(), 0o700)?;
-        let (certificate_file, key_file) = (layout.pki_file("ca", "crt"), layout.pki_file("ca", "key"));
-        if !certificate_file.exists() || !key_file.exists() {
-            create(&certificate_file, &key_file)?;
+        let pairs = Pairs::lock(layout)?;
+        if !layout.pki_file("ca", "crt").exists() {
+            pairs.write("ca", &Self::make()?)?;
         }
-        let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| Error::file("read", path, error));
-        let damaged = |error: &dyn std::fmt::Display| {
-            Error::new(format!("the cluster's CA in {} is damaged: {error}", layout.pki().display()))
-                .hint("restore ca.crt and ca.key from a backup: every identity of the cluster hangs on them")
-        };
-        let pem = read(&certificate_file)?;
-        let key = KeyPair::from_pem(&read(&key_file)?).map_err(|error| damaged(&error))?;
-        let issuer = Issuer::from_ca_cert_pem(&pem, key).map_err(|error| damaged(&error))?;
-        Ok(Self { issuer })
+        Self::open(&pairs)
     }
 
-    /// Sees to it that `<name>.crt` and `<name>.key` are there for the subject, and valid for a month at least.
-    /// Returns whether they were made anew.
-    pub fn ensure_identity(&self, layout: &Layout, name: &str, subject: &Subject) -> Result<bool> {
-        let (certificate_file, key_file) = (layout.pki_file(name, "crt"), layout.pki_file(name, "key"));
-        let stamp = format!("{subject:?}");
-        let stamp_file = layout.pki_file(name, "subject");
-        let same_subject = std::fs::read_to_string(&stamp_file).is_ok_and(|old| old == stamp);
-        if same_subject && key_file.exists() && is_fresh(&certificate_file) {
-            return Ok(false);
+    pub(super) fn open(pairs: &Pairs) -> Result<Self> {
+        let damaged = |error: &dyn std::fmt::Display| {
+            Error::new(format!("the cluster's CA in {} is damaged: {error}", pairs.layout.pki().display()))
+                .hint("restore ca.crt and ca.key from a backup: every identity of the cluster hangs on them")
+        };
+        let pair = pairs.read("ca").map_err(|error| damaged(&error))?;
+        let key = KeyPair::from_pem(&pair.key).map_err(|error| damaged(&error))?;
+        let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(|error| damaged(&error))?;
+        let (certificate, now) = (Certificate::read(pairs.layout, "ca")?, jiff::Timestamp::now());
+        if now < certificate.begins {
+            return Err(Error::new(format!("the clock says {now:.0}, which is before the cluster's CA was made"))
+                .hint("set the clock, and let it follow a time server"));
         }
-        let failed = |error| cannot_sign(subject, error);
+        Ok(Self { issuer, certificate })
+    }
+
+    /// A new CA, with a name that no other has.
+    pub fn make() -> Result<Pair> {
+        let failed = |error: rcgen::Error| Error::tried("make the cluster's CA", error);
         let key = KeyPair::generate().map_err(failed)?;
-        let certificate = parameters(subject).and_then(|own| own.signed_by(&key, &self.issuer)).map_err(failed)?;
-        crate::files::write(&key_file, key.serialize_pem().as_bytes(), 0o600)?;
-        crate::files::write(&certificate_file, certificate.pem().as_bytes(), 0o644)?;
-        crate::files::write(&stamp_file, stamp.as_bytes(), 0o644)?;
-        Ok(true)
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, format!("keelson-ca-{:08x}", rand::random::<u32>()));
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.key_usages =
+            vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
+        set_validity(&mut parameters, AUTHORITY_DAYS);
+        Ok(Pair { certificate: parameters.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem() })
+    }
+
+    /// Whether `<name>.crt` and `<name>.key` are there for the subject, and need no renewal.
+    pub(super) fn has_issued(&self, layout: &Layout, name: &str, subject: &Subject) -> bool {
+        crate::files::text(&layout.pki_file(name, "subject")).is_ok_and(|old| old == format!("{subject:?}"))
+            && layout.pki_file(name, "key").exists()
+            && Certificate::read(layout, name).is_ok_and(|old| old.is_fresh(&self.certificate, jiff::Timestamp::now()))
+    }
+
+    pub(super) fn issue(&self, pairs: &Pairs, name: &str, subject: &Subject) -> Result<()> {
+        let SigningRequest { key, pem } = SigningRequest::new(name)?;
+        pairs.write(name, &Pair { certificate: self.sign(&pem, subject)?, key })?;
+        tracing::info!(name, "issued a certificate");
+        crate::files::write(&pairs.layout.pki_file(name, "subject"), format!("{subject:?}").as_bytes(), 0o644)
     }
 
     /// A certificate for a key that stays where it was made. Of the request nothing counts but the key.
     pub fn sign(&self, request: &str, subject: &Subject) -> Result<String> {
+        if subject.organizations.len() > 2 {
+            return Err(
+                Error::new("a certificate made here names two groups at most").hint("bind further roles to the user")
+            );
+        }
         let failed = |error| cannot_sign(subject, error);
         let request = CertificateSigningRequestParams::from_pem(request).map_err(failed)?;
         let signed = parameters(subject).and_then(|own| own.signed_by(&request.public_key, &self.issuer));
@@ -103,8 +134,10 @@ fn cannot_sign(subject: &Subject, error: rcgen::Error) -> Error {
 fn parameters(subject: &Subject) -> std::result::Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::default();
     parameters.distinguished_name.push(DnType::CommonName, &subject.common_name);
-    for organization in &subject.organizations {
-        parameters.distinguished_name.push(DnType::OrganizationName, organization);
+    // The library keeps one value for each type of name, and has two ways to say "organization".
+    let types = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];
+    for (kind, organization) in types.into_iter().zip(&subject.organizations) {
+        parameters.distinguished_name.push(kind, organization);
     }
     for name in &subject.dns_names {
         parameters.subject_alt_names.push(SanType::DnsName(name.as_str().try_into()?));
@@ -112,22 +145,10 @@ fn parameters(subject: &Subject) -> std::result::Result<CertificateParams, rcgen
     parameters.subject_alt_names.extend(subject.addresses.iter().copied().map(SanType::IpAddress));
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+    // Strict verifiers, such as Python's, demand it.
+    parameters.use_authority_key_identifier_extension = true;
     set_validity(&mut parameters, LIFETIME_DAYS);
     Ok(parameters)
-}
-
-fn create(certificate_file: &Path, key_file: &Path) -> Result<()> {
-    let failed = |error: rcgen::Error| Error::tried("make the cluster's CA", error);
-    let key = KeyPair::generate().map_err(failed)?;
-    let mut parameters = CertificateParams::default();
-    parameters.distinguished_name.push(DnType::CommonName, "keelson-ca");
-    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    parameters.key_usages =
-        vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    set_validity(&mut parameters, AUTHORITY_DAYS);
-    let certificate = parameters.self_signed(&key).map_err(failed)?;
-    crate::files::write(key_file, key.serialize_pem().as_bytes(), 0o600)?;
-    crate::files::write(certificate_file, certificate.pem().as_bytes(), 0o644)
 }
 
 /// From a little before now, since the clocks of machines differ.
@@ -143,12 +164,26 @@ fn set_validity(parameters: &mut CertificateParams, days: i64) {
     parameters.not_after = date(now + hours(24 * days));
 }
 
-/// Whether a certificate was written less than its lifetime minus the renewal margin ago.
-fn is_fresh(certificate: &Path) -> bool {
-    let age = std::fs::metadata(certificate)
-        .and_then(|metadata| metadata.modified())
-        .ok()
-        .and_then(|made| made.elapsed().ok());
-    let limit = std::time::Duration::from_secs(u64::try_from((LIFETIME_DAYS - RENEW_DAYS) * 86_400).unwrap_or(0));
-    age.is_some_and(|age| age < limit)
+#[cfg(test)]
+mod tests {
+    use keelson_process::identity::Identity;
+
+    use super::*;
+
+    #[test]
+    fn no_group_is_dropped_from_a_certificate() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let (authority, request) = (Authority::ensure(&Layout::new(root.path()))?, SigningRequest::new("a")?);
+        let mut subject = Subject::of_node("a", [192, 0, 2, 1].into());
+        subject.organizations.push("second".to_owned());
+        let (_, signed) =
+            x509_parser::pem::parse_x509_pem(authority.sign(&request.pem, &subject)?.as_bytes()).expect("PEM");
+        assert_eq!(
+            Identity::of_certificate(&signed.contents).expect("an identity").organizations,
+            subject.organizations
+        );
+        subject.organizations.push("third".to_owned());
+        assert!(authority.sign(&request.pem, &subject).is_err());
+        Ok(())
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::{Authority, Subject};
+use super::{Authority, Pairs, Subject};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
@@ -17,11 +17,20 @@ pub fn api_names(cluster: &Cluster) -> [String; 5] {
 
 /// Makes what is missing: the CA, every component's certificate and the key that signs service-account tokens.
 pub fn ensure(layout: &Layout, cluster: &Cluster, host_addresses: &[IpAddr]) -> Result<()> {
-    let authority = Authority::ensure(layout)?;
-    for (name, subject) in table(cluster, host_addresses) {
-        authority.ensure_identity(layout, &name, &subject)?;
-    }
+    Authority::ensure(layout)?;
+    renew(&Pairs::lock(layout)?, cluster, host_addresses, false)?;
     ensure_signing_key(layout)
+}
+
+/// Replaces the certificates that are missing or due, or `all`.
+pub fn renew(pairs: &Pairs, cluster: &Cluster, host_addresses: &[IpAddr], all: bool) -> Result<()> {
+    let authority = Authority::open(pairs)?;
+    for (name, subject) in table(cluster, host_addresses) {
+        if all || !authority.has_issued(pairs.layout, &name, &subject) {
+            authority.issue(pairs, &name, &subject)?;
+        }
+    }
+    Ok(())
 }
 
 fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)> {

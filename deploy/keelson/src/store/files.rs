@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use keelson_wire::etcdserverpb::SnapshotRequest;
@@ -10,9 +11,13 @@ use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::access::{Access, refused};
 use crate::cluster::Cluster;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
 use crate::supervisor;
+
+const BUMP: u64 = 1_000_000_000;
+/// A member that sends nothing of its snapshot for so long has stopped.
+const SILENCE: Duration = Duration::from_secs(120);
 
 #[derive(Subcommand)]
 pub enum Snapshot {
@@ -42,7 +47,7 @@ pub struct Restore {
     initial_cluster_token: String,
     /// Go on from a revision that is higher by this much, and have all watches of earlier ones begin anew: nobody sees
     /// time run backwards. 0 keeps the backup's
-    #[arg(long, default_value_t = 1_000_000_000)]
+    #[arg(long, default_value_t = BUMP)]
     bump_revision: u64,
 }
 
@@ -59,7 +64,7 @@ pub struct Recover {
 /// The binary beside this one.
 fn raftstore() -> Result<PathBuf> {
     let this = std::env::current_exe().map_err(|error| Error::tried("find the keelson binary", error))?;
-    let program = this.with_file_name("raftstore");
+    let program = crate::layout::program(&this.with_file_name(""), "raftstore");
     if program.exists() {
         return Ok(program);
     }
@@ -67,12 +72,15 @@ fn raftstore() -> Result<PathBuf> {
 }
 
 fn run(arguments: &[String]) -> Result<()> {
+    crate::output::show(&quietly(arguments)?)
+}
+
+fn quietly(arguments: &[String]) -> Result<String> {
     let program = raftstore()?;
     let output = Command::new(&program).args(arguments).output();
     let output = output.map_err(|error| Error::file("run", &program, error))?;
-    print!("{}", String::from_utf8_lossy(&output.stdout));
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);
     Err(Error::new(said.trim().trim_start_matches("raftstore: ").to_owned()))
@@ -82,22 +90,27 @@ pub async fn save(access: &Access, file: &Path) -> Result<()> {
     if file.exists() {
         return Err(Error::new(format!("{} exists already", file.display())).hint("name another file"));
     }
-    let mut client = MaintenanceClient::new(access.any().await?);
-    let failed = |status: tonic::Status| refused("take a backup", &status);
-    let mut blobs = client.snapshot(SnapshotRequest {}).await.map_err(failed)?.into_inner();
     // Under its own name only when it is whole and was found right.
     let draft = file.with_extension("part");
-    let io = |error: std::io::Error| Error::file("write", &draft, error);
-    let mut out = std::io::BufWriter::new(std::fs::File::create(&draft).map_err(io)?);
-    while let Some(blob) = blobs.message().await.map_err(failed)? {
+    print!("{}", download(access, &draft).await?);
+    std::fs::rename(&draft, file).map_err(|error| Error::file("write", file, error))?;
+    println!("\nSaved {}. To use it: keelson store snapshot restore --help", file.display());
+    Ok(())
+}
+
+/// Writes a snapshot, checks it, and says what is in it.
+pub async fn download(access: &Access, file: &Path) -> Result<String> {
+    let mut client = MaintenanceClient::new(access.any().await?);
+    let what = "take a backup";
+    let mut blobs = client.snapshot(SnapshotRequest {}).await.map_err(|status| refused(what, &status))?.into_inner();
+    let io = |error: std::io::Error| Error::file("write", file, error);
+    let mut out = std::io::BufWriter::new(std::fs::File::create(file).map_err(io)?);
+    while let Some(blob) = in_time(what, SILENCE, blobs.message()).await? {
         out.write_all(&blob.blob).map_err(io)?;
     }
     let out = out.into_inner().map_err(|error| io(error.into_error()))?;
     out.sync_all().map_err(io)?;
-    status(&draft)?;
-    std::fs::rename(&draft, file).map_err(|error| Error::file("write", file, error))?;
-    println!("\nSaved {}. To use it: keelson store snapshot restore --help", file.display());
-    Ok(())
+    quietly(&["snapshot".to_owned(), "status".to_owned(), file.display().to_string()])
 }
 
 pub fn status(file: &Path) -> Result<()> {
@@ -105,6 +118,24 @@ pub fn status(file: &Path) -> Result<()> {
 }
 
 pub fn restore(options: &Restore) -> Result<()> {
+    run(&restoring(options))
+}
+
+/// Makes the only member of a new store.
+pub fn restore_alone(file: &Path, data_dir: &Path, name: &str, peer_url: &str) -> Result<()> {
+    let options = Restore {
+        file: file.to_owned(),
+        data_dir: data_dir.to_owned(),
+        name: name.to_owned(),
+        initial_cluster: format!("{name}={peer_url}"),
+        // Members that joined an earlier restore of the same file are strangers to this one.
+        initial_cluster_token: rand::random::<u64>().to_string(),
+        bump_revision: BUMP,
+    };
+    quietly(&restoring(&options)).map(drop)
+}
+
+fn restoring(options: &Restore) -> Vec<String> {
     let mut arguments = vec![
         "snapshot".to_owned(),
         "restore".to_owned(),
@@ -117,7 +148,7 @@ pub fn restore(options: &Restore) -> Result<()> {
     if options.bump_revision > 0 {
         arguments.extend([format!("--bump-revision={}", options.bump_revision), "--mark-compacted".to_owned()]);
     }
-    run(&arguments)
+    arguments
 }
 
 /// The survivor of a cluster of `keelson up` becomes its one member, as `member-1`. The others' data is set aside.

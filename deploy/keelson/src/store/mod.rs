@@ -18,6 +18,7 @@ use crate::error::Result;
 use crate::layout::Layout;
 
 pub use access::Access;
+pub use files::{download, restore_alone};
 pub use own::{advice, members, settle, voters};
 
 /// How the store is reached when it is not the one of the cluster below --root.

@@ -62,7 +62,10 @@ impl Child {
         record.pid = i32::try_from(child.id()).expect("the kernel's pids are positive");
         // Gone already: then no record is right, and the pidfd tells of the end.
         record.start_time = start_time(record.pid).unwrap_or(0);
-        record.save(layout, &spec.name)?;
+        // It runs, and must not be started twice: the first record finds it, too.
+        if let Err(error) = record.save(layout, &spec.name) {
+            tracing::warn!(process = spec.name, %error, "its pid is not written down");
+        }
         Self::open(record.pid)
     }
 
@@ -72,8 +75,9 @@ impl Child {
         Some((Self::open(record.pid).ok()?, record))
     }
 
+    /// Whether it may run on. One of another program is left to `up`, which replaces those one after the other.
     pub fn fits(record: &Record, spec: &ProcessSpec) -> bool {
-        record.command == command_of(spec)
+        record.command.get(1..) == Some(&spec.arguments[..]) || !record.runs(&spec.program)
     }
 
     fn open(pid: i32) -> Result<Self> {

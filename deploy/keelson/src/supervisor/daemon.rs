@@ -1,27 +1,23 @@
 //! The supervisor's own process, `keelson supervise`.
 
-use std::fs::{File, OpenOptions};
-use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::fs::OpenOptions;
 use std::time::Duration;
 
-use nix::fcntl::{Flock, FlockArg};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, setsid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Record;
 use super::child::Child;
+use super::launch::{end, lock};
+use super::{NAME, Record};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::firewall;
 use crate::join;
 use crate::layout::Layout;
 use crate::plan::{self, ProcessSpec, Stage};
+use crate::{backup, certs, images};
 
-const NAME: &str = "supervisor";
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const LAST_BACKOFF: Duration = Duration::from_secs(10);
 /// A process that ran this long was well: its next restart is quick again.
@@ -30,62 +26,20 @@ const GRACE: Duration = Duration::from_secs(15);
 const LOG_LIMIT: u64 = 16 << 20;
 const LOG_CHECK: Duration = Duration::from_secs(20);
 
-fn lock(layout: &Layout) -> Result<Option<Flock<File>>> {
-    let path = layout.supervisor_lock();
-    let file =
-        OpenOptions::new().create(true).append(true).open(&path).map_err(|error| Error::file("open", &path, error))?;
-    Ok(Flock::lock(file, FlockArg::LockExclusiveNonblock).ok())
-}
-
-/// Whether a supervisor runs for the cluster.
-pub fn is_running(layout: &Layout) -> bool {
-    layout.supervisor_lock().exists() && lock(layout).is_ok_and(|lock| lock.is_none())
-}
-
-/// Starts the supervisor in the background, unless one runs; one that runs takes up the plan anew.
-pub fn start(layout: &Layout) -> Result<()> {
-    if is_running(layout) {
-        if let Some(record) = Record::of_running(layout, NAME) {
-            let _ = kill(Pid::from_raw(record.pid), Signal::SIGHUP);
-        }
-        return Ok(());
+/// Ends a process that runs another program than it should; the supervisor starts the right one.
+pub async fn end_if_outdated(layout: &Layout, process: &ProcessSpec) {
+    if let Some((child, _)) = Child::adopt(layout, process).filter(|(_, record)| !record.runs(&process.program)) {
+        child.stop(GRACE).await;
     }
-    let log_path = layout.log(NAME);
-    let log = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(&log_path)
-        .map_err(|error| Error::file("open", &log_path, error))?;
-    let errors = log.try_clone().map_err(|error| Error::file("open", &log_path, error))?;
-    let program = std::env::current_exe().map_err(|error| Error::tried("find the keelson binary", error))?;
-    let mut command = Command::new(&program);
-    command.arg("supervise").arg("--root").arg(layout.root()).stdin(Stdio::null()).stdout(log).stderr(errors);
-    command.current_dir("/");
-    // SAFETY: setsid is one system call without arguments.
-    unsafe {
-        command.pre_exec(|| Ok(setsid().map(drop)?));
-    }
-    command.spawn().map(drop).map_err(|error| Error::file("start", &program, error))
 }
 
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
-    let _ = tokio::time::timeout(GRACE, end_supervisor(layout)).await;
+    end(layout).await;
     for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.stage == Stage::Agent) {
         if let Some((child, _)) = Child::adopt(layout, process) {
             child.stop(GRACE).await;
         }
-    }
-}
-
-/// Kills the supervisor and waits until its lock is free: a process that it was just starting holds it too, until it runs
-/// its own program and can be found by it.
-async fn end_supervisor(layout: &Layout) {
-    while is_running(layout) {
-        if let Some(record) = Record::of_running(layout, NAME) {
-            let _ = kill(Pid::from_raw(record.pid), Signal::SIGKILL);
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
@@ -107,19 +61,13 @@ pub async fn run(layout: Layout, facts: plan::Facts) -> Result<()> {
     let Some(_lock) = lock(&layout)? else {
         return Err(Error::new("a supervisor runs for this cluster already"));
     };
-    let pid = i32::try_from(std::process::id()).expect("the kernel's pids are positive");
-    let record = Record {
-        pid,
-        start_time: super::record::start_time(pid).unwrap_or(0),
-        started_at: jiff::Timestamp::now().as_second(),
-        restarts: 0,
-        command: Vec::new(),
-    };
-    record.save(&layout, NAME)?;
     let failed = |error: std::io::Error| Error::tried("listen for signals", error);
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut reload = signal(SignalKind::hangup()).map_err(failed)?;
+    // Only now: who finds the record sends signals.
+    Record::of_this_process().save(&layout, NAME)?;
+    tokio::spawn(chores(layout.clone()));
     loop {
         let cluster = Cluster::load(&layout)?
             .ok_or_else(|| Error::new("there is no cluster here").hint("make one with `keelson up`"))?;
@@ -132,6 +80,7 @@ pub async fn run(layout: Layout, facts: plan::Facts) -> Result<()> {
         let stop = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
+            () = certs::keep(&layout, &cluster) => false,
             _ = reload.recv() => false,
             () = firewall::keep(&cluster) => false,
         };
@@ -161,6 +110,26 @@ pub async fn run(layout: Layout, facts: plan::Facts) -> Result<()> {
     }
 }
 
+/// What does not hang on the plan.
+async fn chores(layout: Layout) {
+    let own_log = async {
+        loop {
+            tokio::time::sleep(LOG_CHECK).await;
+            bound_log(&layout, NAME);
+        }
+    };
+    tokio::join!(backup::keep(&layout), own_log);
+}
+
+/// An agent finds the images of the directory there, or it would ask a registry for them.
+async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32) -> Result<Child> {
+    if spec.is("nodeagent") {
+        let (layout, node) = (layout.clone(), spec.owner().to_owned());
+        let _ = tokio::task::spawn_blocking(move || images::load_directory(&layout, &node)).await;
+    }
+    Child::start(layout, spec, restarts)
+}
+
 /// Keeps one process running until its stage is stopped.
 async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Option<Stage>>) {
     let mut restarts = 0;
@@ -177,7 +146,7 @@ async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Opt
                 restarts = record.restarts;
                 Ok(child)
             }
-            None => Child::start(&layout, &spec, restarts),
+            None => start(&layout, &spec, restarts).await,
         };
         let since = Instant::now();
         match child {
@@ -195,6 +164,11 @@ async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Opt
                         }
                     }
                 };
+                if Record::read(&layout, &spec.name).is_some_and(|record| !record.runs(&spec.program)) {
+                    tracing::info!(process = spec.name, outcome, "starting its new program");
+                    (restarts, backoff) = (0, FIRST_BACKOFF);
+                    continue;
+                }
                 tracing::error!(process = spec.name, outcome, "process ended; starting it again");
             }
         }
@@ -216,7 +190,9 @@ async fn stopping(stages: &mut watch::Receiver<Option<Stage>>, own: Stage) {
 fn bound_log(layout: &Layout, process: &str) {
     let path = layout.log(process);
     let too_large = std::fs::metadata(&path).is_ok_and(|metadata| metadata.len() > LOG_LIMIT);
-    if too_large && std::fs::copy(&path, path.with_extension("log.1")).is_ok() {
+    if too_large {
+        // On a full disk the room is worth more than the lines.
+        let _ = std::fs::copy(&path, path.with_extension("log.1"));
         let _ = OpenOptions::new().write(true).open(&path).and_then(|file| file.set_len(0));
     }
 }

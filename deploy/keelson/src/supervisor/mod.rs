@@ -7,7 +7,12 @@
 
 mod child;
 mod daemon;
+mod launch;
 mod record;
 
-pub use daemon::{is_running, run, start, stop, stop_agents};
+pub use daemon::{end_if_outdated, run, stop, stop_agents};
+pub use launch::{boot, end, is_outdated, is_running, start};
 pub use record::Record;
+
+/// Of its own record and log.
+pub const NAME: &str = "supervisor";

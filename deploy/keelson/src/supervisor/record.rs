@@ -20,21 +20,42 @@ pub struct Record {
     pub restarts: u32,
     /// Program and arguments: a process of an older plan is replaced.
     pub command: Vec<String>,
+    /// The [stamp](crate::files::stamp) of the program's file when it was started.
+    #[serde(default)]
+    pub program: Option<String>,
 }
 
 impl Record {
     /// What is written down before a process is started, so that it is found even if its supervisor dies right then.
     pub fn of_a_start(command: Vec<String>, restarts: u32) -> Self {
-        Self { pid: 0, start_time: 0, started_at: jiff::Timestamp::now().as_second(), restarts, command }
+        let program = command.first().and_then(|program| crate::files::stamp(Path::new(program)));
+        Self { pid: 0, start_time: 0, started_at: jiff::Timestamp::now().as_second(), restarts, command, program }
+    }
+
+    pub fn of_this_process() -> Self {
+        let pid = i32::try_from(std::process::id()).expect("the kernel's pids are positive");
+        Self { pid, start_time: start_time(pid).unwrap_or(0), ..Self::of_a_start(vec!["/proc/self/exe".to_owned()], 0) }
+    }
+
+    /// Whether it was started from the file that has this name now.
+    pub fn runs(&self, program: &Path) -> bool {
+        self.program == crate::files::stamp(program)
+    }
+
+    /// Of the last start, whatever has become of it.
+    pub fn read(layout: &Layout, process: &str) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(layout.process_record(process)).ok()?).ok()
     }
 
     /// The record of a process, if it runs.
     pub fn of_running(layout: &Layout, process: &str) -> Option<Self> {
-        let mut record: Self = serde_json::from_slice(&std::fs::read(layout.process_record(process)).ok()?).ok()?;
+        let mut record = Self::read(layout, process)?;
         if record.pid == 0 {
             record.pid = pid_of(&record.command)?;
             record.start_time = start_time(record.pid)?;
         }
+        // The clock may have been set back since.
+        record.started_at = record.started_at.min(latest_start(record.start_time).unwrap_or(i64::MAX));
         record.is_alive().then_some(record)
     }
 
@@ -58,6 +79,15 @@ pub fn start_time(pid: i32) -> Option<u64> {
         return None;
     }
     fields.nth(18)?.parse().ok()
+}
+
+/// Unix seconds, by the clock as it goes now, before which a process of this start time was there.
+fn latest_start(start_time: u64) -> Option<i64> {
+    const TICKS_A_SECOND: u64 = 100;
+    let stat = std::fs::read_to_string("/proc/stat").ok()?;
+    let boot: u64 = stat.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
+    // Both are rounded down.
+    i64::try_from(boot + start_time / TICKS_A_SECOND + 2).ok()
 }
 
 /// How often a process is looked for, while some process is so young that its command does not show yet.
@@ -93,10 +123,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_process_starts_in_the_future_after_the_clock_was_set_back() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (layout, record) = (Layout::new(root.path()), Record::of_this_process());
+        let tomorrow = record.started_at + 86_400;
+        Record { started_at: tomorrow, ..record }.save(&layout, "agent").expect("a record");
+        assert!(Record::of_running(&layout, "agent").expect("it runs").started_at < tomorrow - 80_000);
+    }
+
+    #[test]
     fn this_process_is_alive_and_a_reused_pid_is_not() {
         let pid = i32::try_from(std::process::id()).expect("a pid");
         let start_time = start_time(pid).expect("a start time");
-        let record = Record { pid, start_time, started_at: 0, restarts: 0, command: Vec::new() };
+        let record = Record { pid, start_time, ..Record::of_a_start(Vec::new(), 0) };
         assert!(record.is_alive());
         assert!(!Record { start_time: start_time + 1, ..record }.is_alive());
     }

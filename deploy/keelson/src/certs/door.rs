@@ -1,0 +1,116 @@
+//! Where a worker learns which CAs count, and gets its next certificate by showing the one that it has.
+//!
+//! One JSON document goes each way, over mutual TLS.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::Node;
+use keelson_process::identity::{ClientAuth, Identity, TlsFiles};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result, in_time};
+use crate::layout::Layout;
+use crate::pki::{Authority, Subject};
+use crate::{api, files};
+
+const LONGEST: u64 = 64 << 10;
+const AT_ONCE: usize = 128;
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Question {
+    signing_request: Option<String>,
+}
+
+/// In PEM.
+#[derive(Serialize, Deserialize)]
+pub struct Answer {
+    pub authorities: String,
+    pub certificate: Option<String>,
+}
+
+fn identity(layout: &Layout, name: &str) -> TlsFiles {
+    TlsFiles::new(layout.pki_file("ca", "crt"), layout.pki_file(name, "crt"), layout.pki_file(name, "key"))
+}
+
+async fn say(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+    stream.write_all(&serde_json::to_vec(message)?).await?;
+    stream.shutdown().await
+}
+
+async fn hear<Message: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Message> {
+    let mut text = Vec::new();
+    stream.take(LONGEST).read_to_end(&mut text).await?;
+    Ok(serde_json::from_slice(&text)?)
+}
+
+/// A worker's side. It calls from its own address, since that is the one that it gets a certificate for.
+pub async fn ask(
+    layout: &Layout,
+    cluster: &Cluster,
+    door: SocketAddr,
+    signing_request: Option<String>,
+) -> Result<Answer> {
+    let asked = async {
+        let config = identity(layout, &cluster.node_names()[0]).client_config().map_err(io::Error::other)?;
+        let socket = if door.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if let Some(address) = cluster.address {
+            socket.bind(SocketAddr::new(address, 0))?;
+        }
+        let name = "kubernetes".try_into().expect("a name");
+        let mut stream = TlsConnector::from(Arc::new(config)).connect(name, socket.connect(door).await?).await?;
+        say(&mut stream, &Question { signing_request }).await?;
+        hear::<std::result::Result<Answer, String>>(&mut stream).await?.map_err(io::Error::other)
+    };
+    in_time(&format!("ask {door} for certificates"), PATIENCE, asked).await
+}
+
+/// A server's side. Returns only if the door fails.
+pub async fn serve(layout: &Layout, cluster: &Cluster) -> io::Result<()> {
+    let config = identity(layout, "apiserver").server_config(ClientAuth::Required).map_err(io::Error::other)?;
+    let acceptor = &TlsAcceptor::from(Arc::new(config));
+    let is_v6 = cluster.address.is_some_and(|address| address.is_ipv6());
+    let any = if is_v6 { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { IpAddr::from(Ipv4Addr::UNSPECIFIED) };
+    let listener = TcpListener::bind((any, cluster.ports().certificates)).await?;
+    let callers = futures::stream::poll_fn(|context| listener.poll_accept(context).map(io::Result::ok));
+    let served = callers.for_each_concurrent(AT_ONCE, |(stream, peer)| async move {
+        if let Err(error) = in_time("answer", PATIENCE, converse(layout, acceptor, stream)).await {
+            tracing::debug!(%peer, %error, "a caller for certificates went away");
+        }
+    });
+    served.await;
+    Err(io::Error::other("it accepts no more connections"))
+}
+
+async fn converse(layout: &Layout, acceptor: &TlsAcceptor, stream: TcpStream) -> io::Result<()> {
+    let peer = stream.peer_addr()?.ip().to_canonical();
+    let mut stream = acceptor.accept(stream).await?;
+    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| Identity::of_certificate(chain.first()?));
+    let question = hear(&mut stream).await?;
+    let answer = answer(layout, &shown.unwrap_or_default(), peer, question).await;
+    say(&mut stream, &answer.map_err(|error| error.to_string())).await
+}
+
+async fn answer(layout: &Layout, caller: &Identity, peer: IpAddr, question: Question) -> Result<Answer> {
+    let node = caller.common_name.strip_prefix("system:node:").filter(|_| caller.organizations == ["system:nodes"]);
+    let node = node.ok_or_else(|| Error::new(format!("{} is no node", caller.common_name)))?;
+    let mut certificate = None;
+    if let Some(request) = question.signing_request {
+        let known = api::client(layout)?.all::<Node>().find(node).await;
+        if known.map_err(|error| Error::tried("find the node", error))?.is_none() {
+            return Err(Error::new(format!("the cluster has no node {node}")).hint("join again with a new token"));
+        }
+        certificate = Some(Authority::ensure(layout)?.sign(&request, &Subject::of_node(node, peer))?);
+        tracing::info!(node, %peer, "renewed a worker's certificate");
+    }
+    Ok(Answer { authorities: files::text(&layout.pki_file("ca", "crt"))?, certificate })
+}

@@ -1,0 +1,79 @@
+//! What a certificate says of itself.
+
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use x509_parser::prelude::{GeneralName, Pem};
+
+use crate::error::{Error, Result};
+use crate::layout::Layout;
+
+#[derive(Clone, Debug, Default)]
+pub struct Certificate {
+    /// Common names. No two CAs of a cluster have the same.
+    pub name: String,
+    pub issuer: String,
+    pub addresses: Vec<IpAddr>,
+    pub begins: Timestamp,
+    pub ends: Timestamp,
+}
+
+impl Certificate {
+    /// All that can be read of a text in PEM.
+    pub fn all(pem: &str) -> Vec<Self> {
+        Pem::iter_from_buffer(pem.as_bytes()).map_while(|block| Self::of(&block.ok()?)).collect()
+    }
+
+    /// The first in `<name>.crt`. Of the CAs that is the one that signs.
+    pub fn read(layout: &Layout, name: &str) -> Result<Self> {
+        let file = layout.pki_file(name, "crt");
+        let first = Self::all(&crate::files::text(&file)?).into_iter().next();
+        first
+            .ok_or_else(|| Error::new(format!("{} holds no certificate", file.display())).hint("take it from a backup"))
+    }
+
+    fn of(block: &Pem) -> Option<Self> {
+        let certificate = block.parse_x509().ok()?;
+        let [name, issuer] = [certificate.subject(), certificate.issuer()].map(|name| {
+            name.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned()
+        });
+        let names = certificate.subject_alternative_name().ok()?;
+        let addresses = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match *name {
+            GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d])),
+            GeneralName::IPAddress(bytes) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+            _ => None,
+        });
+        Some(Self {
+            name,
+            issuer,
+            addresses: addresses.collect(),
+            begins: Timestamp::from_second(certificate.validity().not_before.timestamp()).ok()?,
+            ends: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
+        })
+    }
+
+    /// After half of its life, so that a machine may be off for months.
+    pub fn renewal(&self) -> Timestamp {
+        self.begins + self.ends.duration_since(self.begins) / 2
+    }
+
+    /// Whether it need not be replaced. One that has not begun was made while the clock was wrong.
+    pub fn is_fresh(&self, signer: &Certificate, now: Timestamp) -> bool {
+        self.issuer == signer.name && (self.begins..self.renewal()).contains(&now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_fresh_in_the_first_half_of_its_life_and_under_its_own_ca() {
+        let at = |second| Timestamp::from_second(second).expect("a time");
+        let ca = |name: &str| Certificate { name: name.to_owned(), ..Certificate::default() };
+        let certificate = Certificate { issuer: "old".to_owned(), begins: at(100), ends: at(200), ..ca("leaf") };
+        let fresh = [99, 100, 149, 150, 999].map(|now| certificate.is_fresh(&ca("old"), at(now)));
+        assert_eq!(fresh, [false, true, true, false, false]);
+        assert!(!certificate.is_fresh(&ca("new"), at(100)));
+    }
+}

@@ -1,0 +1,162 @@
+//! The programs from before an upgrade, which a package manager has removed by the time that anybody asks for them.
+//!
+//! `programs/current` has hard links to those that last came up well, which costs nothing. Where no link can be made, or the version
+//! made none, they are copied from the running processes. `programs/previous` is what `--back` runs.
+
+use std::path::{Path, PathBuf};
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::layout::{COMPONENTS, Layout, program};
+use crate::plan::{self, Facts};
+use crate::supervisor::{self, Record};
+use crate::{backup, files};
+
+/// Files in `previous`. The first: an upgrade has begun and not ended well, so what runs is nothing to go back to.
+const UNDER_WAY: &str = "under-way";
+const RETURNED: &str = "returned";
+const FORMATS: &str = "formats";
+const BACKUP: &str = "cluster.backup";
+
+fn place(layout: &Layout, name: &str) -> PathBuf {
+    layout.state().join("programs").join(name)
+}
+
+fn previous(layout: &Layout, file: &str) -> PathBuf {
+    place(layout, "previous").join(file)
+}
+
+/// Those that are to run, by their names.
+fn programs(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
+    let components = COMPONENTS.into_iter().map(|name| (name, program(&cluster.binaries, name)));
+    components.chain(std::env::current_exe().map(|this| ("keelson", this))).collect()
+}
+
+/// Of all that is stored here. A version raises one with its first write that an older one could not read.
+fn formats(layout: &Layout, cluster: &Cluster) -> String {
+    let of =
+        |file: &Path| serde_json::from_slice::<serde_json::Value>(&std::fs::read(file).ok()?).ok()?["format"].as_u64();
+    let store = cluster.member_names().iter().filter_map(|name| of(&layout.store(name).join("member.json"))).max();
+    format!("configuration {}, store {}", cluster.format, store.unwrap_or(0))
+}
+
+/// After an `up` that ended well.
+pub fn remember(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    if returned_to(layout).is_some() {
+        return Ok(());
+    }
+    let current = place(layout, "current");
+    files::remove(&current)?;
+    for (name, file) in programs(cluster) {
+        // Fails on another file system or a full one.
+        let _ = std::fs::create_dir_all(&current)
+            .and_then(|()| std::fs::hard_link(file.canonicalize()?, current.join(name)));
+    }
+    files::remove(&previous(layout, UNDER_WAY))
+}
+
+/// Before any process is replaced. Does nothing if the programs are those that ran.
+pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
+    if previous(layout, UNDER_WAY).exists() {
+        return Ok(());
+    }
+    let processes = plan::processes(cluster, layout, facts);
+    let running = |name: &str| match name {
+        "keelson" => Record::of_running(layout, supervisor::NAME),
+        _ => processes.iter().filter(|it| it.is(name)).find_map(|it| Record::of_running(layout, &it.name)),
+    };
+    let (mut old, mut is_changed) = (Vec::new(), false);
+    for (name, new) in programs(cluster) {
+        let link = place(layout, "current").join(name);
+        let (file, stamp) = match running(name) {
+            _ if link.exists() => (link.clone(), files::stamp(&link)),
+            Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.program),
+            None if name == "keelson" => return Ok(()),
+            None if name == "cni-bridge" => (layout.state().join("cni/bin").join(name), files::stamp(&new)),
+            // One that does not run on this machine only has to be there.
+            None => (new.clone(), files::stamp(&new)),
+        };
+        is_changed |= stamp != files::stamp(&new);
+        old.push((name, file));
+    }
+    if !is_changed {
+        return Ok(());
+    }
+    let (draft, kept) = (place(layout, "draft"), place(layout, "previous"));
+    files::remove(&draft)?;
+    files::directory(&draft, 0o700)?;
+    for (name, file) in old {
+        std::fs::hard_link(&file, draft.join(name)).or_else(|_| files::copy(&file, &draft.join(name), 0o755))?;
+    }
+    if running("raftstore").is_some() {
+        match backup::take(layout, None).await {
+            Ok(taken) => files::copy(&taken.file, &draft.join(BACKUP), 0o600)?,
+            // The new version may be what mends the store.
+            Err(error) => println!("Going on without a backup: {error}"),
+        }
+    }
+    files::write(&draft.join(FORMATS), formats(layout, cluster).as_bytes(), 0o644)?;
+    files::write(&draft.join(UNDER_WAY), b"", 0o644)?;
+    files::remove(&kept)?;
+    files::rename(&draft, &kept)?;
+    println!("The programs are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
+    files::sync(&place(layout, ""))
+}
+
+/// The old `keelson`, if the machine has gone back to it.
+pub fn returned_to(layout: &Layout) -> Option<PathBuf> {
+    previous(layout, RETURNED).exists().then(|| previous(layout, "keelson"))
+}
+
+pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let Ok(then) = files::text(&previous(layout, FORMATS)) else {
+        return Err(Error::new("this machine has kept no earlier programs")
+            .hint("install the version that you want, and type `keelson upgrade`"));
+    };
+    let now = formats(layout, cluster);
+    if now != then {
+        return Err(Error::new(format!(
+            "the old programs cannot read what is stored: its formats were {then} and are {now}"
+        ))
+        .hint(format!(
+            "install the old version and restore {}; what was written since is lost",
+            previous(layout, BACKUP).display()
+        )));
+    }
+    [UNDER_WAY, RETURNED].iter().try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
+}
+
+pub fn leave(layout: &Layout) -> Result<()> {
+    files::remove(&previous(layout, RETURNED))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Network;
+
+    #[tokio::test]
+    async fn the_last_good_programs_are_kept_until_the_format_changes() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
+        let facts = Facts { host_address: [192, 0, 2, 1].into(), containerd: "containerd".into() };
+        let write = |path: PathBuf, text: &str| files::write(&path, text.as_bytes(), 0o644);
+        let install = |version| COMPONENTS.iter().try_for_each(|name| write(cluster.binaries.join(name), version));
+        install("good")?;
+        remember(&layout, &cluster)?;
+        assert!(go_back(&layout, &cluster).is_err());
+        write(place(&layout, "current").join("keelson"), "good")?;
+        for version in ["broken", "broken too"] {
+            install(version)?;
+            keep_old(&layout, &cluster, &facts).await?;
+            assert_eq!(files::text(&previous(&layout, "apiserver"))?, "good");
+        }
+        go_back(&layout, &cluster)?;
+        leave(&layout)?;
+        write(layout.store("member-1").join("member.json"), r#"{"format":5}"#)?;
+        assert!(go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("store 5")));
+        assert_eq!(returned_to(&layout), None);
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! New programs under a cluster that runs, and the way back.
+//!
+//! Every `up` looks whether the programs are others than those that ran. Then it keeps the old ones with a backup ([`kept`]) and
+//! replaces one process after the other ([`rolling`]). What is left to do is read from the processes themselves, so an upgrade that
+//! was cut short goes on with the next `up`.
+
+mod kept;
+mod rolling;
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::layout::Layout;
+use crate::{files, machine, supervisor};
+
+pub use kept::{keep_old, remember, returned_to};
+pub use rolling::{outdated, roll};
+
+/// After `--back`, an `up` is the old version's business, also at the next start of the machine. Returns if it is not.
+pub fn hand_over(layout: &Layout, arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
+    let Some(keelson) = returned_to(layout).filter(|keelson| !is_this(keelson)) else { return Ok(()) };
+    println!("This machine runs the programs from before its last upgrade, until `keelson upgrade`.\n");
+    Err(Error::file("run", &keelson, Command::new(&keelson).args(arguments).exec()))
+}
+
+fn is_this(program: &std::path::Path) -> bool {
+    std::env::current_exe().ok() == program.canonicalize().ok()
+}
+
+/// What `keelson upgrade` does before it is an `up`.
+pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
+    machine::need_root()?;
+    let cluster = Cluster::demand(layout)?;
+    let alone = files::lock(&layout.configuration())?;
+    if !back {
+        return kept::leave(layout);
+    }
+    kept::go_back(layout, &cluster)?;
+    supervisor::end(layout).await;
+    drop(alone);
+    hand_over(layout, ["up".into(), "--root".into(), layout.root().into()])
+}

@@ -1,0 +1,137 @@
+//! One process after the other is ended, started by the supervisor from its new program, and seen to be well. Containers belong to
+//! none of them and go on.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::{Duration, Instant};
+
+use nix::sched::{CloneFlags, setns};
+
+use crate::api;
+use crate::cluster::Cluster;
+use crate::error::{Error, Result, in_time};
+use crate::layout::Layout;
+use crate::plan::{self, Facts, ProcessSpec, Stage};
+use crate::progress::Progress;
+use crate::store::{Access, Endpoints};
+use crate::supervisor::{self, Record};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const ANSWER: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(50);
+/// A new program that has ended so often will not do better.
+const ATTEMPTS: u32 = 4;
+
+/// Processes that run another program than they should, in the order of their start: servers before their clients.
+pub fn outdated(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Vec<ProcessSpec> {
+    let mut processes = plan::processes(cluster, layout, facts);
+    let is_old =
+        |it: &ProcessSpec| Record::of_running(layout, &it.name).is_some_and(|record| !record.runs(&it.program));
+    let any = processes.iter().any(is_old);
+    // The one at which an earlier attempt stopped has to be well before others follow it.
+    processes.retain(|it| is_old(it) || any && keeps_ending(layout, it));
+    processes
+}
+
+fn keeps_ending(layout: &Layout, process: &ProcessSpec) -> bool {
+    Record::read(layout, &process.name)
+        .is_some_and(|record| record.runs(&process.program) && record.restarts >= ATTEMPTS)
+}
+
+/// Stops at the first that does not come back.
+pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) -> Result<()> {
+    let mut progress = Progress::new(u32::try_from(outdated.len()).unwrap_or(u32::MAX));
+    for process in outdated {
+        print!("  ");
+        progress.step(&format!("Replacing {}", process.name), replace(layout, cluster, process)).await?;
+    }
+    Ok(())
+}
+
+async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
+    let started = Instant::now();
+    while process.stage == Stage::Store && is_needed(layout, process).await.unwrap_or(false) {
+        if started.elapsed() > ANSWER * 3 {
+            return Err(Error::new("without this member the store would have no quorum").hint(
+                "bring back or remove the servers that are away (`keelson store status`), then `keelson upgrade`",
+            ));
+        }
+        tokio::time::sleep(PAUSE * 10).await;
+    }
+    supervisor::end_if_outdated(layout, process).await;
+    loop {
+        let Err(why) = in_time("reach it", ANSWER, is_well(layout, cluster, process)).await else { return Ok(()) };
+        if keeps_ending(layout, process) || started.elapsed() > LIMIT {
+            let log = layout.log(&process.name);
+            return Err(Error::new(format!("the new {} does not come up: {why}", process.name)).hint(format!(
+                "look into {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
+                log.display()
+            )));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn is_needed(layout: &Layout, process: &ProcessSpec) -> Result<bool> {
+    let access = Access::new(layout, Endpoints::default())?;
+    let mut voters = in_time("list the members", ANSWER, access.members_now()).await?;
+    voters.retain(|member| !member.is_learner);
+    let others = voters.iter().filter(|member| member.name != process.owner());
+    let asked = others.filter_map(|member| member.client_ur_ls.first()).map(|url| access.status(url));
+    let answers = futures::future::join_all(asked).await;
+    Ok(costs_the_quorum(voters.len(), answers.iter().flatten().filter(|status| status.leader != 0).count()))
+}
+
+/// With fewer than three voters no moment is better than this one.
+fn costs_the_quorum(voters: usize, others_well: usize) -> bool {
+    voters >= 3 && others_well <= voters / 2
+}
+
+async fn is_well(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
+    let record = Record::of_running(layout, &process.name).filter(|record| record.runs(&process.program));
+    let pid = record.ok_or_else(|| Error::new("it does not run"))?.pid;
+    let ports = cluster.ports();
+    let listens = |port: u16| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(drop);
+    let seen = match process.kind() {
+        "raftstore" => {
+            let before = cluster.member_names().iter().take_while(|name| *name != process.owner()).count();
+            is_ready(pid, ports.store_health + u16::try_from(before).expect("there are five at most"))
+        }
+        "apiserver" => api::nodes(&api::client(layout)?).await.map(|_| listens(ports.api_grpc))?,
+        "controllers" => listens(ports.controllers),
+        "scheduler" => listens(ports.scheduler),
+        "containerd" => std::os::unix::net::UnixStream::connect(layout.containerd_socket(process.owner())).map(drop),
+        "nodeproxy" => is_ready(pid, ports.proxy_health),
+        _ => is_ready(pid, ports.node_health),
+    };
+    seen.map_err(|error| Error::new(error.to_string()))
+}
+
+/// Asks `/readyz` in the network of a process, from a thread that is not needed afterwards.
+fn is_ready(pid: i32, port: u16) -> std::io::Result<()> {
+    let asking = std::thread::spawn(move || {
+        setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
+        stream.set_read_timeout(Some(ANSWER))?;
+        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
+        let mut status = [0; "HTTP/1.0 200".len()];
+        stream.read_exact(&mut status)?;
+        if status.ends_with(b"200") { Ok(()) } else { Err(std::io::Error::other("it is not ready")) }
+    });
+    asking.join().expect("nothing in there panics")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_waits_while_the_others_are_no_quorum() {
+        for (voters, others_well, waits) in
+            [(1, 0, false), (2, 1, false), (3, 2, false), (3, 1, true), (4, 2, true), (5, 3, false)]
+        {
+            assert_eq!(costs_the_quorum(voters, others_well), waits, "{others_well} of {voters}");
+        }
+    }
+}
