@@ -38,12 +38,24 @@ impl ResourceType {
     }
 }
 
+/// What is served, as far as the API server knows.
+pub struct Survey {
+    pub types: Vec<ResourceType>,
+    /// Each `group/version` whose extension server does not say at present what it serves.
+    pub stale: Vec<String>,
+}
+
 /// Asks for every kind that is served now, each once, in its preferred version.
 pub async fn discover(client: &Client) -> Result<Vec<ResourceType>, Error> {
+    Ok(survey(client).await?.types)
+}
+
+/// The same for those who must not overlook a kind.
+pub async fn survey(client: &Client) -> Result<Survey, Error> {
     let everything = Resource::new("", "", "");
     let document = client.dynamic(&everything, "").get("").await?;
     serde_json::from_value::<Document>(document)
-        .map(resource_types)
+        .map(|document| Survey { stale: stale(&document), types: resource_types(document) })
         .map_err(|error| Error::Decode { what: "the discovery document", message: error.to_string() })
 }
 
@@ -69,6 +81,8 @@ struct GroupMetadata {
 
 #[derive(Deserialize)]
 struct Version {
+    #[serde(default)]
+    freshness: String,
     version: String,
     #[serde(default)]
     resources: Vec<Served>,
@@ -90,6 +104,15 @@ struct Served {
 struct ResponseKind {
     #[serde(default)]
     kind: String,
+}
+
+fn stale(document: &Document) -> Vec<String> {
+    let mut stale = Vec::new();
+    for group in &document.items {
+        let versions = group.versions.iter().filter(|version| version.freshness == "Stale");
+        stale.extend(versions.map(|version| format!("{}/{}", group.metadata.name, version.version)));
+    }
+    stale
 }
 
 fn resource_types(document: Document) -> Vec<ResourceType> {

@@ -1,6 +1,7 @@
 //! What is measured, group by group.
 
 mod api;
+mod custom;
 mod network;
 mod pods;
 mod schedule;
@@ -60,6 +61,15 @@ pub async fn measure(cluster: &Cluster, seconds: u64, only: &[String]) -> Result
     }
     if wanted("list") {
         api::list(&server, &mut table).await?;
+    }
+    // These leave much behind, so they run only if named.
+    for group in only {
+        match group.as_str() {
+            "rules" => custom::rules(&server, seconds, &mut table).await?,
+            "objects" => custom::objects(cluster, &server, seconds, &mut table).await?,
+            "definitions" => custom::definitions(cluster, &server, seconds, &mut table).await?,
+            _ => {}
+        }
     }
     // It takes servers to compare with, which the others do without.
     if only.iter().any(|name| name == "network") {

@@ -1,5 +1,6 @@
-//! AdmissionRequest: what webhooks and policies learn of a request, beside the objects.
+//! AdmissionRequest: what webhooks and policies learn of a request.
 
+use keelson_objects::{meta, status::StatusError};
 use serde_json::{Value, json};
 
 use crate::pipeline::Attributes;
@@ -48,4 +49,27 @@ pub fn admission_request(attributes: &Attributes<'_>, kind: &Kind) -> Value {
         }
     }
     request
+}
+
+/// What a subresource shows of one version of a resource, as another version has it. Null stays null.
+pub async fn converted(mut object: Value, from: &Kind, to: &Kind, subresource: &str) -> Result<Value, StatusError> {
+    if object.is_object() && from.shown_at(subresource) != to.shown_at(subresource) {
+        relabel(&mut object, from, subresource);
+        object = match (to.converter(), from.translation, to.translation) {
+            (Some(converter), ..) => converter.convert_one(object, &to.api_version()).await?,
+            (_, Some(translation), _) => (translation.to_stored)(object),
+            (_, _, Some(translation)) => (translation.from_stored)(object),
+            _ => object,
+        };
+    }
+    relabel(&mut object, to, subresource);
+    Ok(object)
+}
+
+fn relabel(object: &mut Value, kind: &Kind, subresource: &str) {
+    let (group, version, name) = kind.shown_at(subresource);
+    if let Some(members) = object.as_object_mut() {
+        members.insert("apiVersion".to_owned(), meta::join_api_version(group, version).into());
+        members.insert("kind".to_owned(), name.into());
+    }
 }

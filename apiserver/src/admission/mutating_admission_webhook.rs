@@ -6,9 +6,10 @@ use async_trait::async_trait;
 use keelson_objects::{patch, status::StatusError};
 use serde_json::Value;
 
+use super::asked::converted;
 use super::matching::is_configuration;
 use super::seen::holds;
-use super::webhooks::{Failure, Hook, Hooks, Verdict, call, relabel};
+use super::webhooks::{Failure, Hook, Hooks, Verdict, call};
 use crate::cluster::Cluster;
 use crate::pipeline::{Attributes, Operation, Plugin, conform};
 use crate::registry::Kind;
@@ -65,14 +66,14 @@ async fn ask(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, left: Du
         Ok(answer) => match answer.verdict {
             Verdict::Allowed => Ok(false),
             Verdict::Denied(error) => Err(error),
-            Verdict::Changed(patch) => change(hook, attributes, kind, &patch),
+            Verdict::Changed(patch) => change(hook, attributes, kind, &patch).await,
         },
         Err(Failure::Refused(error)) => Err(error),
         Err(Failure::Unanswered(why)) => hook.unanswered(&why).map(|()| false),
     }
 }
 
-fn change(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, patch: &[u8]) -> Result<bool, StatusError> {
+async fn change(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, patch: &[u8]) -> Result<bool, StatusError> {
     let operations: Value = match serde_json::from_slice(patch) {
         Ok(operations @ Value::Array(_)) => operations,
         Ok(Value::Null) => return Ok(false),
@@ -93,10 +94,10 @@ fn change(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, patch: &[u8
             hook.name
         )));
     }
-    let mut changed = attributes.object.clone();
-    relabel(&mut changed, kind, attributes.subresource);
+    let mut changed = converted(attributes.object.clone(), attributes.kind, kind, attributes.subresource).await?;
     patch::json_patch(&mut changed, &operations).map_err(StatusError::internal)?;
-    relabel(&mut changed, attributes.kind, attributes.subresource);
+    conform(kind, attributes.subresource, &mut changed).map_err(StatusError::internal)?;
+    let mut changed = converted(changed, kind, attributes.kind, attributes.subresource).await?;
     conform(attributes.kind, attributes.subresource, &mut changed)
         .map_err(|error| StatusError::internal(error.to_string()))?;
     let is_other = changed != *attributes.object;

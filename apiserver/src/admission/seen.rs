@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
-use super::asked::admission_request;
+use super::asked::{admission_request, converted};
 use super::forbidden;
-use super::webhooks::relabel;
+
 use crate::expressions::{Asker, Input, MatchConditions};
 use crate::pipeline::Attributes;
 use crate::registry::Kind;
@@ -36,14 +36,6 @@ pub struct Asked<'a> {
 
 impl<'a> Asked<'a> {
     pub async fn new(attributes: &'a Attributes<'_>, kind: &Kind) -> Result<Asked<'a>, StatusError> {
-        let shown = |object: &'a Value| {
-            if std::ptr::eq(kind, &**attributes.kind) || object.is_null() {
-                return Cow::Borrowed(object);
-            }
-            let mut object = object.clone();
-            relabel(&mut object, kind, attributes.subresource);
-            Cow::Owned(object)
-        };
         let namespace = match attributes.namespace {
             "" => Value::Null,
             name => {
@@ -60,8 +52,8 @@ impl<'a> Asked<'a> {
             ..keelson_cel::Resource::default()
         };
         Ok(Asked {
-            object: shown(attributes.object),
-            old_object: shown(attributes.old_object.unwrap_or(&Value::Null)),
+            object: shown(attributes.object, attributes, kind).await?,
+            old_object: shown(attributes.old_object.unwrap_or(&Value::Null), attributes, kind).await?,
             request: admission_request(attributes, kind),
             namespace,
             asker: Asker::new(attributes.cluster, attributes.user, resource),
@@ -78,4 +70,11 @@ impl<'a> Asked<'a> {
             authorizer: Some(&self.asker),
         }
     }
+}
+
+async fn shown<'a>(object: &'a Value, attributes: &Attributes<'_>, kind: &Kind) -> Result<Cow<'a, Value>, StatusError> {
+    if kind.index == attributes.kind.index {
+        return Ok(Cow::Borrowed(object));
+    }
+    converted(object.clone(), attributes.kind, kind, attributes.subresource).await.map(Cow::Owned)
 }

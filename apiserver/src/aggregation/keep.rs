@@ -1,23 +1,26 @@
 //! What goes on beside requests: APIServices for this server's own versions, and a look at the other servers.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::select_all, stream::FuturesUnordered};
 use keelson_objects::{status::StatusError, time};
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::{sync::watch::Receiver, time::Instant};
 
 use super::facts::{Verdict, known};
-use super::remote::Remote;
-use super::{GROUP, RESOURCE, available, local, trust};
+use super::remote::{Remote, Remotes};
+use super::{GROUP, RESOURCE, available, describe, local, trust};
 use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
-use crate::registry::Verb;
+use crate::registry::{Extension, Verb};
 use crate::request::Request;
 
 /// Upstream's interval: a server may stop to answer without a change in the cluster.
 const ASK_EVERY: Duration = Duration::from_secs(30);
+/// One that does not answer is mostly about to.
+const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// Between two looks at what has changed.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Servers that are asked at once.
@@ -25,13 +28,23 @@ const AT_ONCE: usize = 16;
 
 /// Runs until the future is dropped.
 pub async fn keep(cluster: &Cluster) {
-    let kinds = [(GROUP, RESOURCE), ("", "services"), ("discovery.k8s.io", "endpointslices")];
-    let kinds = kinds.map(|(group, resource)| cluster.registry().find_resource(group, resource));
-    // The kinds that are served come first, then the objects of these.
-    let mut changes = vec![cluster.registry().changes()];
-    changes.extend(kinds.iter().flatten().map(|kind| cluster.cache().changes(kind)));
-    // When each was asked, and what was known then.
-    let mut asked: HashMap<String, (Instant, Option<Verdict>)> = HashMap::new();
+    tokio::join!(keep_others(cluster), keep_own(cluster));
+}
+
+fn changes_of(cluster: &Cluster, resources: &[(&str, &str)]) -> Vec<Receiver<u64>> {
+    let kinds = resources.iter().filter_map(|(group, resource)| cluster.registry().find_resource(group, resource));
+    kinds.map(|kind| cluster.cache().changes(&kind)).collect()
+}
+
+async fn next_change(changes: &mut [Receiver<u64>], at_most: Duration) {
+    tokio::time::sleep(PAUSE).await;
+    let _ =
+        tokio::time::timeout(at_most, select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())))).await;
+}
+
+async fn keep_own(cluster: &Cluster) {
+    let mut changes = changes_of(cluster, &[(GROUP, RESOURCE)]);
+    changes.push(cluster.registry().changes());
     loop {
         if let Err(error) = local::list(cluster).await {
             tracing::warn!(%error, "the versions of this API server are not listed yet");
@@ -39,32 +52,75 @@ pub async fn keep(cluster: &Cluster) {
         if let Err(error) = trust::publish(cluster).await {
             tracing::warn!(%error, "extension API servers cannot learn yet whom to believe");
         }
-        let remotes = remotes(cluster);
-        asked.retain(|name, _| remotes.iter().any(|remote| remote.name == *name));
-        let due = remotes.iter().filter(|remote| {
-            let last = asked.get(&remote.name);
-            last.is_none_or(|(since, before)| since.elapsed() >= ASK_EVERY || *before != known(cluster, remote))
-        });
-        let verdicts = stream::iter(due).map(|remote| async move {
-            let before = known(cluster, remote);
-            let verdict = available::verdict(cluster, remote).await;
-            if let Err(error) = tell(cluster, &remote.name, &verdict).await {
-                tracing::warn!(%error, name = %remote.name, "whether an extension API server answers is not told");
-            }
-            (remote.name.clone(), (Instant::now(), before))
-        });
-        asked.extend(verdicts.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await);
-        tokio::time::sleep(PAUSE).await;
-        // Without other servers only the list of the own versions is looked after.
-        let watched = if remotes.is_empty() { 2 } else { changes.len() };
-        let changed = changes.iter_mut().take(watched).map(|changes| Box::pin(changes.changed()));
-        let _ = tokio::time::timeout(ASK_EVERY, futures::future::select_all(changed)).await;
+        next_change(&mut changes, ASK_EVERY).await;
     }
 }
 
-fn remotes(cluster: &Cluster) -> Vec<Remote> {
-    let services = cluster.snapshot(GROUP, RESOURCE);
-    services.iter().flat_map(|services| services.iter()).filter_map(|entry| Remote::of(&entry.value().ok()?)).collect()
+/// Another server, between two looks at it.
+struct Other {
+    extension: Arc<Extension>,
+    /// Its APIService at the last look, and what the cluster's data said then.
+    seen: Option<(Arc<Remote>, Option<Verdict>)>,
+    /// None: it is being looked at.
+    next: Option<Instant>,
+}
+
+/// A server that keeps its look waiting holds up no other's.
+async fn keep_others(cluster: &Cluster) {
+    let mut changes =
+        changes_of(cluster, &[(GROUP, RESOURCE), ("", "services"), ("discovery.k8s.io", "endpointslices")]);
+    let registered = Remotes::default();
+    let mut others: BTreeMap<String, Other> = BTreeMap::new();
+    let mut looks = FuturesUnordered::new();
+    loop {
+        let mut last = std::mem::take(&mut others);
+        for remote in registered.all(cluster) {
+            let now = Instant::now();
+            let new = || Other { extension: Arc::new(describe::silent(&remote)), seen: None, next: Some(now) };
+            let mut other = last.remove(&remote.name).unwrap_or_else(new);
+            let seen = Some((remote.clone(), known(cluster, &remote)));
+            if looks.len() < AT_ONCE && other.next.is_some_and(|next| next <= now || other.seen != seen) {
+                (other.seen, other.next) = (seen, None);
+                looks.push(look(cluster, remote.clone()));
+            }
+            others.insert(remote.name.clone(), other);
+        }
+        publish(cluster, &others);
+        // Without other servers, Services are of no interest.
+        let (watched, at_most) = if others.is_empty() { (1, ASK_EVERY) } else { (changes.len(), ASK_AGAIN) };
+        let (name, verdict, extension) = tokio::select! {
+            Some(found) = looks.next() => found,
+            () = next_change(&mut changes[..watched], at_most) => continue,
+        };
+        let Some(other) = others.get_mut(&name) else { continue };
+        other.next = Some(Instant::now() + if extension.is_current { ASK_EVERY } else { ASK_AGAIN });
+        other.extension = Arc::new(extension);
+        // First, so that who has waited for the condition finds the kinds.
+        publish(cluster, &others);
+        if let Err(error) = tell(cluster, &name, &verdict).await {
+            tracing::warn!(%error, name, "whether an extension API server answers is not told");
+        }
+    }
+}
+
+fn publish(cluster: &Cluster, others: &BTreeMap<String, Other>) {
+    cluster.registry().extend(others.values().map(|other| other.extension.clone()).collect());
+}
+
+async fn look(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Extension) {
+    // API servers that see it differently answer each other's conditions, but not at full speed.
+    tokio::time::sleep(PAUSE).await;
+    let verdict = available::verdict(cluster, &remote).await;
+    let mut extension = describe::silent(&remote);
+    if verdict == Verdict::passed() {
+        match describe::describe(cluster, &remote).await {
+            Ok(described) => extension = described,
+            Err(error) => {
+                tracing::warn!(%error, name = remote.name, "an extension API server does not say what it serves")
+            }
+        }
+    }
+    (remote.name.clone(), verdict, extension)
 }
 
 /// Puts the verdict into the object's status, if it says something new.

@@ -15,6 +15,7 @@ const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 /// The order of groups in discovery: upstream's numbers.
 const PRIORITIES: &[(&str, i64)] = &[
     ("", 18_000),
+    (GROUP, 18_000),
     ("apps", 17_800),
     ("events.k8s.io", 17_750),
     ("authentication.k8s.io", 17_700),
@@ -40,8 +41,12 @@ const PRIORITIES: &[(&str, i64)] = &[
 /// Of custom groups, and of their versions.
 const CUSTOM: (i64, i64) = (1_000, 100);
 
-fn wanted(group: &str, version: &str) -> Value {
-    let known = PRIORITIES.iter().find(|(name, _)| *name == group).map(|(_, priority)| *priority);
+fn known(group: &str) -> Option<i64> {
+    PRIORITIES.iter().find(|(name, _)| *name == group).map(|(_, priority)| *priority)
+}
+
+/// Of a group that this server has itself, and of one of its versions: higher ones come first in discovery.
+pub fn priorities(group: &str, version: &str) -> (i64, i64) {
     let of_version = match (group, version) {
         ("", _) => 1,
         ("autoscaling", "v2") => 30,
@@ -50,10 +55,12 @@ fn wanted(group: &str, version: &str) -> Value {
         (_, version) if version.contains("beta") => 12,
         _ => 15,
     };
-    let (managed, (group_priority, version_priority)) = match known {
-        Some(priority) => ("onstart", (priority, of_version)),
-        None => ("true", CUSTOM),
-    };
+    known(group).map_or(CUSTOM, |priority| (priority, of_version))
+}
+
+fn wanted(group: &str, version: &str) -> Value {
+    let managed = if known(group).is_some() { "onstart" } else { "true" };
+    let (group_priority, version_priority) = priorities(group, version);
     let mut spec =
         json!({ "version": version, "groupPriorityMinimum": group_priority, "versionPriority": version_priority });
     if !group.is_empty() {
@@ -69,8 +76,8 @@ pub async fn list(cluster: &Cluster) -> Result<(), StatusError> {
     // Another server may have listed a custom version already that this one only begins to serve.
     cluster.kinds_settled().await;
     let kinds = cluster.registry().present();
-    // APIServices themselves are told of by the aggregator.
-    let served = kinds.iter().filter(|kind| kind.group != GROUP);
+    // APIServices themselves are told of by the aggregator. The name for metrics stays free, or metrics-server could not be installed.
+    let served = kinds.iter().filter(|kind| kind.group != GROUP && kind.group != "metrics.k8s.io");
     let served: BTreeMap<String, Value> =
         served.map(|kind| (format!("{}.{}", kind.version, kind.group), wanted(&kind.group, &kind.version))).collect();
     for (name, object) in &served {

@@ -15,6 +15,7 @@ use crate::reach::{Access, Client};
 const HTTPS: u16 = 443;
 
 /// One version of a group that another server answers for.
+#[derive(PartialEq)]
 pub struct Remote {
     /// The APIService's.
     pub name: String,

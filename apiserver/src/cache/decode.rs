@@ -12,7 +12,7 @@ use serde::{
 };
 use serde_json::{Map, Value, value::RawValue};
 
-use super::Entry;
+use super::{Entry, entry::Foreign};
 use crate::registry::Kind;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -85,9 +85,15 @@ pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<En
     }
     if let Some(form) = &kind.form {
         let mut object: Value = serde_json::from_slice(stored)?;
-        form.revive(&mut object);
+        let api_version = keelson_objects::meta::api_version(&object);
+        let is_foreign = form.converter.is_some() && api_version != kind.api_version();
+        let foreign =
+            is_foreign.then(|| Box::new(Foreign { api_version: api_version.to_owned(), ..Foreign::default() }));
+        if !is_foreign {
+            form.revive(&mut object);
+        }
         let Value::Object(members) = object else { return Err(Malformed::NoObject) };
-        return decode_json(kind, key, &opened(kind, members), revision);
+        return Ok(Entry { foreign, ..decode_json(kind, key, &opened(kind, members), revision)? });
     }
     decode_json(kind, key, stored, revision)
 }
@@ -116,7 +122,7 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
         let object: Value = serde_json::from_slice(stored)?;
         kind.selectable_fields.iter().map(|field| field.read(&object).into_boxed_str()).collect()
     };
-    Ok(Entry { key: key.into(), revision, json, version_at, labels: metadata.labels.into(), fields })
+    Ok(Entry { key: key.into(), revision, json, version_at, labels: metadata.labels.into(), fields, foreign: None })
 }
 
 /// Puts `"resourceVersion":"<revision>"` behind the brace that opens metadata.

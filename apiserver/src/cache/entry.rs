@@ -1,6 +1,7 @@
 //! One cached object: its bytes as clients get them, and the little that selectors ask for.
 
 use std::borrow::Borrow;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use keelson_objects::{selector::label::Labels, status::StatusError};
@@ -21,6 +22,17 @@ pub struct Entry {
     pub(super) labels: Box<[(Box<str>, Box<str>)]>,
     /// Values of the kind's selectable fields, in the kind's order.
     pub(super) fields: Box<[Box<str>]>,
+    /// With it, only the metadata in `json` is of the kind: see `converted.rs`.
+    pub(super) foreign: Option<Box<Foreign>>,
+}
+
+/// Of an object that is stored in another version than its kind's, and that only a webhook can convert.
+#[derive(Debug, Default)]
+pub(super) struct Foreign {
+    pub api_version: String,
+    pub converted: OnceLock<Arc<Entry>>,
+    /// Held by who has it converted.
+    pub turn: tokio::sync::Mutex<()>,
 }
 
 impl Entry {
@@ -69,6 +81,11 @@ impl Entry {
         json.freeze()
     }
 
+    /// What a webhook has made of it, if one had to and has.
+    pub(super) fn converted(&self) -> Option<&Arc<Entry>> {
+        self.foreign.as_ref()?.converted.get()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.json.len() + self.key.len() + 128
     }
@@ -82,7 +99,7 @@ impl Labels for Entry {
 
 /// An entry in the ordered set, which is ordered by key as the store is.
 #[derive(Clone)]
-pub(super) struct Slot(pub std::sync::Arc<Entry>);
+pub(super) struct Slot(pub Arc<Entry>);
 
 impl Borrow<str> for Slot {
     fn borrow(&self) -> &str {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keelson_objects::status::StatusError;
 
-use super::{Cache, Entry, Selection, Snapshot, decode::decode, entry::Slot, pages, token, token::Token};
+use super::{Cache, Entry, Selection, Snapshot, converted, decode::decode, entry::Slot, pages, token, token::Token};
 use crate::{
     query::Options,
     registry::Kind,
@@ -42,7 +42,9 @@ impl Listing {
 
     /// An item of the list in JSON, behind the brace that opens it: the list tells what it is of.
     pub fn item<'a>(&self, entry: &'a Entry) -> &'a [u8] {
-        &entry.json()[self.kind.opening.len()..]
+        // Upstream's custom objects say it themselves too, and clients rely on that.
+        let known = if self.kind.form.is_some() { 1 } else { self.kind.opening.len() };
+        &entry.json()[known..]
     }
 }
 
@@ -90,7 +92,17 @@ impl Cache {
             }
         };
         let start = token.as_ref().map(|token| token.start.as_str());
-        Ok(self.page(kind, selection, options.limit, start, &snapshot, revision))
+        if kind.converter().is_some() && !selection.is_everything() {
+            // Selectors speak of the converted objects.
+            let mut wide = selection.clone();
+            wide.widen();
+            let mut candidates: Vec<_> =
+                snapshot.range(&wide.namespace, start).filter(|entry| wide.matches(entry)).cloned().collect();
+            converted::all(kind, &mut candidates).await?;
+        }
+        let mut listing = self.page(kind, selection, options.limit, start, &snapshot, revision);
+        converted::all(kind, &mut listing.entries).await?;
+        Ok(listing)
     }
 
     /// The present snapshot and the revision that a list of it carries.

@@ -11,6 +11,7 @@
 
 mod changes;
 pub mod compaction;
+pub mod converted;
 mod decode;
 mod derived;
 mod entry;

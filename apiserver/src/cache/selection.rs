@@ -69,6 +69,14 @@ impl Selection {
         self.fields.is_empty() && self.labels.is_everything()
     }
 
+    /// Leaves only what an object's key tells, and answers the selection as it was.
+    pub(super) fn widen(&mut self) -> Selection {
+        let narrow = self.clone();
+        self.labels = label::Selector::everything();
+        self.fields.retain(|term| matches!(term.source, Source::Name | Source::Namespace));
+        narrow
+    }
+
     /// The one object that it can be, for a list that names it.
     pub fn single_key(&self, kind: &Kind) -> Option<String> {
         let name = self.fields.iter().find(|term| term.equal && matches!(term.source, Source::Name))?;
@@ -80,6 +88,7 @@ impl Selection {
 
     /// All but the namespace.
     pub fn matches(&self, entry: &Entry) -> bool {
+        let entry = entry.converted().map_or(entry, |converted| &**converted);
         let field_holds = |term: &FieldTerm| {
             let value = match term.source {
                 Source::Name => entry.name(),

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use super::{
-    Cache, Change, Entry, Event, Selection, Snapshot,
+    Cache, Change, Entry, Event, Selection, Snapshot, converted,
     event::{chunk, frame},
     kind_cache::{KindCache, TooOld},
     listeners::{Listener, Listening},
@@ -93,6 +93,8 @@ pub struct WatchStream {
     cache: Arc<Cache>,
     source: Arc<KindCache>,
     selection: Selection,
+    /// Where a webhook converts: what the client selects of the converted objects.
+    of_converted: Option<Selection>,
     /// Once a task waits for it.
     head: Option<channel::Receiver<u64>>,
     initial: Option<Initial>,
@@ -154,7 +156,7 @@ impl Cache {
         self: &Arc<Cache>,
         store: &Store,
         kind: &Arc<Kind>,
-        selection: Selection,
+        mut selection: Selection,
         options: &Options,
     ) -> Result<WatchStream, StatusError> {
         let place = self.place()?;
@@ -179,6 +181,7 @@ impl Cache {
             cache: self.clone(),
             head: None,
             source,
+            of_converted: kind.converter().map(|_| selection.widen()),
             selection,
             initial: None,
             cursor: 0,
@@ -236,6 +239,18 @@ impl WatchStream {
     /// The next items, at least one; None when the stream is over.
     pub async fn next(&mut self) -> Option<Vec<WatchItem>> {
         loop {
+            let items = self.next_cached().await?;
+            let Some(selection) = &self.of_converted else { return Some(items) };
+            match converted::items(&self.kind, selection, items).await {
+                Ok(items) if items.is_empty() => {}
+                Ok(items) => return Some(items),
+                Err(error) => self.fail(&error),
+            }
+        }
+    }
+
+    async fn next_cached(&mut self) -> Option<Vec<WatchItem>> {
+        loop {
             // Whatever the step does not see changes it from here on.
             let source = &self.source;
             self.head.get_or_insert_with(|| source.subscribe()).borrow_and_update();
@@ -254,7 +269,8 @@ impl WatchStream {
 
     /// From now on the listener is told when there may be something for [`step`](Self::step). None: not on this thread.
     pub fn listen(&self, listener: Rc<dyn Listener>) -> Option<Listening> {
-        self.source.listen(listener)
+        // A listener cannot wait for a webhook.
+        if self.of_converted.is_some() { None } else { self.source.listen(listener) }
     }
 
     /// What has come, without waiting for more.

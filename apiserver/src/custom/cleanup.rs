@@ -7,11 +7,11 @@ use futures::{StreamExt, stream};
 use keelson_objects::{meta, status::StatusError, time};
 use tokio::time::Instant;
 
-use super::{follow::Known, kinds};
+use super::{conversion, follow::Known, kinds};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::kinds::custom_resource_definition::{CLEANUP, set_condition};
-use crate::registry::{Kind, Verb};
+use crate::registry::{Form, Kind, Verb};
 use crate::request::Request;
 
 /// Deletes that are under way at once.
@@ -64,12 +64,14 @@ impl Cleanup {
         Ok(())
     }
 
-    /// A kind to reach the objects by. Where no version is served there may still be some.
+    /// The version in which the objects are stored, served or not: who converts them has often been removed by now.
     async fn kind(&self) -> Option<Arc<Kind>> {
-        if let Some(served) = self.known.kinds.first() {
+        if let Some(served) = self.known.kinds.iter().find(|kind| kind.form.as_ref().is_some_and(Form::is_stored)) {
             return Some(served.clone());
         }
-        let kind = kinds::of_storage(&self.known.definition, &self.known.source)?;
+        let Known { definition, source, .. } = &*self.known;
+        let mut kind = kinds::of_storage(definition, source)?;
+        conversion::connect(&self.cluster, definition, source, std::slice::from_mut(&mut kind));
         let kind = self.cluster.registry().number(kind);
         self.cluster.cache().add(self.cluster.store(), std::slice::from_ref(&kind)).await;
         // It is there for as long as it is used.

@@ -41,6 +41,7 @@ pub struct Spec {
 pub struct Conversion {
     /// `None` or `Webhook`.
     pub strategy: String,
+    pub webhook: serde_json::Value,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq, Hash)]

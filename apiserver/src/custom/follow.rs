@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, atomic::Ordering};
 
 use super::definition::Definition;
-use super::kinds;
+use super::{conversion, kinds};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::registry::{Kind, Source};
@@ -92,12 +92,18 @@ fn read(cluster: &Cluster, entry: &Entry, before: Option<&Known>) -> Known {
         return Known { revision, definition, source: before.source.clone(), kinds: before.kinds.clone() };
     }
     let source = Arc::new(Source::new(entry.json().clone(), definition.digest));
-    let kinds = kinds::of(&definition, &source).into_iter().map(|kind| cluster.registry().number(kind)).collect();
+    let mut kinds = kinds::of(&definition, &source);
+    conversion::connect(cluster, &definition, &source, &mut kinds);
+    let kinds = kinds.into_iter().map(|kind| cluster.registry().number(kind)).collect();
     Known { revision, definition, source, kinds }
 }
 
 /// Whether a kind has begun to go with this state of its definition.
 fn close(known: &Known) -> bool {
     let is_closing = known.definition.is("Terminating");
-    known.kinds.iter().any(|kind| kind.is_closing.swap(is_closing, Ordering::Relaxed) != is_closing)
+    let mut is_news = false;
+    for kind in &known.kinds {
+        is_news |= kind.is_closing.swap(is_closing, Ordering::Relaxed) != is_closing;
+    }
+    is_news
 }

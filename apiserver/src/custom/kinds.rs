@@ -15,10 +15,8 @@ pub fn of(definition: &Definition, source: &Arc<Source>) -> Vec<Kind> {
     if !definition.is_served() {
         return Vec::new();
     }
-    // Webhooks that convert are not called. Without them, fields that another version calls otherwise would be lost.
-    let is_converted = definition.spec.conversion.strategy == "Webhook";
-    let is_served = |version: &&Version| version.served && (version.storage || !is_converted);
-    let mut served: Vec<&Version> = definition.spec.versions.iter().filter(is_served).collect();
+
+    let mut served: Vec<&Version> = definition.spec.versions.iter().filter(|version| version.served).collect();
     served.sort_by(|left, right| versions::by_preference(&left.name, &right.name));
     served.into_iter().map(|version| kind(definition, version, source)).collect()
 }
@@ -29,7 +27,8 @@ pub fn of_storage(definition: &Definition, source: &Arc<Source>) -> Option<Kind>
     definition.is_served().then(|| kind(definition, version, source))
 }
 
-fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) -> Kind {
+/// One version, served or not.
+pub fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) -> Kind {
     let (group, names) = (&definition.spec.group, &definition.status.accepted_names);
     let texts = |list: &[String]| list.iter().cloned().map(Text::from).collect();
     let mut kind = Kind::new(group.clone(), version.name.clone(), names.kind.clone(), names.plural.clone());
@@ -154,13 +153,5 @@ mod tests {
         assert_eq!(v1.deprecation, None);
         let text = "example.com/v1beta1 Widget is deprecated; use example.com/v1 Widget";
         assert_eq!(v1beta1.deprecation.as_deref(), Some(text));
-    }
-
-    #[test]
-    fn what_a_webhook_would_convert_is_served_as_it_is_stored() {
-        let mut definition = widgets();
-        definition["spec"]["conversion"] = json!({"strategy": "Webhook"});
-        let versions: Vec<String> = kinds(definition, true).iter().map(Kind::api_version).collect();
-        assert_eq!(versions, ["example.com/v1"]);
     }
 }

@@ -4,6 +4,7 @@
 //! names ([`names`]) and cleans up ([`cleanup`]); their writes depend on what was read, so it does not matter who is first.
 
 mod cleanup;
+mod conversion;
 mod definition;
 mod embedded;
 mod follow;

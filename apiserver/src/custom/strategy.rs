@@ -42,7 +42,7 @@ impl Strategy for Instances {
         }
         self.check_scale_status(object, &mut errors);
         errors.extend(lists(schema, object, Some(old)));
-        self.ask_rules(schema, object, Some(old), errors)
+        self.ask_rules(context, schema, object, Some(old), errors)
     }
 
     fn warnings(&self, context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<String> {
@@ -53,9 +53,7 @@ impl Strategy for Instances {
         let mut new: Vec<String> = finalizers(object).into_iter().filter(|name| !known.contains(name)).collect();
         new.sort();
         let mut warnings: Vec<String> = new.iter().flat_map(|name| warnings_about_finalizer(name)).collect();
-        if let (Some(schema), Some(old)) = (schema(context), old) {
-            warnings.extend(self.rules.judge(schema, object, Some(old)).warnings);
-        }
+        warnings.append(&mut context.remarks.lock());
         warnings
     }
 }
@@ -83,17 +81,33 @@ impl Instances {
         self.check_scale_status(object, &mut errors);
         embedded::check(schema, object, &mut errors);
         errors.extend(lists(schema, object, old));
-        self.ask_rules(schema, object, old, errors)
+        self.ask_rules(context, schema, object, old, errors)
     }
 
     /// The rules are asked about what has the types that they were written for.
-    fn ask_rules(&self, schema: &Schema, object: &Value, old: Option<&Value>, errors: Errors) -> Vec<FieldError> {
+    fn ask_rules(
+        &self,
+        context: &Context<'_>,
+        schema: &Schema,
+        object: &Value,
+        old: Option<&Value>,
+        errors: Errors,
+    ) -> Vec<FieldError> {
         let mut errors = errors.into_vec();
         let is_misshapen = |error: &FieldError| {
-            matches!(error.kind, ErrorKind::Required | ErrorKind::TooLong | ErrorKind::TooMany | ErrorKind::TypeInvalid)
+            matches!(
+                error.kind,
+                ErrorKind::NotSupported
+                    | ErrorKind::Required
+                    | ErrorKind::TooLong
+                    | ErrorKind::TooMany
+                    | ErrorKind::TypeInvalid
+            )
         };
         if !errors.iter().any(is_misshapen) {
-            errors.extend(self.rules.judge(schema, object, old).errors);
+            let verdict = self.rules.judge(schema, object, old);
+            errors.extend(verdict.errors);
+            *context.remarks.lock() = verdict.warnings;
         } else if !self.rules.is_empty(schema) {
             let detail = "some validation rules were not checked because the object was invalid; correct the existing errors to \
                           complete validation";

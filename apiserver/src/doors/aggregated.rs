@@ -14,9 +14,9 @@ use crate::{
     user::User,
 };
 
-/// The group and the version that a path lies in.
+/// The group and the version that a path lies in, or whose schemas it asks for.
 pub(super) fn group_version(path: &str) -> Option<(&str, &str)> {
-    let rest = path.strip_prefix("/apis/")?;
+    let rest = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?;
     let (group, rest) = rest.split_once('/')?;
     let version = rest.split('/').next().filter(|version| !version.is_empty())?;
     Some((group, version))
@@ -41,6 +41,15 @@ pub(super) fn authorize(pipeline: &Pipeline, user: &User, http: &HttpRequest) ->
         (&Method::DELETE, true) => "deletecollection",
         _ => "",
     };
+    permit(pipeline, user, verb, &target)
+}
+
+pub(super) fn permit(
+    pipeline: &Pipeline,
+    user: &User,
+    verb: &str,
+    target: &path::ResourcePath<'_>,
+) -> Result<(), StatusError> {
     pipeline.permit(&Attributes {
         user,
         verb,

@@ -1,17 +1,20 @@
 //! What is served: `/api`, `/apis`, group versions, and the aggregated form. The documents of a set of kinds are made
 //! together.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
 
 use actix_web::{
     HttpRequest, HttpResponse,
     http::header::{self, HeaderValue},
 };
 use bytes::Bytes;
+use keelson_objects::versions::by_preference;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha512};
 
-use crate::registry::{Kind, Kinds, Verb};
+use crate::aggregation::priorities;
+use crate::registry::{Form, Kind, Kinds, Verb};
 
 struct Document {
     body: Bytes,
@@ -49,7 +52,7 @@ impl Discovery {
                 let items: Vec<Value> = groups
                     .iter()
                     .filter(|group| group.name.is_empty() == core)
-                    .map(|group| aggregated_group(kinds, group))
+                    .map(|group| aggregated_group(kinds, group, &|_| true))
                     .collect();
                 let list = json!({
                     "kind": "APIGroupDiscoveryList",
@@ -86,7 +89,12 @@ impl Discovery {
 
 /// Every group of the cluster in one aggregated document, the core group too: what components ask the gRPC door for.
 pub(super) fn everything(kinds: &Kinds) -> Bytes {
-    let items: Vec<Value> = groups(kinds).iter().map(|group| aggregated_group(kinds, group)).collect();
+    // Where a webhook converts they get the stored version, so that garbage and namespaces go without it.
+    let is_offered = |kind: &Kind| {
+        kind.converter().is_none()
+            || !kinds.other_versions(kind).any(|other| other.form.as_ref().is_some_and(Form::is_stored))
+    };
+    let items: Vec<Value> = groups(kinds).iter().map(|group| aggregated_group(kinds, group, &is_offered)).collect();
     let list = json!({
         "kind": "APIGroupDiscoveryList",
         "apiVersion": "apidiscovery.k8s.io/v2",
@@ -170,50 +178,26 @@ impl Group {
     }
 }
 
-/// Upstream's order. Clients that look for a resource without its group take the first that has it.
-const GROUPS: &[&str] = &[
-    "",
-    "apps",
-    "events.k8s.io",
-    "authentication.k8s.io",
-    "authorization.k8s.io",
-    "autoscaling",
-    "batch",
-    "certificates.k8s.io",
-    "networking.k8s.io",
-    "policy",
-    "rbac.authorization.k8s.io",
-    "storage.k8s.io",
-    "admissionregistration.k8s.io",
-    "apiextensions.k8s.io",
-    "scheduling.k8s.io",
-    "coordination.k8s.io",
-    "node.k8s.io",
-    "discovery.k8s.io",
-];
-
-/// All groups, each with its versions.
+/// All groups with their versions, in upstream's order. Clients that look for a resource without its group take the first that has it.
 fn groups(kinds: &Kinds) -> Vec<Group> {
-    let mut groups: Vec<Group> = Vec::new();
-    for kind in kinds.iter() {
-        let index = match groups.iter().position(|group| group.name == kind.group) {
-            Some(index) => index,
-            None => {
-                groups.push(Group { name: kind.group.to_string(), versions: Vec::new() });
-                groups.len() - 1
-            }
-        };
-        if !groups[index].versions.iter().any(|version| *version == kind.version) {
-            groups[index].versions.push(kind.version.to_string());
-        }
+    let own = kinds.iter().map(|kind| (&*kind.group, &*kind.version, priorities(&kind.group, &kind.version)));
+    let others = kinds
+        .extensions
+        .iter()
+        .map(|other| (&*other.group, &*other.version, (other.group_priority, other.version_priority)));
+    let mut by_name: BTreeMap<&str, BTreeMap<&str, (i64, i64)>> = BTreeMap::new();
+    for (group, version, priorities) in own.chain(others) {
+        by_name.entry(group).or_default().insert(version, priorities);
     }
-    // Resources of one custom group come in different versions.
-    for group in groups.iter_mut().filter(|group| !GROUPS.contains(&group.name.as_str())) {
-        group.versions.sort_by(|left, right| keelson_objects::versions::by_preference(left, right));
+    let mut ranked = Vec::from_iter(by_name);
+    ranked.sort_by_key(|(_, versions)| Reverse(versions.values().map(|(of_group, _)| *of_group).max()));
+    let mut groups = Vec::new();
+    for (name, priorities) in ranked {
+        let mut versions: Vec<String> = priorities.keys().map(ToString::to_string).collect();
+        let rank = |version: &str| Reverse(priorities[version].1);
+        versions.sort_by(|left, right| rank(left).cmp(&rank(right)).then_with(|| by_preference(left, right)));
+        groups.push(Group { name: name.to_owned(), versions });
     }
-    // Custom groups follow by name.
-    let place = |group: &Group| GROUPS.iter().position(|name| *name == group.name).unwrap_or(GROUPS.len());
-    groups.sort_by(|left, right| (place(left), &left.name).cmp(&(place(right), &right.name)));
     groups
 }
 
@@ -279,12 +263,17 @@ fn add_names(resource: &mut Value, kind: &Kind) {
     }
 }
 
-fn aggregated_group(kinds: &Kinds, group: &Group) -> Value {
+fn aggregated_group(kinds: &Kinds, group: &Group, is_offered: &dyn Fn(&Kind) -> bool) -> Value {
     let versions: Vec<Value> = group
         .versions
         .iter()
         .map(|version| {
-            let mut resources: Vec<Value> = kinds_of(kinds, group, version).map(aggregated_resource).collect();
+            if let Some(extension) = kinds.extension(&group.name, version) {
+                let freshness = if extension.is_current { "Current" } else { "Stale" };
+                return json!({ "version": version, "resources": extension.resources, "freshness": freshness });
+            }
+            let mut resources: Vec<Value> =
+                kinds_of(kinds, group, version).filter(|kind| is_offered(kind)).map(aggregated_resource).collect();
             resources.sort_by(|left, right| left["resource"].as_str().cmp(&right["resource"].as_str()));
             json!({ "version": version, "resources": resources, "freshness": "Current" })
         })

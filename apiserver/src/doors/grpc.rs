@@ -22,8 +22,9 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use super::{body, discovery};
+use super::{body, discovery, relay::Relay};
 use crate::{
+    aggregation::Remotes,
     authentication::{Authenticator, User},
     cache::{WatchItem, WatchStream},
     courtesy,
@@ -46,6 +47,7 @@ struct Door {
     pipeline: Arc<Pipeline>,
     /// The answer to a GET without a target.
     discovery: Derived<Bytes>,
+    remotes: Remotes,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +70,7 @@ pub async fn serve(
     let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
     let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
     let discovery = Derived::new(|kinds, _| discovery::everything(kinds));
-    let service = ApiServer::new(Door { pipeline, discovery })
+    let service = ApiServer::new(Door { pipeline, discovery, remotes: Remotes::default() })
         .max_decoding_message_size(2 * BODY_LIMIT)
         .max_encoding_message_size(ANSWER_LIMIT);
     let server = Server::builder()
@@ -117,6 +119,13 @@ impl Door {
         let leaf = certificates.as_ref().and_then(|certificates| certificates.first());
         let certificate = leaf.and_then(|leaf| Identity::of_certificate(leaf)).map(Authenticator::certificate_user);
         certificate.ok_or_else(|| Status::unauthenticated("a client certificate with a common name is required"))
+    }
+
+    /// None: this server answers itself.
+    fn relay(&self, user: &Arc<User>, target: Option<&Target>) -> Option<Relay<'_>> {
+        let target = target.filter(|target| !target.group.is_empty())?;
+        let remote = self.remotes.find(&self.pipeline.cluster(), &target.group, &target.version)?;
+        Some(Relay { pipeline: &self.pipeline, remote, user: user.clone() })
     }
 
     /// The request, or the Status that a REST client would get for it.
@@ -184,6 +193,9 @@ impl Door {
             WireVerb::DeleteCollection => Verb::DeleteCollection,
             WireVerb::Unspecified => return Err(StatusError::bad_request("the request names no verb")),
         };
+        if let Some(relay) = self.relay(&user, call.target.as_ref()) {
+            return Box::pin(relay.call(verb, call)).await;
+        }
         let mut request = self.request(user, verb, call.target, call.options).await?;
         if call.body.len() > BODY_LIMIT {
             return Err(StatusError::request_entity_too_large(format!("limit is {BODY_LIMIT}")));
@@ -242,6 +254,9 @@ impl Api for Door {
     async fn watch(&self, call: Call<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let user = self.user(&call)?;
         let watch = call.into_inner();
+        if let Some(relay) = self.relay(&user, watch.target.as_ref()) {
+            return Ok(Response::new(relay.watch(watch).await.map(Ok).boxed()));
+        }
         let opened = async {
             let mut request = self.request(user, Verb::Watch, watch.target, watch.options).await?;
             let options = &mut request.options;

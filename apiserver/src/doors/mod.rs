@@ -15,6 +15,7 @@ mod openapi;
 mod openid;
 mod path;
 mod query;
+mod relay;
 mod respond;
 pub mod rest;
 mod views;

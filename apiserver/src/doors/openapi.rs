@@ -5,14 +5,22 @@
 use std::sync::Arc;
 
 use actix_web::{HttpRequest, HttpResponse, http::header, web};
-use keelson_objects::openapi::{Custom, Document, Documents, Resource, Subresource, V2_PROTOBUF, V2_PROTOBUF_ANSWER};
+use keelson_objects::openapi::{
+    Custom, Document, Documents, Foreign, Resource, Subresource, V2_PROTOBUF, V2_PROTOBUF_ANSWER,
+};
 
 use super::discovery::header_text;
 use crate::registry::{Kind, Kinds, Verb};
 
 /// What has not changed since the last ones is taken from them.
 pub(super) fn documents(kinds: &Kinds, version: &str, last: Option<&Documents>) -> Documents {
-    Documents::new(kinds.iter().map(|kind| resource(kind)).collect(), version, last)
+    let own = kinds.iter().filter(|kind| kinds.extension(&kind.group, &kind.version).is_none());
+    let others = kinds.extensions.iter().map(|extension| Foreign {
+        base_path: format!("apis/{}/{}", extension.group, extension.version),
+        v2: extension.openapi_v2.clone(),
+        v3_query: extension.openapi_v3.clone(),
+    });
+    Documents::merged(own.map(|kind| resource(kind)).collect(), others.collect(), version, last)
 }
 
 fn names(verbs: &[Verb]) -> Vec<String> {

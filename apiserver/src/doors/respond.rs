@@ -50,10 +50,14 @@ impl Form {
 pub(super) fn answer(
     kind: &Kind,
     answer: Answer,
-    form: Form,
+    mut form: Form,
     request: &HttpRequest,
     body: Option<Payload>,
 ) -> HttpResponse {
+    // Custom objects have no protobuf form, and clients that prefer it read JSON too.
+    if kind.form.is_some() && form.accepted.encoding == Encoding::Protobuf && form.accepted.view == View::Plain {
+        form.accepted.encoding = Encoding::Json;
+    }
     let code = StatusCode::from_u16(answer.code).unwrap_or(StatusCode::OK);
     let mut builder = HttpResponse::build(code);
     builder.insert_header((header::CACHE_CONTROL, "no-cache, private"));

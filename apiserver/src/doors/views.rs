@@ -64,7 +64,7 @@ pub(super) fn of_list(listing: &Listing, view: View, include: IncludeObject) -> 
             "items": objects.iter().map(metadata_of).collect::<Vec<_>>(),
         }),
         _ => {
-            for object in objects.iter_mut().filter_map(Value::as_object_mut) {
+            for object in objects.iter_mut().filter_map(Value::as_object_mut).filter(|_| listing.kind.form.is_none()) {
                 object.shift_remove("apiVersion");
                 object.shift_remove("kind");
             }

@@ -162,6 +162,7 @@ impl Pipeline {
             dry_run: request.options.dry_run,
             cluster,
             now,
+            remarks: Default::default(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use keelson_objects::status::StatusError;
 
 use super::{Answer, Content, Pipeline, Request};
-use crate::cache::Selection;
+use crate::cache::{Selection, converted};
 
 impl Pipeline {
     pub(super) async fn get(&self, request: &Request) -> Result<Answer, StatusError> {
@@ -20,7 +20,7 @@ impl Pipeline {
             }
         }
         match self.cache.get(&request.kind, &request.namespace, &request.name) {
-            Some(entry) => Ok(Answer::bytes(200, entry.json().clone())),
+            Some(entry) => Ok(Answer::bytes(200, converted::one(&request.kind, entry).await?.json().clone())),
             None => Err(StatusError::not_found(&request.kind.as_group_resource(), &request.name)),
         }
     }

@@ -28,6 +28,7 @@ impl Pipeline {
             let entry = self.cache.get(&request.kind, &request.namespace, &request.name);
             let entry =
                 entry.ok_or_else(|| StatusError::not_found(&request.kind.as_group_resource(), &request.name))?;
+            let entry = crate::cache::converted::one(&request.kind, entry).await?;
             return Ok(Answer::value(200, &view(&entry.value()?, paths)));
         }
         let asked = match request.verb {

@@ -103,12 +103,12 @@ impl Pipeline {
                 differs => differs,
             };
             // A verdict, and that nothing changes, holds for the object as it was seen. Webhooks are not asked twice about it.
-            if judged.is_err() || object == current.value {
+            if judged.is_err() || (object == current.value && !current.is_outdated) {
                 let newest = match current.exact {
                     true => None,
                     false => Some(self.exact(kind, namespace, name).await?.ok_or_else(missing)?),
                 };
-                match newest.filter(|newest| newest.revision != current.revision) {
+                match newest.filter(|newest| newest.revision != current.revision || newest.is_outdated) {
                     Some(newest) => current = newest,
                     None => return judged.map(|()| (current.json, warnings)),
                 }

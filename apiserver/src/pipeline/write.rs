@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{Pipeline, Request};
 use crate::{
-    cache::{self, Entry},
+    cache::{self, Entry, converted},
     registry::Kind,
     storage::{Companion, Outcome, Stored, Write},
 };
@@ -24,6 +24,8 @@ pub(super) struct Current {
     pub json: Bytes,
     /// Read from the store just now; the cache's may be some milliseconds old.
     pub exact: bool,
+    /// Stored in a version that objects are stored in no more: writing it unchanged moves it to the present one.
+    pub is_outdated: bool,
 }
 
 /// What became of a write.
@@ -45,7 +47,7 @@ impl Pipeline {
         name: &str,
     ) -> Result<Option<Current>, StatusError> {
         match self.cache.get(kind, namespace, name) {
-            Some(entry) => Ok(Some(Current::cached(&entry)?)),
+            Some(entry) => Ok(Some(Current::cached(kind, entry).await?)),
             None => self.exact(kind, namespace, name).await,
         }
     }
@@ -58,7 +60,7 @@ impl Pipeline {
         name: &str,
     ) -> Result<Option<Current>, StatusError> {
         let (stored, _) = self.store.get(&kind.storage_key(namespace, name)).await?;
-        stored.map(|stored| Current::stored(kind, namespace, name, stored)).transpose()
+        Current::stored(kind, namespace, name, stored).await
     }
 
     /// Writes `value` (None deletes) if the object is still at `expected`.
@@ -71,10 +73,9 @@ impl Pipeline {
         value: Option<&Value>,
         companions: Vec<Companion>,
     ) -> Result<Written, StatusError> {
-        let shown = value.map(cache::encode);
-        let stored = match &kind.form {
-            Some(form) => shown.clone().map(|shown| form.stored(&kind.opening, shown)),
-            None => shown.clone(),
+        let (shown, stored) = match value {
+            Some(value) => Some(converted::written(kind, value).await?).unzip(),
+            None => (None, None),
         };
         let guard = self.guard_condition(request.guard.as_ref(), false).await?;
         let key = kind.storage_key(namespace, name);
@@ -100,8 +101,7 @@ impl Pipeline {
                 Outcome::Refused { current, guard_failed, companion_failed } => {
                     let present = current.as_ref().map_or(0, |stored| stored.revision);
                     if present != expected {
-                        let current =
-                            current.map(|stored| Current::stored(kind, namespace, name, stored)).transpose()?;
+                        let current = Current::stored(kind, namespace, name, current).await?;
                         return Ok(Written::Changed(current));
                     }
                     if guard_failed {
@@ -127,14 +127,28 @@ impl Pipeline {
 }
 
 impl Current {
-    fn cached(entry: &Entry) -> Result<Current, StatusError> {
-        Ok(Current { value: entry.value()?, revision: entry.revision(), json: entry.json().clone(), exact: false })
+    async fn cached(kind: &Kind, entry: Arc<Entry>) -> Result<Current, StatusError> {
+        let entry = converted::one(kind, entry).await?;
+        Ok(Current {
+            value: entry.value()?,
+            revision: entry.revision(),
+            json: entry.json().clone(),
+            exact: false,
+            is_outdated: false,
+        })
     }
 
-    fn stored(kind: &Kind, namespace: &str, name: &str, stored: Stored) -> Result<Current, StatusError> {
+    async fn stored(
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        stored: Option<Stored>,
+    ) -> Result<Option<Current>, StatusError> {
+        let Some(stored) = stored else { return Ok(None) };
         let key = kind.relative_key(namespace, name);
         let entry = cache::decode(kind, &key, &stored.value, stored.revision)
             .map_err(|error| StatusError::internal(format!("stored object {key} cannot be read: {error}")))?;
-        Ok(Current { exact: true, ..Current::cached(&entry)? })
+        let is_outdated = kind.form.as_ref().is_some_and(|form| form.is_outdated(&stored.value));
+        Ok(Some(Current { exact: true, is_outdated, ..Current::cached(kind, Arc::new(entry)).await? }))
     }
 }

@@ -5,6 +5,7 @@
 //! that nobody has paid meanwhile: the watch cache has one revision for all kinds, so a count of what it holds and the
 //! quota that it holds belong together.
 
+mod aggregated;
 pub mod charge;
 pub mod recount;
 mod scopes;

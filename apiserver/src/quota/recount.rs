@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::{RESOURCE, scopes, usage};
+use super::{RESOURCE, aggregated::Counts, scopes, usage};
 use crate::amounts::{self, Amounts};
 use crate::cache::{Entry, Snapshot, encode};
 use crate::cluster::Cluster;
@@ -50,8 +50,11 @@ impl Changed {
 /// Counts whenever something changes, until the future is dropped.
 pub async fn keep(cluster: &Cluster) {
     let changed = Changed::default();
+    let elsewhere = Counts::default();
+    let mut served = cluster.registry().changes();
     let mut followed = HashSet::new();
     let mut followers: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
+    followers.push(Box::pin(elsewhere.keep(cluster, |namespace| changed.add(namespace))));
     if let Some(quotas) = cluster.registry().find_resource("", RESOURCE) {
         followers.push(Box::pin(follow(cluster, quotas, &changed, is_news_of_quota)));
     }
@@ -60,6 +63,8 @@ pub async fn keep(cluster: &Cluster) {
             () = changed.any.notified() => {}
             // They run only while they are asked.
             Some(()) = followers.next() => {}
+            // A quota may be older than the kind that it counts.
+            Ok(()) = served.changed() => changed.add_all(cluster),
             () = tokio::time::sleep(LOOK_EVERY) => changed.add_all(cluster),
         }
         tokio::time::sleep(SETTLE).await;
@@ -70,7 +75,7 @@ pub async fn keep(cluster: &Cluster) {
                 followers.push(Box::pin(follow(cluster, kind.clone(), &changed, |_, _| true)));
             }
             let since = Instant::now();
-            match count(cluster, &namespace, kinds).await {
+            match count(cluster, &namespace, kinds, elsewhere.of(&namespace)).await {
                 Ok(true) => {}
                 Ok(false) => changed.add(&namespace),
                 Err(error) => {
@@ -151,11 +156,19 @@ fn counted_kinds(cluster: &Cluster, namespace: &str) -> Vec<Arc<Kind>> {
     let is_counted = |kind: &&Arc<Kind>| {
         usage::measure(kind).is_some_and(|measure| names.iter().any(|name| usage::is_about(name, kind, measure)))
     };
-    cluster.registry().present().iter().filter(is_counted).cloned().collect()
+    let mut kinds: Vec<Arc<Kind>> = cluster.registry().present().iter().filter(is_counted).cloned().collect();
+    // The versions of a resource have the same objects.
+    kinds.dedup_by(|one, other| one.storage_prefix == other.storage_prefix);
+    kinds
 }
 
 /// False: somebody paid meanwhile, so it has to be done again.
-async fn count(cluster: &Cluster, namespace: &str, kinds: Vec<Arc<Kind>>) -> Result<bool, StatusError> {
+async fn count(
+    cluster: &Cluster,
+    namespace: &str,
+    kinds: Vec<Arc<Kind>>,
+    elsewhere: Amounts,
+) -> Result<bool, StatusError> {
     let Some(quota_kind) = cluster.registry().find_resource("", RESOURCE) else { return Ok(true) };
     let quotas: Vec<Arc<Entry>> = cluster.cache().snapshot(&quota_kind).in_namespace(namespace).cloned().collect();
     let Some(newest) = quotas.iter().map(|quota| quota.revision()).max() else { return Ok(true) };
@@ -164,7 +177,7 @@ async fn count(cluster: &Cluster, namespace: &str, kinds: Vec<Arc<Kind>>) -> Res
     let objects: Vec<_> = kinds.into_iter().map(|kind| (cluster.cache().snapshot(&kind), kind)).collect();
     let place = namespace.to_owned();
     let counted = tokio::task::spawn_blocking(move || {
-        let count = |quota: Arc<Entry>| Some((recounted(&quota.value().ok()?, &place, &objects)?, quota));
+        let count = |quota: Arc<Entry>| Some((recounted(&quota.value().ok()?, &place, &objects, &elsewhere)?, quota));
         quotas.into_iter().filter_map(count).collect::<Vec<_>>()
     });
     let mut is_done = true;
@@ -183,9 +196,17 @@ async fn count(cluster: &Cluster, namespace: &str, kinds: Vec<Arc<Kind>>) -> Res
 }
 
 /// The quota with what is used now; None if that is what it says.
-fn recounted(quota: &Value, namespace: &str, objects: &[(Arc<Snapshot>, Arc<Kind>)]) -> Option<Value> {
+fn recounted(
+    quota: &Value,
+    namespace: &str,
+    objects: &[(Arc<Snapshot>, Arc<Kind>)],
+    elsewhere: &Amounts,
+) -> Option<Value> {
     let hard = amounts::read(quota.sub("spec").sub("hard"));
-    let used = used(quota, &hard, namespace, objects);
+    let mut used = used(quota, &hard, namespace, objects);
+    for (name, amount) in &mut used {
+        *amount = elsewhere.get(name).copied().unwrap_or(*amount);
+    }
     let status = quota.sub("status");
     if amounts::read(status.sub("hard")) == hard && amounts::read(status.sub("used")) == used {
         return None;

@@ -10,7 +10,9 @@ mod connector;
 mod destination;
 mod failure;
 mod tunnel;
+mod webhook;
 
 pub use client::{Access, Body, Client, Reach, body};
 pub use destination::Destination;
 pub use failure::in_words;
+pub use webhook::{Webhook, complaint};

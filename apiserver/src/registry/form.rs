@@ -5,10 +5,12 @@
 
 use std::sync::{Arc, LazyLock, OnceLock};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use keelson_objects::{
     meta,
     schema::{self, DecodeError, FieldValidation, SchemaRef},
+    status::StatusError,
     structural::{METADATA, Schema},
 };
 use parking_lot::Mutex;
@@ -49,7 +51,22 @@ impl Source {
     }
 }
 
+/// Makes objects of one version of a custom kind those of another, where more than `apiVersion` differs.
+#[async_trait]
+pub trait Converter: Send + Sync + 'static {
+    /// Each object says which version it is of. The answer has as many, in their order.
+    async fn convert(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError>;
+
+    async fn convert_one(&self, object: Value, api_version: &str) -> Result<Value, StatusError> {
+        Ok(self.convert(vec![object], api_version).await?.pop().unwrap_or_default())
+    }
+}
+
 pub struct Form {
+    /// None: versions differ in `apiVersion` only.
+    pub converter: Option<Arc<dyn Converter>>,
+    /// The `apiVersion` with which objects are written to the store.
+    pub stored_as: String,
     pub source: Arc<Source>,
     version: Text,
     /// What objects begin with in the store, where that is another version of the kind.
@@ -93,6 +110,8 @@ impl Form {
         Form {
             source,
             version: kind.version.clone(),
+            converter: None,
+            stored_as: meta::join_api_version(&kind.group, storage_version),
             stored_opening: is_other.then(|| opening(&kind.group, storage_version, &kind.kind)),
             schema: OnceLock::new(),
         }
@@ -140,11 +159,33 @@ impl Form {
         schema.fill_in(object);
     }
 
+    /// Whether objects are stored in this very version.
+    pub fn is_stored(&self) -> bool {
+        self.stored_opening.is_none()
+    }
+
+    /// Whether these bytes are of a time when objects were stored in another version.
+    pub fn is_outdated(&self, stored: &[u8]) -> bool {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Head {
+            api_version: String,
+        }
+        serde_json::from_slice::<Head>(stored).is_ok_and(|head| head.api_version != self.stored_as)
+    }
+
     /// An object's JSON as it is stored. `opening` is what it begins with.
     pub fn stored(&self, opening: &str, json: Bytes) -> Bytes {
         match (&self.stored_opening, json.strip_prefix(opening.as_bytes())) {
             (Some(stored), Some(rest)) => [stored.as_bytes(), rest].concat().into(),
-            _ => json,
+            (Some(_), None) => match serde_json::from_slice::<Map<String, Value>>(&json) {
+                Ok(mut members) => {
+                    members.insert("apiVersion".to_owned(), self.stored_as.as_str().into());
+                    Value::Object(members).to_string().into()
+                }
+                Err(_) => json,
+            },
+            (None, _) => json,
         }
     }
 }

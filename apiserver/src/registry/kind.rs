@@ -12,7 +12,7 @@ use std::{
 use keelson_objects::status::GroupResource;
 use serde_json::Value;
 
-use super::{Column, Exchange, Form, Plain, Strategy, Subresource, Translation, Verb, at};
+use super::{Column, Converter, Exchange, Form, Plain, Strategy, Subresource, Translation, Verb, at};
 
 /// Text that is static for built-in kinds and owned for custom ones.
 pub type Text = Cow<'static, str>;
@@ -233,6 +233,11 @@ impl Kind {
     /// With a status subresource, writes to the main resource do not touch `status`.
     pub fn has_status(&self) -> bool {
         self.find_subresource("status").is_some()
+    }
+
+    /// Who makes objects of other versions those of this one, if somebody has to.
+    pub fn converter(&self) -> Option<&dyn Converter> {
+        self.form.as_ref()?.converter.as_deref()
     }
 
     pub fn allows(&self, verb: Verb) -> bool {

@@ -8,6 +8,7 @@
 
 mod column;
 mod derived;
+mod extension;
 mod form;
 mod kind;
 mod present;
@@ -19,7 +20,8 @@ mod verb;
 
 pub use column::{Cell, Column};
 pub use derived::Derived;
-pub use form::{Form, Source};
+pub use extension::Extension;
+pub use form::{Converter, Form, Source};
 pub use kind::{Kind, Scope, SelectableField, Text};
 pub use present::Registry;
 pub use strategy::{Context, DeleteOptions, Plain, Strategy, Termination};

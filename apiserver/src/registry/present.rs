@@ -8,7 +8,7 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
-use super::{Kind, Kinds};
+use super::{Extension, Kind, Kinds};
 
 pub struct Registry {
     /// They are there for good, and come first.
@@ -26,7 +26,7 @@ impl Registry {
     pub fn new(kinds: Vec<Kind>) -> Registry {
         let count = AtomicUsize::new(0);
         let built_in: Vec<Arc<Kind>> = kinds.into_iter().map(|kind| numbered(&count, kind)).collect();
-        let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone()));
+        let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone(), Vec::new()));
         Registry { built_in, present, count, changes: watch::Sender::new(0), followed: watch::Sender::new(0) }
     }
 
@@ -55,7 +55,20 @@ impl Registry {
         let all = self.built_in.iter().cloned().chain(custom).collect();
         self.changes.send_modify(|number| {
             *number += 1;
-            self.present.store(Arc::new(Kinds::new(*number, all)));
+            self.present.store(Arc::new(Kinds::new(*number, all, self.present().extensions.clone())));
+        });
+    }
+
+    /// From now on other servers answer for these.
+    pub fn extend(&self, extensions: Vec<Arc<Extension>>) {
+        self.changes.send_if_modified(|number| {
+            let present = self.present();
+            if present.extensions == extensions {
+                return false;
+            }
+            *number += 1;
+            self.present.store(Arc::new(Kinds::new(*number, present.iter().cloned().collect(), extensions)));
+            true
         });
     }
 

@@ -28,6 +28,8 @@ pub struct Context<'a> {
     pub cluster: &'a Cluster,
     /// RFC 3339 in whole seconds, the request's one idea of the present.
     pub now: &'a str,
+    /// What validation found that is no reason to refuse, kept for [`Strategy::warnings`].
+    pub remarks: parking_lot::Mutex<Vec<String>>,
 }
 
 /// meta/v1 DeleteOptions after decoding and defaulting.

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use super::Kind;
+use super::{Extension, Kind};
 
 /// The `includeObject` option of server-side tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -19,6 +19,8 @@ type ByName<T> = HashMap<String, T>;
 pub struct Kinds {
     /// Tells this moment from all others.
     pub number: u64,
+    /// What other servers answer for, also in the place of kinds of this one.
+    pub extensions: Vec<Arc<Extension>>,
     all: Vec<Arc<Kind>>,
     /// By group, version and resource.
     by_resource: ByName<ByName<ByName<usize>>>,
@@ -26,17 +28,21 @@ pub struct Kinds {
 
 impl Kinds {
     /// Where two kinds have the same place in the API, the first one is served.
-    pub(super) fn new(number: u64, all: Vec<Arc<Kind>>) -> Kinds {
+    pub(super) fn new(number: u64, all: Vec<Arc<Kind>>, extensions: Vec<Arc<Extension>>) -> Kinds {
         let mut by_resource: ByName<ByName<ByName<usize>>> = HashMap::new();
         for (index, kind) in all.iter().enumerate() {
             let of_group = by_resource.entry(kind.group.to_string()).or_default();
             of_group.entry(kind.version.to_string()).or_default().entry(kind.resource.to_string()).or_insert(index);
         }
-        Kinds { number, all, by_resource }
+        Kinds { number, extensions, all, by_resource }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Kind>> {
         self.all.iter()
+    }
+
+    pub fn extension(&self, group: &str, version: &str) -> Option<&Arc<Extension>> {
+        self.extensions.iter().find(|extension| extension.group == group && extension.version == version)
     }
 
     /// The kind served at group/version/resource.
@@ -58,6 +64,11 @@ impl Kinds {
 
     /// The same resource as other versions have it: the same objects, of another kind.
     pub fn other_versions<'a>(&'a self, kind: &'a Kind) -> impl Iterator<Item = &'a Arc<Kind>> {
-        self.all.iter().filter(|other| other.storage_prefix == kind.storage_prefix && other.index != kind.index)
+        self.all.iter().filter(|other| match other.translation {
+            Some(translation) => {
+                other.resource == kind.resource && translation.stored == (&*kind.group, &*kind.version)
+            }
+            None => other.storage_prefix == kind.storage_prefix && other.index != kind.index,
+        })
     }
 }

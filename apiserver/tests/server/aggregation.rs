@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
+    custom::get,
     harness::{ADMIN, Cluster, NOBODY, Rest, own_loopback},
     listener::listen,
 };
@@ -137,6 +138,11 @@ async fn a_server_that_is_gone_is_told_of() {
     };
     tokio::time::timeout(Duration::from_secs(60), asked).await.expect("the missing Service is noticed");
 
+    let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+    // It is written when the server's own versions are listed.
+    while get(&mut client, path).await.0 != 200 {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
     let (_, _, listed) = client.send(Method::GET, SERVICES, &table, "").await;
     let listed: Value = serde_json::from_slice(&listed).expect("JSON");
@@ -147,8 +153,55 @@ async fn a_server_that_is_gone_is_told_of() {
     let own = Some((json!("default/things"), json!("False (ServiceNotFound)")));
     assert_eq!(row("v1.things.example.com"), own);
 
-    let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let (_, trust) = client.json(Method::GET, path, Value::Null).await;
     assert_eq!(trust["data"]["requestheader-allowed-names"], "[\"front-proxy-client\"]");
     assert!(trust["data"]["client-ca-file"].as_str().is_some_and(|pem| pem.starts_with("-----BEGIN")), "{trust}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_an_extension_api_server_serves_is_discovered_and_described() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let answer = |head: &Parts, _: Value| {
+        let document = match head.uri.path() {
+            "/apis/things.example.com/v1" => json!({"resources": [
+                {"name": "things/status", "kind": "Thing", "verbs": ["get"]},
+                {"name": "things", "kind": "Thing", "verbs": ["list"], "categories": ["all"]}]}),
+            "/openapi/v2" => json!({
+                "paths": {THINGS: {"parameters": [{"$ref": "#/parameters/body"}]}, "/api/v1/pods": {"x-its": 1}},
+                "parameters": {"body": {"in": "body", "schema": {"$ref": "#/definitions/Thing"}}},
+                "definitions": {"Thing": {"type": "object"}, "Unused": {}}}),
+            "/openapi/v3" => json!({"paths": {"apis/things.example.com/v1": {"serverRelativeURL": "/any?hash=1"}}}),
+            _ => json!({"asked": head.uri.to_string()}),
+        };
+        Some(Response::new(document.to_string()))
+    };
+    register(&mut client, listen(&cluster, answer).await).await;
+    until(&mut client, "True").await;
+    let things = &discovered(&mut client).await["resources"][0];
+    assert_eq!(json!([things["categories"], things["subresources"][0]["subresource"]]), json!([["all"], "status"]));
+    assert_eq!(get(&mut client, "/apis/things.example.com").await.1["preferredVersion"]["version"], "v1");
+
+    let (_, v2) = get(&mut client, "/openapi/v2").await;
+    assert_eq!(v2["paths"][THINGS]["parameters"][0]["in"], "body");
+    assert_eq!(v2["definitions"]["Thing"]["type"], "object");
+    assert!(v2["definitions"]["Unused"].is_null() && v2["paths"]["/api/v1/pods"]["x-its"].is_null());
+    let address = "/openapi/v3/apis/things.example.com/v1?hash=1";
+    assert_eq!(
+        get(&mut client, "/openapi/v3").await.1["paths"]["apis/things.example.com/v1"]["serverRelativeURL"],
+        address
+    );
+    assert_eq!(get(&mut client, address).await.1["asked"], address);
+
+    client.json(Method::DELETE, "/api/v1/namespaces/default/services/things", Value::Null).await;
+    until(&mut client, "False").await;
+    assert_eq!(discovered(&mut client).await["freshness"], "Stale");
+}
+
+/// The extension server's version in aggregated discovery.
+async fn discovered(client: &mut Rest) -> Value {
+    let accept = [("accept", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")];
+    let all: Value = serde_json::from_slice(&client.send(Method::GET, "/apis", &accept, "").await.2).expect("JSON");
+    let mut groups = all["items"].as_array().into_iter().flatten();
+    groups.find(|group| group["metadata"]["name"] == "things.example.com").expect("the group")["versions"][0].clone()
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{ADMIN, Cluster, Events, Rest};
 
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
 const TABLE: (&str, &str) = ("accept", "application/json;as=Table;v=v1;g=meta.k8s.io");
 
@@ -43,7 +43,7 @@ fn widget(name: &str, color: &str) -> Value {
     json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": name}, "spec": {"color": color}})
 }
 
-async fn get(client: &mut Rest, path: &str) -> (u16, Value) {
+pub async fn get(client: &mut Rest, path: &str) -> (u16, Value) {
     client.json(Method::GET, path, Value::Null).await
 }
 
@@ -59,7 +59,7 @@ async fn until_established(client: &mut Rest, name: &str) {
     }
 }
 
-async fn define(client: &mut Rest, definition: Value) {
+pub async fn define(client: &mut Rest, definition: Value) {
     let name = definition["metadata"]["name"].as_str().expect("a name").to_owned();
     let (code, made) = client.json(Method::POST, DEFINITIONS, definition).await;
     assert_eq!(code, 201, "{made}");

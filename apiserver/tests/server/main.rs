@@ -3,6 +3,7 @@
 mod aggregation;
 mod allocations;
 mod apply;
+mod conversion;
 mod custom;
 mod grpc;
 mod harness;

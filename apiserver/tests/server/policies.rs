@@ -19,7 +19,7 @@ async fn with_account(client: &mut Rest) {
 }
 
 /// Asks until what the quota says is used is this.
-async fn until_used(client: &mut Rest, quota: &str, used: Value) {
+pub async fn until_used(client: &mut Rest, quota: &str, used: Value) {
     let path = format!("{NAMESPACE}/resourcequotas/{quota}");
     loop {
         let (_, quota) = client.json(Method::GET, &path, Value::Null).await;

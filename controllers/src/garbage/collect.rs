@@ -83,7 +83,20 @@ impl Collector {
     }
 
     pub fn forget(&self, uid: &str) {
-        let work = self.known.lock().graph.forget(uid);
+        let mut known = self.known.lock();
+        let Known { graph, absent, .. } = &mut *known;
+        // Its kind may go right after it, and then nobody can be asked.
+        if let Some(owner) = graph.get(uid) {
+            for dependent in graph.dependents(uid) {
+                if let Some(reference) =
+                    dependent.reference_to(uid).filter(|reference| owner.is_named_by(reference, dependent))
+                {
+                    absent.remember(reference, owner.namespace());
+                }
+            }
+        }
+        let work = graph.forget(uid);
+        drop(known);
         self.add(work);
     }
 
@@ -111,7 +124,7 @@ impl Collector {
             let known = self.known.lock();
             (known.graph.everything_to_examine(), known.graph.len())
         };
-        tracing::info!(objects, to_examine = work.len(), "the graph of owners is complete");
+        tracing::debug!(objects, to_examine = work.len(), "looking at the whole graph of owners");
         self.add(work);
     }
 

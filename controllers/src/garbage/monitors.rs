@@ -8,16 +8,27 @@ use std::time::Duration;
 use keelson_client::Client;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_process::{Process, Shutdown};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::CONTROLLER;
 use super::collect::Collector;
 use super::identity::{Observed, Record};
 use crate::context::Context;
-use crate::dynamic::{self, ResourceType};
+use crate::dynamic::{self, ResourceType, Survey};
 use crate::workers;
 
-/// How often the served kinds are read anew: a kind that is defined now is followed by then.
+/// How often the served kinds are read anew without a sign that they have changed.
 const REDISCOVERY: Duration = Duration::from_secs(30);
+
+/// Where objects of these change, other kinds may be served.
+const DEFINING: [&str; 2] = ["customresourcedefinitions.apiextensions.k8s.io", "apiservices.apiregistration.k8s.io"];
+
+/// Definitions come in crowds, and the last deletions of a kind that goes are still on their way.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// Upstream's: after so long, a kind that cannot be listed holds up the others no more.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// While discovery fails at the start, it is tried this often.
 const RETRY: Duration = Duration::from_secs(1);
@@ -30,6 +41,7 @@ pub struct Monitors {
     process: Process,
     shutdown: Shutdown,
     collector: Arc<Collector>,
+    redefined: Arc<Notify>,
     followed: BTreeMap<Arc<ResourceType>, (Informer<Record>, Shutdown)>,
 }
 
@@ -41,15 +53,17 @@ impl Monitors {
             shutdown: context.shutdown.clone(),
             collector,
             followed: BTreeMap::new(),
+            redefined: Arc::default(),
         }
     }
 
     /// Follows every kind that is served, and waits until the graph holds all of them.
     pub async fn follow_served_kinds(&mut self) {
         loop {
-            match dynamic::discover(&self.client).await {
-                Ok(types) => {
-                    self.adjust(types).await;
+            match dynamic::survey(&self.client).await {
+                Ok(survey) => {
+                    self.adjust(survey);
+                    self.await_all().await;
                     return;
                 }
                 Err(error) => tracing::warn!(%error, "cannot discover the served kinds, trying again"),
@@ -64,16 +78,23 @@ impl Monitors {
     /// Keeps the followed kinds those that are served.
     pub async fn keep_up(mut self) {
         loop {
-            tokio::time::sleep(REDISCOVERY).await;
-            match dynamic::discover(&self.client).await {
-                Ok(types) => self.adjust(types).await,
+            let _ = tokio::time::timeout(REDISCOVERY, self.redefined.notified()).await;
+            tokio::time::sleep(SETTLE).await;
+            match dynamic::survey(&self.client).await {
+                Ok(survey) => self.adjust(survey),
                 Err(error) => tracing::warn!(%error, "cannot discover the served kinds, keeping those known"),
             }
         }
     }
 
-    async fn adjust(&mut self, types: Vec<ResourceType>) {
-        let served: BTreeSet<Arc<ResourceType>> = types.into_iter().filter(is_followed).map(Arc::new).collect();
+    fn adjust(&mut self, Survey { types, stale }: Survey) {
+        // A kind loses verbs while its objects are deleted, and its watch must not be interrupted just then.
+        let types = types.into_iter().filter(is_followed).map(|kind| ResourceType { verbs: Vec::new(), ..kind });
+        let mut served: BTreeSet<Arc<ResourceType>> = types.map(Arc::new).collect();
+        served.extend(self.followed.keys().filter(|kind| stale.contains(&kind.api_version())).cloned());
+        if served.iter().eq(self.followed.keys()) {
+            return;
+        }
         self.collector.set_served(&served);
         let (followed, collector) = (&mut self.followed, &self.collector);
         followed.retain(|kind, (_, shutdown)| {
@@ -89,11 +110,17 @@ impl Monitors {
                 self.follow(kind);
             }
         }
+        // Owners of new kinds can be looked up now.
+        self.collector.examine_everything();
+    }
+
+    async fn await_all(&self) {
+        let deadline = Instant::now() + PATIENCE;
         for (kind, (informer, _)) in &self.followed {
-            if !informer.has_synced() {
-                informer.synced().await;
+            match tokio::time::timeout_at(deadline, informer.synced()).await {
                 // The subscription shows the complete state in its own time; the graph must have it now.
-                self.collector.observe_all(kind, informer);
+                Ok(_) => self.collector.observe_all(kind, informer),
+                Err(_) => tracing::warn!(kind = kind.qualified_name(), "a kind cannot be listed, going on without it"),
             }
         }
     }
@@ -102,7 +129,7 @@ impl Monitors {
         let shutdown = self.shutdown.child();
         let api = self.client.resource(&kind.to_client(), "");
         let informer = Informer::<Record>::start_on(api, InformerOptions::default(), &shutdown);
-        let pump = pump(informer.clone(), kind.clone(), self.collector.clone());
+        let pump = pump(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
         workers::spawn_vital(&self.process, &shutdown, CONTROLLER, pump);
         self.followed.insert(kind, (informer, shutdown));
     }
@@ -113,9 +140,13 @@ fn is_followed(kind: &ResourceType) -> bool {
     needed.iter().all(|verb| kind.supports(verb)) && !IGNORED.contains(&kind.qualified_name().as_str())
 }
 
-async fn pump(informer: Informer<Record>, kind: Arc<ResourceType>, collector: Arc<Collector>) {
+async fn pump(informer: Informer<Record>, kind: Arc<ResourceType>, collector: Arc<Collector>, redefined: Arc<Notify>) {
+    let is_defining = DEFINING.contains(&kind.qualified_name().as_str());
     let mut changes = informer.subscribe();
     while let Some(events) = changes.batch().await {
+        if is_defining {
+            redefined.notify_one();
+        }
         for event in events {
             match event {
                 Event::Applied { new, .. } => collector.observe(Observed { kind: kind.clone(), record: new }),

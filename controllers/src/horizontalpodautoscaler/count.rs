@@ -64,7 +64,7 @@ pub struct Count {
 fn measure(values: &BTreeMap<&str, i64>, aim: &Aim) -> Result<(f64, Option<i32>, i64), String> {
     match aim {
         Aim::Average(target) => {
-            let average = values.values().sum::<i64>() / values.len() as i64;
+            let average = values.values().copied().fold(0, i64::saturating_add) / values.len() as i64;
             Ok((average as f64 / *target as f64, None, average))
         }
         Aim::Utilization { percent, requests } => {
@@ -165,6 +165,27 @@ pub fn replicas(
     let is_contrary = (careful < 1.0 && replicas > current) || (careful > 1.0 && replicas < current);
     let is_doubtful = patience.tolerance.covers(careful) || turns(ratio, careful) || is_contrary;
     counted(if is_doubtful { current } else { replicas })
+}
+
+/// For a load of so many pods' shares.
+pub fn sharing(present: i32, shares: f64, tolerance: Tolerance) -> i32 {
+    if tolerance.covers(shares / f64::from(present)) { present } else { times(shares, 1) }
+}
+
+/// For a value that is `ratio` times its target with the pods that are ready now.
+pub fn in_proportion(current: i32, all: &[Arc<Pod>], ratio: f64, tolerance: Tolerance) -> Result<i32, String> {
+    if current == 0 {
+        return Ok(times(ratio, 1));
+    }
+    if tolerance.covers(ratio) {
+        return Ok(current);
+    }
+    if all.is_empty() {
+        return Err(
+            "unable to calculate ready pods: no pods returned by selector while calculating replica count".to_owned()
+        );
+    }
+    Ok(times(ratio, all.iter().filter(|pod| pods::phase(pod) == "Running" && pods::is_ready(pod)).count()))
 }
 
 fn times(ratio: f64, pods: usize) -> i32 {

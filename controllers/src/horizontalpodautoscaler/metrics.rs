@@ -3,13 +3,16 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::autoscaling::v2::{MetricSpec, MetricStatus, MetricTarget};
+use k8s_openapi::api::autoscaling::v2::{
+    ExternalMetricSource, ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget,
+    MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource, PodsMetricStatus,
+};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use keelson_client::Client;
 use keelson_objects::quantity::Quantity;
-use keelson_objects::selector::label::Selector;
 
+use super::adapters::Metric;
 use super::count::{self, Aim, Patience};
 use super::status;
 use super::usage::{self, Measured};
@@ -21,6 +24,8 @@ pub struct Scaled<'a> {
     /// As in a query.
     pub selector: &'a str,
     pub replicas: i32,
+    /// Those that there are, whatever is asked for.
+    pub present: i32,
     pub pods: &'a [Arc<Pod>],
     pub patience: Patience,
     pub now: Timestamp,
@@ -69,12 +74,27 @@ pub async fn propose(scaled: &Scaled<'_>, metric: &MetricSpec) -> Result<Proposa
         };
         return of_resource(scaled, measured, &source.target).await.map_err(failed);
     }
-    Err(without_source(scaled.namespace, metric))
+    if let Some(source) = &metric.pods {
+        return of_pods(scaled, source)
+            .await
+            .map_err(|why| Failure::new("FailedGetPodsMetric", "pods metric value", why));
+    }
+    if let Some(source) = &metric.object {
+        return of_object(scaled, source)
+            .await
+            .map_err(|why| Failure::new("FailedGetObjectMetric", "object metric value", why));
+    }
+    if let Some(source) = &metric.external {
+        let what = format!("{} external metric value", source.metric.name);
+        return external(scaled, source).await.map_err(|why| Failure::new("FailedGetExternalMetric", &what, why));
+    }
+    let message = format!("unknown metric source type {:?}", metric.type_);
+    Err(Failure { reason: "InvalidMetricSourceType", in_sum: message.clone(), message })
 }
 
 async fn of_resource(scaled: &Scaled<'_>, measured: Measured<'_>, target: &MetricTarget) -> Result<Proposal, String> {
     let name = measured.resource;
-    let value = target.average_value.as_ref().and_then(|value| value.0.parse::<Quantity>().ok());
+    let value = milli(target.average_value.as_ref());
     let (kind, shown) = match value {
         Some(_) => ("usage", format!("{name} resource")),
         None => ("utilization", format!("{name} resource utilization (percentage of request)")),
@@ -83,7 +103,7 @@ async fn of_resource(scaled: &Scaled<'_>, measured: Measured<'_>, target: &Metri
         let samples = usage::read(scaled.client, scaled.namespace, scaled.selector, measured).await;
         let samples = samples.map_err(|error| format!("unable to get metrics for resource {name}: {error}"))?;
         let aim = match (value, target.average_utilization) {
-            (Some(value), _) => Aim::Average(value.milli_value()),
+            (Some(value), _) => Aim::Average(value),
             (None, Some(percent)) => Aim::Utilization { percent, requests: usage::requests(scaled.pods, measured)? },
             (None, None) => {
                 return Err("invalid resource metric source: neither an average utilization target nor an average \
@@ -98,61 +118,67 @@ async fn of_resource(scaled: &Scaled<'_>, measured: Measured<'_>, target: &Metri
     Ok(Proposal { replicas: count.replicas, name: shown, status: status::metric(measured, &count) })
 }
 
-/// Custom and external metrics come from APIs that somebody adds to the cluster.
-fn without_source(namespace: &str, metric: &MetricSpec) -> Failure {
-    const NO_CUSTOM: &str = "unable to fetch metrics from custom metrics API: no custom metrics API \
-                             (custom.metrics.k8s.io) registered";
-    if let Some(source) = &metric.pods {
-        let message = format!("unable to get metric {}: {NO_CUSTOM}", source.metric.name);
-        return Failure::new("FailedGetPodsMetric", "pods metric value", message);
-    }
-    if let Some(source) = &metric.object {
-        let object = &source.described_object;
-        let (kind, name) = (&object.kind, &object.name);
-        let message = format!("unable to get metric {}: {NO_CUSTOM} on {kind} {namespace}/{name}", source.metric.name);
-        return Failure::new("FailedGetObjectMetric", "object metric value", message);
-    }
-    if let Some(source) = &metric.external {
-        let name = &source.metric.name;
-        let selector = source.metric.selector.as_ref().map_or_else(|| "nil".to_owned(), text);
-        let message = format!(
-            "unable to get external metric {namespace}/{name}/{selector}: unable to fetch metrics from external \
-             metrics API: the server could not find the requested resource (get {name}.external.metrics.k8s.io)"
-        );
-        return Failure::new("FailedGetExternalMetric", &format!("{name} external metric value"), message);
-    }
-    let message = format!("unknown metric source type {:?}", metric.type_);
-    Failure { reason: "InvalidMetricSourceType", in_sum: message.clone(), message }
+async fn of_pods(scaled: &Scaled<'_>, source: &PodsMetricSource) -> Result<Proposal, String> {
+    let name = &source.metric.name;
+    let samples = scaled.metric(&source.metric).of_pods(scaled.selector, scaled.now).await;
+    let samples = samples.map_err(|why| format!("unable to get metric {name}: {why}"))?;
+    let aim = Aim::Average(milli(source.target.average_value.as_ref()).ok_or("no average value target was set")?);
+    let count = count::replicas(scaled.replicas, scaled.pods, &samples, &aim, false, scaled.patience, scaled.now)?;
+    let current = MetricValueStatus { average_value: Some(quantity(count.average)), ..Default::default() };
+    let pods = Some(PodsMetricStatus { metric: source.metric.clone(), current });
+    let status = MetricStatus { type_: "Pods".to_owned(), pods, ..Default::default() };
+    Ok(Proposal { replicas: count.replicas, name: format!("pods metric {name}"), status })
 }
 
-fn text(selector: &LabelSelector) -> String {
-    let value = serde_json::to_value(selector).unwrap_or_default();
-    Selector::from_value(&value).map(|selector| selector.to_string()).unwrap_or_default()
+async fn of_object(scaled: &Scaled<'_>, source: &ObjectMetricSource) -> Result<Proposal, String> {
+    let (name, about) = (&source.metric.name, &source.described_object);
+    let total = scaled.metric(&source.metric).of_object(about).await;
+    let total = total.map_err(|why| {
+        format!("unable to get metric {name}: {} on {} {}/{why}", about.kind, scaled.namespace, about.name)
+    })?;
+    let (replicas, current) = scaled.by_total(total, &source.target)?;
+    let object = Some(ObjectMetricStatus { metric: source.metric.clone(), described_object: about.clone(), current });
+    let status = MetricStatus { type_: "Object".to_owned(), object, ..Default::default() };
+    Ok(Proposal { replicas, name: format!("{} metric {name}", about.kind), status })
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
+async fn external(scaled: &Scaled<'_>, source: &ExternalMetricSource) -> Result<Proposal, String> {
+    let (name, metric) = (&source.metric.name, scaled.metric(&source.metric));
+    let selector = if source.metric.selector.is_some() { metric.selector()? } else { "nil".to_owned() };
+    let total = metric.external().await;
+    let total =
+        total.map_err(|why| format!("unable to get external metric {}/{name}/{selector}: {why}", scaled.namespace))?;
+    let (replicas, current) = scaled.by_total(total, &source.target)?;
+    let external = Some(ExternalMetricStatus { metric: source.metric.clone(), current });
+    let status = MetricStatus { type_: "External".to_owned(), external, ..Default::default() };
+    Ok(Proposal { replicas, name: format!("external metric {name}({selector})"), status })
+}
 
-    use super::*;
-
-    #[test]
-    fn metrics_that_nobody_serves_are_told_of() {
-        let failure = |metric: serde_json::Value| {
-            let metric: MetricSpec = serde_json::from_value(metric).expect("a metric");
-            let failure = without_source("shop", &metric);
-            format!("{}: {}", failure.reason, failure.in_sum)
-        };
-        let target = json!({"type": "AverageValue", "averageValue": "1"});
-        let pods = json!({"type": "Pods", "pods": {"metric": {"name": "rps"}, "target": target}});
-        assert_eq!(
-            failure(pods),
-            "FailedGetPodsMetric: failed to get pods metric value: unable to get metric rps: unable to fetch metrics \
-             from custom metrics API: no custom metrics API (custom.metrics.k8s.io) registered"
-        );
-        let selector = json!({"matchLabels": {"queue": "a"}});
-        let external = json!({"type": "External", "external": {"metric": {"name": "length", "selector": selector}, "target": target}});
-        let told = failure(external);
-        assert!(told.contains("unable to get external metric shop/length/queue=a: "), "{told}");
+impl Scaled<'_> {
+    fn metric<'a>(&'a self, identifier: &'a MetricIdentifier) -> Metric<'a> {
+        Metric { client: self.client, namespace: self.namespace, identifier }
     }
+
+    /// What one value for all pods asks for, and how the status shows it.
+    fn by_total(&self, total: i64, target: &MetricTarget) -> Result<(i32, MetricValueStatus), String> {
+        let tolerance = self.patience.tolerance;
+        if let Some(each) =
+            milli(target.average_value.as_ref()).filter(|_| target.type_ != "Value" || target.value.is_none())
+        {
+            let average = (total as f64 / f64::from(self.present.max(1))).ceil() as i64;
+            let current = MetricValueStatus { average_value: Some(quantity(average)), ..Default::default() };
+            return Ok((count::sharing(self.present, total as f64 / each as f64, tolerance), current));
+        }
+        let value = milli(target.value.as_ref()).ok_or("neither a value target nor an average value target was set")?;
+        let replicas = count::in_proportion(self.replicas, self.pods, total as f64 / value as f64, tolerance)?;
+        Ok((replicas, MetricValueStatus { value: Some(quantity(total)), ..Default::default() }))
+    }
+}
+
+fn milli(value: Option<&WireQuantity>) -> Option<i64> {
+    value?.0.parse::<Quantity>().ok().map(|value| value.milli_value())
+}
+
+fn quantity(milli: i64) -> WireQuantity {
+    WireQuantity(Quantity::millis(milli).to_string())
 }

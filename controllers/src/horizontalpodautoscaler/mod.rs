@@ -1,5 +1,6 @@
 //! The HorizontalPodAutoscaler controller: as many replicas as bring the metrics to their targets.
 
+mod adapters;
 mod count;
 mod limits;
 mod metrics;

@@ -177,6 +177,7 @@ impl Autoscalers {
             namespace: &key.namespace,
             selector: &scale.status.selector,
             replicas: scale.spec.replicas,
+            present: scale.status.replicas,
             pods: &pods,
             patience: self.patience(spec),
             now,

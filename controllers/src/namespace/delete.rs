@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 use keelson_client::{Client, DeleteOptions, Error, ListOptions, PartialObject, Propagation};
 
 use super::plan::{self, Pass};
-use crate::dynamic::{self, ResourceType};
+use crate::dynamic::{self, ResourceType, Survey};
 
 /// Kinds that are deleted at once.
 const CONCURRENCY: usize = 8;
@@ -13,8 +13,8 @@ const CONCURRENCY: usize = 8;
 /// Deletes the content of a namespace, as far as it goes without waiting.
 pub async fn content(client: &Client, namespace: &str) -> Pass {
     let mut pass = Pass::default();
-    let types = match dynamic::discover(client).await {
-        Ok(types) => types,
+    let Survey { types, stale } = match dynamic::survey(client).await {
+        Ok(survey) => survey,
         Err(error) => {
             pass.discovery_failure = Some(format!("Discovery failed for some groups: {error}"));
             return pass;
@@ -39,6 +39,16 @@ pub async fn content(client: &Client, namespace: &str) -> Pass {
         }
     }
     pass.content_failures.sort();
+    // Such a server may have content: the namespace waits until it answers, or until its APIService is deleted.
+    if !stale.is_empty() {
+        let each: Vec<String> =
+            stale.iter().map(|name| format!("{name}: stale GroupVersion discovery: {name}")).collect();
+        pass.discovery_failure = Some(format!(
+            "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
+            each.len(),
+            each.join(", ")
+        ));
+    }
     pass
 }
 
@@ -47,6 +57,11 @@ async fn delete_kind(client: &Client, namespace: &str, kind: &ResourceType) -> R
     let api = client.resource::<PartialObject>(&kind.to_client(), namespace);
     let options = DeleteOptions::default().propagation(Propagation::Background);
     let everything = ListOptions::default();
+    // Of most kinds there is nothing.
+    let first = api.list(&ListOptions { limit: 1, ..ListOptions::default() }).await?;
+    if first.items.is_empty() && first.continue_token.is_empty() {
+        return Ok(Vec::new());
+    }
     if kind.supports("deletecollection") {
         match api.delete_collection(&everything, &options).await {
             Err(error) if error.is_not_found() => {}

@@ -45,6 +45,9 @@ struct Namespaces {
 /// The first look at what is left comes so soon; with pods on their way out it comes later.
 const SOON: Duration = Duration::from_millis(500);
 
+/// Nothing tells when a webhook or an extension server is back or removed, and a growing back-off would keep people waiting then.
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
+
 impl Reconciler for Namespaces {
     type Key = ObjectKey;
 
@@ -76,6 +79,7 @@ impl Reconciler for Namespaces {
             // Halfway through the longest grace period: pods seldom need all of it.
             return Ok(Some(SOON.max(pass.patience / 2).min(Duration::from_secs(15))));
         }
-        Err(Error::Again(pass.problem()))
+        tracing::warn!(name, problem = pass.problem(), "a namespace cannot be emptied yet");
+        Ok(Some(AFTER_FAILURE))
     }
 }

@@ -16,6 +16,7 @@ mod names;
 mod network;
 mod network_policy;
 mod one_node;
+mod operator;
 mod pods;
 mod policies;
 mod servers;
@@ -45,6 +46,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(pods::scenarios());
     on_the_cluster.extend(policies::SCENARIOS);
     on_the_cluster.extend(admission_policies::SCENARIOS);
+    on_the_cluster.extend(operator::SCENARIOS);
     on_the_cluster.extend(bad_input::SCENARIOS);
     on_the_cluster.extend(faults::SCENARIOS);
     on_the_cluster.push(Scenario::alone("down-and-up-again", life_cycle::down_and_up_again));

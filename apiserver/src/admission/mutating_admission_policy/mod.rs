@@ -10,11 +10,11 @@ use keelson_objects::{
 };
 use serde_json::Value;
 
+use super::asked::converted;
 use super::forbidden;
 use super::matching::is_configuration;
 use super::policies::{Invocation, Objection, Policies};
 use super::seen::Asked;
-use super::webhooks::relabel;
 use crate::cluster::Cluster;
 use crate::expressions::Run;
 use crate::pipeline::{Attributes, Operation, Plugin, conform, place_of};
@@ -115,7 +115,8 @@ async fn change(
         Ok(changed) => changed,
         Err(why) => return Ok(Err(why)),
     };
-    relabel(&mut changed, attributes.kind, subresource);
+    conform(kind, subresource, &mut changed).map_err(StatusError::internal)?;
+    let mut changed = converted(changed, kind, attributes.kind, subresource).await?;
     if let Err(error) = conform(attributes.kind, subresource, &mut changed) {
         return Err(StatusError::internal(error));
     }

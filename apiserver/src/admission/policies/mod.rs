@@ -118,7 +118,7 @@ async fn invocations<R: Rules>(
                 continue;
             }
         }
-        found.push(match parameters::collect(attributes, parameters.as_ref(), &binding.parameters) {
+        found.push(match parameters::collect(attributes, parameters.as_ref(), &binding.parameters).await {
             Ok(parameters) => {
                 let (policy, binding, kind) = (policy.clone(), binding.clone(), kind.clone());
                 Ok(Invocation { policy, binding, kind, parameters })

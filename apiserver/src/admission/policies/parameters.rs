@@ -6,6 +6,7 @@ use std::sync::Arc;
 use keelson_objects::{meta, selector::label::Selector};
 use serde_json::Value;
 
+use crate::cache::converted;
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::pipeline::Attributes;
@@ -40,7 +41,11 @@ impl fmt::Display for ParameterKind {
 ///
 /// # Errors
 /// Why there are none where there must be some.
-pub fn collect(attributes: &Attributes<'_>, kind: Option<&Arc<Kind>>, reference: &Value) -> Result<Vec<Value>, String> {
+pub async fn collect(
+    attributes: &Attributes<'_>,
+    kind: Option<&Arc<Kind>>,
+    reference: &Value,
+) -> Result<Vec<Value>, String> {
     let Some(kind) = kind.filter(|_| !reference.is_null()) else { return Ok(vec![Value::Null]) };
     let given = reference.text("namespace");
     let namespace = if !kind.namespaced() {
@@ -57,7 +62,7 @@ pub fn collect(attributes: &Attributes<'_>, kind: Option<&Arc<Kind>>, reference:
         return Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".to_owned());
     }
     let cache = attributes.cluster.cache();
-    let chosen = match reference.text("name") {
+    let mut chosen = match reference.text("name") {
         "" => {
             let selector = Selector::from_value(reference.sub("selector")).map_err(|error| error.to_string())?;
             let all = cache.snapshot(kind);
@@ -68,5 +73,6 @@ pub fn collect(attributes: &Attributes<'_>, kind: Option<&Arc<Kind>>, reference:
     if chosen.is_empty() && reference.text("parameterNotFoundAction") == "Deny" {
         return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
     }
+    converted::all(kind, &mut chosen).await.map_err(|error| error.to_string())?;
     chosen.iter().map(|entry| entry.value().map_err(|error| error.to_string())).collect()
 }

@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 
 pub use call::{Failure, call};
 pub use hook::Hook;
-pub use review::{Verdict, relabel};
+pub use review::Verdict;
 
 const GROUP: &str = "admissionregistration.k8s.io";
 

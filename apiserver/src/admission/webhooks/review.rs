@@ -1,13 +1,10 @@
 //! AdmissionReview: what a webhook is asked, and what its answer says.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use keelson_objects::{
-    meta,
-    status::{Reason, Status, StatusError},
-};
+use keelson_objects::status::{Reason, Status, StatusError};
 use serde_json::{Value, json};
 
-use super::super::asked::admission_request;
+use super::super::asked::{admission_request, converted};
 use crate::fields::Fields;
 use crate::pipeline::Attributes;
 use crate::registry::Kind;
@@ -29,32 +26,21 @@ pub enum Verdict {
 }
 
 /// The question in JSON. `kind` is what the webhook knows the object as.
-pub fn question(attributes: &Attributes<'_>, kind: &Kind, version: &str, uid: &str) -> Vec<u8> {
-    let shown = |object| shown(object, kind, attributes.subresource);
+pub async fn question(
+    attributes: &Attributes<'_>,
+    kind: &Kind,
+    version: &str,
+    uid: &str,
+) -> Result<Vec<u8>, StatusError> {
+    let shown = |object: &Value| converted(object.clone(), attributes.kind, kind, attributes.subresource);
     let mut request = admission_request(attributes, kind);
     request["uid"] = uid.into();
-    request["object"] = shown(attributes.object);
-    request["oldObject"] = shown(attributes.old_object.unwrap_or(&Value::Null));
+    request["object"] = shown(attributes.object).await?;
+    request["oldObject"] = shown(attributes.old_object.unwrap_or(&Value::Null)).await?;
     let review = json!({
         "kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}"), "request": request,
     });
-    serde_json::to_vec(&review).expect("a JSON value always serializes")
-}
-
-/// The object as another version has it.
-fn shown(object: &Value, kind: &Kind, subresource: &str) -> Value {
-    let mut object = object.clone();
-    relabel(&mut object, kind, subresource);
-    object
-}
-
-/// Calls an object what this version calls it.
-pub fn relabel(object: &mut Value, kind: &Kind, subresource: &str) {
-    let (group, version, name) = kind.shown_at(subresource);
-    if let Some(members) = object.as_object_mut() {
-        members.insert("apiVersion".to_owned(), meta::join_api_version(group, version).into());
-        members.insert("kind".to_owned(), name.into());
-    }
+    Ok(serde_json::to_vec(&review).expect("a JSON value always serializes"))
 }
 
 /// Understands the answer to the question `uid`.

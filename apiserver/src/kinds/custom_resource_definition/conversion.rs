@@ -4,7 +4,7 @@ use keelson_objects::names::dns1035_label;
 use serde_json::Value;
 
 use crate::fields::Fields;
-use crate::validation::{Errors, Path};
+use crate::validation::{Errors, Path, webhooks};
 
 /// Versions of ConversionReview that this server speaks.
 const REVIEWS: &[&str] = &["v1", "v1beta1"];
@@ -31,8 +31,8 @@ pub fn check(conversion: &Value, path: &Path, errors: &mut Errors) {
     let config = webhook.sub("clientConfig");
     if config.is_null() {
         errors.required(&config_path, "required when strategy is set to Webhook");
-    } else if config.present("url") == config.present("service") {
-        errors.required(&config_path, "exactly one of url or service is required");
+    } else {
+        webhooks::client_config(config, &config_path, errors);
     }
     let versions: Vec<&str> = webhook.strings("conversionReviewVersions").collect();
     if versions.is_empty() {

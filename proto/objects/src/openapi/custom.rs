@@ -1,37 +1,15 @@
 //! Definitions of custom kinds: the schema that their makers wrote, with what every object has.
 
-use std::fmt;
-use std::sync::Arc;
-
 use serde_json::{Map, Value, json};
 
 use super::definitions::Dialect;
 use super::descriptions::Descriptions;
-use super::document::{LIST_META, OBJECT_META};
-use super::resource::Resource;
+use super::resource::{Custom, Resource};
+
+pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+pub(super) const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
 const KEEPS_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
-
-type ReadSchema = dyn Fn() -> Option<Value> + Send + Sync;
-
-/// What a custom kind has beside a built-in one.
-#[derive(Clone)]
-pub struct Custom {
-    pub list_kind: String,
-    /// Reads the `openAPIV3Schema`: large ones are held in no other form than that of their definition.
-    pub schema: Arc<ReadSchema>,
-    /// Another one where the schema may be another.
-    pub digest: u64,
-    /// `spec.color`
-    pub selectable_fields: Vec<String>,
-}
-
-/// Two that are written alike make the same documents.
-impl fmt::Debug for Custom {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} {} {:?}", self.list_kind, self.digest, self.selectable_fields)
-    }
-}
 
 /// The kind's definition and its list's, by their names.
 pub(super) fn definitions(

@@ -12,12 +12,12 @@ use flate2::write::GzEncoder;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-use super::custom;
+use super::custom::{self, LIST_META, OBJECT_META};
 use super::definitions::{Dialect, Writer};
 use super::descriptions::Descriptions;
 use super::gnostic;
 use super::operations;
-use super::resource::Resource;
+use super::resource::{Foreign, Resource};
 
 /// What clients ask for the v2 document in protobuf by.
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
@@ -46,6 +46,7 @@ impl Document {
 
 /// The documents of one list of served resources. Replace it when the list changes (a custom resource comes or goes).
 pub struct Documents {
+    others: Vec<Foreign>,
     resources: Vec<Resource>,
     /// `info.version`, such as `v1.36.2`.
     version: String,
@@ -71,8 +72,19 @@ impl fmt::Debug for Documents {
 impl Documents {
     /// Documents of `last` that would say the same are taken over.
     pub fn new(resources: Vec<Resource>, version: &str, last: Option<&Documents>) -> Documents {
+        Documents::merged(resources, Vec::new(), version, last)
+    }
+
+    /// The same, with what other servers describe.
+    pub fn merged(
+        resources: Vec<Resource>,
+        others: Vec<Foreign>,
+        version: &str,
+        last: Option<&Documents>,
+    ) -> Documents {
         let mut groups: BTreeMap<String, Sha256> = BTreeMap::new();
         let mut all = Sha256::new();
+        others.iter().for_each(|other| all.update(&other.v2));
         for resource in &resources {
             let digest = groups.entry(resource.base_path()).or_default();
             for part in [format!("{resource:?}"), version.to_owned(), env!("CARGO_PKG_VERSION").to_owned()] {
@@ -88,7 +100,7 @@ impl Documents {
         };
         let mut made = last.map(|last| last.made().clone()).unwrap_or_default();
         made.retain(|key, document| is_same(key, document));
-        Documents { resources, version: version.to_owned(), groups, digest, made: Mutex::new(made) }
+        Documents { resources, others, version: version.to_owned(), groups, digest, made: Mutex::new(made) }
     }
 
     /// The answer to `/openapi/v3`: where each group version's document is, with a hash to cache it by.
@@ -97,6 +109,12 @@ impl Documents {
         for (path, digest) in &self.groups {
             let address = format!("/openapi/v3/{path}?hash={digest}");
             paths.insert(path.clone(), json!({"serverRelativeURL": address}));
+        }
+        for Foreign { base_path, v3_query, .. } in &self.others {
+            if let Some(query) = v3_query {
+                paths
+                    .insert(base_path.clone(), json!({"serverRelativeURL": format!("/openapi/v3/{base_path}{query}")}));
+            }
         }
         json!({"paths": paths})
     }
@@ -175,7 +193,7 @@ impl Documents {
         encoder.finish().expect("a Vec takes all bytes")
     }
 
-    fn each_v2(&self, mut path: impl FnMut(&str, &Value), definition: impl FnMut(&str, &Value)) {
+    fn each_v2(&self, mut path: impl FnMut(&str, &Value), mut definition: impl FnMut(&str, &Value)) {
         let descriptions = Descriptions::inflate();
         let mut wanted = BTreeSet::new();
         for resource in &self.resources {
@@ -185,7 +203,19 @@ impl Documents {
                 path(name, item);
             }
         }
-        each_definition(Dialect::V2, self.resources.iter(), wanted, &descriptions, definition);
+        // Other servers repeat the definitions that all have in common.
+        let mut written = BTreeSet::new();
+        let mut once = |name: &str, value: &Value| {
+            if written.insert(name.to_owned()) {
+                definition(name, value);
+            }
+        };
+        each_definition(Dialect::V2, self.resources.iter(), wanted, &descriptions, &mut once);
+        for other in &self.others {
+            let other: Value = serde_json::from_slice(&other.v2).unwrap_or_default();
+            other["paths"].as_object().into_iter().flatten().for_each(|(name, item)| path(name, item));
+            other["definitions"].as_object().into_iter().flatten().for_each(|(name, value)| once(name, value));
+        }
     }
 }
 
@@ -219,9 +249,6 @@ fn each_definition<'r>(
         pending.extend(mentioned.into_iter().filter(|name| !done.contains(*name)).map(str::to_owned));
     }
 }
-
-pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
-pub(super) const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
 fn etag(digest: &str) -> String {
     format!("\"{digest}\"")

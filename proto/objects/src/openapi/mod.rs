@@ -13,6 +13,5 @@ mod operations;
 mod parameters;
 mod resource;
 
-pub use self::custom::Custom;
 pub use self::document::{Document, Documents, V2_PROTOBUF, V2_PROTOBUF_ANSWER};
-pub use self::resource::{Resource, Subresource};
+pub use self::resource::{Custom, Foreign, Resource, Subresource};

@@ -1,6 +1,9 @@
 //! What the server serves, as far as OpenAPI tells of it.
 
-use super::custom::Custom;
+use std::{fmt, sync::Arc};
+
+use bytes::Bytes;
+use serde_json::Value;
 
 /// One served resource.
 #[derive(Clone, Debug)]
@@ -71,4 +74,36 @@ impl Resource {
 pub(super) fn capital(text: &str) -> String {
     let mut characters = text.chars();
     characters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(characters).collect()
+}
+
+/// A version of a group that another server describes.
+#[derive(Clone, Debug)]
+pub struct Foreign {
+    /// `apis/metrics.k8s.io/v1beta1`
+    pub base_path: String,
+    /// Its `paths` and `definitions` in JSON; may be empty.
+    pub v2: Bytes,
+    /// What follows the path of its v3 document, if it has one. That is not served from here.
+    pub v3_query: Option<String>,
+}
+
+type ReadSchema = dyn Fn() -> Option<Value> + Send + Sync;
+
+/// What a custom kind has beside a built-in one.
+#[derive(Clone)]
+pub struct Custom {
+    pub list_kind: String,
+    /// Reads the `openAPIV3Schema`: large ones are held in no other form than that of their definition.
+    pub schema: Arc<ReadSchema>,
+    /// Another one where the schema may be another.
+    pub digest: u64,
+    /// `spec.color`
+    pub selectable_fields: Vec<String>,
+}
+
+/// Two that are written alike make the same documents.
+impl fmt::Debug for Custom {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {} {:?}", self.list_kind, self.digest, self.selectable_fields)
+    }
 }

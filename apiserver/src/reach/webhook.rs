@@ -1,0 +1,161 @@
+//! Posting a review to whom a `clientConfig` names: an admission webhook, or one that converts.
+
+use std::time::Duration;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use http::{Request, header};
+use http_body_util::{BodyExt, Limited};
+use keelson_objects::status::StatusError;
+use keelson_process::identity::Trust;
+use serde_json::Value;
+
+use super::{Access, Destination, body, in_words};
+use crate::cluster::Cluster;
+use crate::fields::Fields;
+
+const HTTPS: u16 = 443;
+/// More than the largest patch of the largest object.
+const LARGEST_ANSWER: usize = 16 << 20;
+/// How much of an error page is told.
+const SHOWN: usize = 1024;
+
+pub struct Webhook {
+    place: Place,
+    access: Access,
+}
+
+/// Where it listens.
+struct Place {
+    service: Option<(String, String)>,
+    host: String,
+    port: u16,
+    /// As the request names it: with the port, where one was given.
+    authority: String,
+    path: String,
+}
+
+impl Webhook {
+    pub fn new(config: &Value) -> Webhook {
+        let place = Place::new(config);
+        let ca = BASE64_STANDARD.decode(config.text("caBundle")).unwrap_or_default();
+        Webhook { access: Access { server_name: place.host.clone(), trust: Trust { ca, anybody: false } }, place }
+    }
+
+    /// The body of its answer.
+    ///
+    /// # Errors
+    /// Why there is none, in the words of upstream's client.
+    pub async fn post(
+        &self,
+        cluster: &Cluster,
+        user_agent: &str,
+        review: Vec<u8>,
+        patience: Duration,
+    ) -> Result<Bytes, String> {
+        let path = format!("{}?timeout={}s", self.place.path, patience.as_secs_f64().ceil());
+        let answer = tokio::time::timeout(patience, self.exchange(cluster, &path, user_agent, review)).await;
+        match answer.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
+            Ok((200..=206, answer)) => Ok(answer),
+            Ok((code, page)) => Err(complaint(code, &page)),
+            Err(why) => Err(format!(r#"Post "https://{}{path}": {why}"#, self.place.authority)),
+        }
+    }
+
+    async fn exchange(
+        &self,
+        cluster: &Cluster,
+        path: &str,
+        user_agent: &str,
+        review: Vec<u8>,
+    ) -> Result<(u16, Bytes), String> {
+        let client = cluster.reach().client(cluster, &self.access, None)?;
+        let destination = self.place.destination(cluster).await.map_err(|error| error.to_string())?;
+        let request = Request::post(destination.uri(path).map_err(|error| error.to_string())?)
+            .header(header::HOST, &self.place.authority)
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::ACCEPT, "application/json, */*")
+            .header(header::USER_AGENT, user_agent)
+            .body(body(review))
+            .map_err(|error| error.to_string())?;
+        let response = client.send(request).await.map_err(|error| in_words(&error))?;
+        let code = response.status().as_u16();
+        let answer = Limited::new(response.into_body(), LARGEST_ANSWER).collect().await;
+        Ok((code, answer.map_err(|error| in_words(error.as_ref()))?.to_bytes()))
+    }
+}
+
+impl Place {
+    fn new(config: &Value) -> Place {
+        if config.present("service") {
+            let service = config.sub("service");
+            let (name, namespace) = (service.text("name").to_owned(), service.text("namespace").to_owned());
+            let port = service.int("port").and_then(|port| u16::try_from(port).ok()).unwrap_or(HTTPS);
+            let host = format!("{name}.{namespace}.svc");
+            let authority = format!("{host}:{port}");
+            let path = slashed(service.text("path"));
+            return Place { service: Some((namespace, name)), host, port, authority, path };
+        }
+        // Validation has seen to it that there is nothing else in it.
+        let rest = config.text("url").trim_start_matches("https://");
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let given = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = given.unwrap_or((authority, HTTPS));
+        let host = host.trim_matches(['[', ']']).to_owned();
+        Place { service: None, host, port, authority: authority.to_owned(), path: slashed(path) }
+    }
+
+    /// Where it is at this moment.
+    async fn destination(&self, cluster: &Cluster) -> Result<Destination, StatusError> {
+        match &self.service {
+            Some((namespace, name)) => Destination::of_service(cluster, namespace, name, self.port).await,
+            None => Ok(Destination::Host { host: self.host.clone(), port: self.port }),
+        }
+    }
+}
+
+fn slashed(path: &str) -> String {
+    if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
+}
+
+/// As upstream's clients read an answer that is none.
+pub fn complaint(code: u16, body: &[u8]) -> String {
+    let told = String::from_utf8_lossy(&body[..body.len().min(SHOWN)]);
+    let told = told.trim();
+    match code {
+        400 => "the server rejected our request for an unknown reason".to_owned(),
+        401 => "the server has asked for the client to provide credentials".to_owned(),
+        403 => told.to_owned(),
+        404 => "the server could not find the requested resource".to_owned(),
+        405 => "the server does not allow this method on the requested resource".to_owned(),
+        429 => "the server has received too many requests and has asked us to try again later".to_owned(),
+        503 => "the server is currently unable to handle the request".to_owned(),
+        500.. => format!("an error on the server ({told:?}) has prevented the request from succeeding"),
+        _ => format!("the server responded with the status code {code} but did not return more information"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn places_are_read() {
+        let table = [
+            (
+                json!({"service": {"name": "a", "namespace": "b", "port": 8443, "path": "/x"}}),
+                ("a.b.svc", 8443, "a.b.svc:8443", "/x"),
+            ),
+            (json!({"service": {"name": "a", "namespace": "b"}}), ("a.b.svc", 443, "a.b.svc:443", "/")),
+            (json!({"url": "https://h.example.com"}), ("h.example.com", 443, "h.example.com", "/")),
+            (json!({"url": "https://[::1]:9443/a/b"}), ("::1", 9443, "[::1]:9443", "/a/b")),
+        ];
+        for (config, (host, port, authority, path)) in table {
+            let place = Place::new(&config);
+            let found = (place.host.as_str(), place.port, place.authority.as_str(), place.path.as_str());
+            assert_eq!(found, (host, port, authority, path));
+        }
+    }
+}

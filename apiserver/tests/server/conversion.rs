@@ -1,0 +1,183 @@
+//! Versions of a custom kind that a webhook converts: v1 has `hostPort`, v2 has `host` and `port`.
+
+use std::sync::{Arc, Mutex};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use http::{Method, Response, request::Parts};
+use serde_json::{Value, json};
+
+use crate::custom::{DEFINITIONS, define, get};
+use crate::harness::{ADMIN, Cluster, Events, Rest};
+use crate::listener::listen;
+
+const V1: &str = "/apis/example.com/v1/namespaces/default/doors";
+const V2: &str = "/apis/example.com/v2/namespaces/default/doors";
+
+#[derive(Default)]
+struct Webhook {
+    converted: usize,
+    /// A place in its answers, and what it wrongly puts there.
+    fault: Option<(&'static str, Value)>,
+}
+
+fn convert(object: &Value, to: &Value) -> Value {
+    let mut object = object.clone();
+    let text = |field: &str| object[field].as_str().unwrap_or_default().to_owned();
+    let (both, host, port) = (text("hostPort"), text("host"), text("port"));
+    // It leaves the other version's fields in, for the server to prune.
+    match both.split_once(':') {
+        Some((host, port)) => (object["host"], object["port"]) = (host.into(), port.into()),
+        None => object["hostPort"] = format!("{host}:{port}").into(),
+    }
+    object["apiVersion"] = to.clone();
+    object["metadata"]["finalizers"] = json!(["example.com/not-its-business"]);
+    object["metadata"]["labels"] = json!({"converted": "yes"});
+    object
+}
+
+fn versions(stored: &str) -> Value {
+    let version = |name: &str, fields: &[&str]| {
+        let properties = Value::from_iter(fields.iter().map(|field| (*field, json!({"type": "string"}))));
+        json!({"name": name, "served": true, "storage": name == stored,
+            "selectableFields": [{"jsonPath": format!(".{}", fields[0])}],
+            "schema": {"openAPIV3Schema": {"type": "object", "properties": properties}}})
+    };
+    json!([version("v1", &["hostPort"]), version("v2", &["host", "port"])])
+}
+
+/// With the door `front`, stored as v1.
+async fn start() -> (Cluster, Rest, Arc<Mutex<Webhook>>) {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let webhook = Arc::<Mutex<Webhook>>::default();
+    let state = webhook.clone();
+    let answer = move |_: &Parts, mut review: Value| {
+        let (request, mut state) = (review["request"].take(), state.lock().expect("a state"));
+        let objects =
+            request["objects"].as_array()?.iter().map(|object| convert(object, &request["desiredAPIVersion"]));
+        state.converted += objects.len();
+        let objects = Value::from_iter(objects);
+        review["response"] =
+            json!({"uid": request["uid"], "result": {"status": "Success"}, "convertedObjects": objects});
+        if let Some((place, value)) = &state.fault {
+            *review.pointer_mut(place).expect("a place") = value.clone();
+        }
+        Some(Response::new(review.to_string()))
+    };
+    let address = listen(&cluster, answer).await;
+    let ca = BASE64_STANDARD.encode(std::fs::read(cluster.directory.path().join("ca.crt")).expect("a CA"));
+    let definition = json!({"metadata": {"name": "doors.example.com"}, "spec": {
+        "group": "example.com", "scope": "Namespaced", "names": {"plural": "doors", "kind": "Door"},
+        "versions": versions("v1"),
+        "conversion": {"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v1"],
+            "clientConfig": {"url": format!("https://{address}/convert"), "caBundle": ca}}},
+    }});
+    define(&mut client, definition).await;
+    create(&mut client, V1, json!({"metadata": {"name": "front"}, "hostPort": "a:1"})).await;
+    (cluster, client, webhook)
+}
+
+async fn create(client: &mut Rest, path: &str, object: Value) -> Value {
+    let (code, made) = client.json(Method::POST, path, object).await;
+    assert_eq!(code, 201, "{made}");
+    made
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_verb_speaks_its_own_version() {
+    let (cluster, mut client, webhook) = start().await;
+    let (_, front) = get(&mut client, &format!("{V2}/front")).await;
+    assert_eq!(json!([front["host"], front["port"], front["hostPort"]]), json!(["a", "1", null]));
+    assert_eq!(
+        json!([front["metadata"]["labels"], front["metadata"]["finalizers"]]),
+        json!([{"converted": "yes"}, null])
+    );
+    assert_eq!(get(&mut client, V2).await.1["items"], json!([front]), "items say what they are");
+
+    let mut watcher = cluster.rest(ADMIN).await;
+    let watch = watcher.open(Method::GET, &format!("{V2}?watch=1&fieldSelector=host%3Da"), &[], "").await;
+    let mut events = Events::new(watch.into_body());
+    assert_eq!(events.next().await, Some(json!({"type": "ADDED", "object": front})));
+    assert_eq!(webhook.lock().expect("a state").converted, 1, "once for all readers");
+
+    let back = create(&mut client, V2, json!({"metadata": {"name": "back"}, "host": "b", "port": "2"})).await;
+    assert_eq!(get(&mut client, &format!("{V1}/back")).await.1["hostPort"], "b:2");
+    assert_eq!(get(&mut client, &format!("{V2}?fieldSelector=host%3Db")).await.1["items"], json!([back]));
+    for (name, host, seen) in [("back", "a", "ADDED"), ("front", "c", "DELETED")] {
+        assert_eq!(client.json(Method::PATCH, &format!("{V2}/{name}"), json!({"host": host})).await.0, 200);
+        let event = events.next().await.expect("an event");
+        assert_eq!(
+            json!([event["type"], event["object"]["metadata"]["name"], event["object"]["host"]]),
+            json!([seen, name, "a"])
+        );
+    }
+    assert_eq!(client.json(Method::DELETE, &format!("{V2}?fieldSelector=host%3Da"), Value::Null).await.0, 200);
+    let (_, left) = get(&mut client, V1).await;
+    assert_eq!(json!([left["items"][0]["hostPort"], left["items"][1]]), json!(["c:1", null]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unchanged_write_moves_an_object_to_the_new_storage_version() {
+    let (mut cluster, mut client, webhook) = start().await;
+    let change = json!({"spec": {"versions": versions("v2")}});
+    assert_eq!(client.json(Method::PATCH, &format!("{DEFINITIONS}/doors.example.com"), change).await.0, 200);
+    cluster.restart().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let path = format!("{V2}/front");
+    let (_, front) = get(&mut client, &path).await;
+    let (_, moved) = client.json(Method::PUT, &path, front.clone()).await;
+    assert_ne!(moved["metadata"]["resourceVersion"], front["metadata"]["resourceVersion"]);
+    webhook.lock().expect("a state").fault = Some(("", Value::Null));
+    assert_eq!(client.json(Method::PUT, &path, moved.clone()).await, (200, moved));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_sees_the_version_that_it_names_and_a_quota_counts_each_object_once() {
+    let (_cluster, mut client, _) = start().await;
+    let group = "/apis/admissionregistration.k8s.io/v1";
+    let rule =
+        json!({"apiGroups": ["example.com"], "apiVersions": ["v2"], "operations": ["CREATE"], "resources": ["doors"]});
+    let spec = json!({"reinvocationPolicy": "Never", "matchConstraints": {"resourceRules": [rule]}, "mutations": [
+        {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": "Object{port: object.port + '0'}"}}]});
+    let named = |spec: Value| json!({"metadata": {"name": "doors"}, "spec": spec});
+    create(&mut client, &format!("{group}/mutatingadmissionpolicies"), named(spec)).await;
+    create(&mut client, &format!("{group}/mutatingadmissionpolicybindings"), named(json!({"policyName": "doors"})))
+        .await;
+    let quotas = "/api/v1/namespaces/default/resourcequotas";
+    create(&mut client, quotas, named(json!({"hard": {"count/doors.example.com": "2"}}))).await;
+    crate::policies::until_used(&mut client, "doors", json!({"count/doors.example.com": "1"})).await;
+
+    let door = |name: &str| json!({"metadata": {"name": name}, "hostPort": "b:8"});
+    assert_eq!(create(&mut client, V1, door("back")).await["hostPort"], "b:80");
+    assert_eq!(client.json(Method::POST, V1, door("third")).await.0, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broken_webhook_harms_only_who_needs_it() {
+    let (cluster, mut client, webhook) = start().await;
+    for (place, value, told) in [
+        ("", json!("<html>"), "failed: expected webhook response of"),
+        ("/response", json!(7), "failed: no response provided"),
+        ("/response/uid", json!("other"), "failed: expected response.uid="),
+        ("/response/result", json!({"status": "Failure", "message": "not today"}), "failed: not today"),
+        ("/response/convertedObjects", json!([]), "returned 0 objects, expected 1"),
+        ("/response/convertedObjects/0", json!([]), "invalid groupVersion"),
+        ("/response/convertedObjects/0/metadata/name", json!("side"), "must have the same name: front != side"),
+        ("/response/convertedObjects/0/metadata/labels", json!({"a": 1}), "must be a map of strings"),
+        ("/response/convertedObjects/0/metadata/labels", json!({"a b": ""}), "metadata.labels: Invalid value"),
+    ] {
+        webhook.lock().expect("a state").fault = Some((place, value));
+        let (code, status) = get(&mut client, V2).await;
+        let message = status["message"].as_str().unwrap_or_default();
+        assert!(code == 500 && message.starts_with("conversion webhook for") && message.contains(told), "{status}");
+    }
+    let mut watcher = cluster.rest(ADMIN).await;
+    let mut events = Events::new(watcher.open(Method::GET, &format!("{V2}?watch=1"), &[], "").await.into_body());
+    assert_eq!(events.next().await.expect("an event")["type"], "ERROR");
+    assert_eq!(events.next().await, None);
+
+    let mut events = Events::new(watcher.open(Method::GET, &format!("{V1}?watch=1"), &[], "").await.into_body());
+    assert_eq!(events.next().await.expect("an event")["object"]["hostPort"], "a:1");
+    client.json(Method::DELETE, &format!("{DEFINITIONS}/doors.example.com"), Value::Null).await;
+    assert_eq!(events.next().await.expect("an event")["type"], "DELETED");
+}

@@ -1,0 +1,29 @@
+//! Runs a command beside a cluster of one node, which is purged when the command ends.
+//!
+//!     with-cluster PROGRAM [ARGUMENT ...]
+//!
+//! The command finds the cluster by `KUBECONFIG`. `IMAGE` is a busybox that pods of the namespace `clients` may pull.
+
+use std::process::{Command, ExitCode};
+
+use keelson_tests::harness::{Network, Result, Shape};
+use keelson_tests::scenarios::World;
+
+fn main() -> Result<ExitCode> {
+    let mut words = std::env::args_os().skip(1);
+    let program = words.next().ok_or("usage: with-cluster PROGRAM [ARGUMENT ...]")?;
+    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    world.cluster.up(world.shape, &world.flags())?;
+    world.start_servers()?;
+    world.namespace("clients")?;
+    let status = Command::new(program)
+        .args(words)
+        .env("KUBECONFIG", world.cluster.configuration().join("admin.kubeconfig"))
+        .env("IMAGE", world.image("busybox:1")?)
+        .status()?;
+    if status.success() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("{}", world.report());
+    Ok(ExitCode::FAILURE)
+}
