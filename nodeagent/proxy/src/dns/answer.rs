@@ -3,27 +3,36 @@
 //! The names in it point into the question, which each client gets back as it wrote it. So the same bytes serve all who
 //! ask the same, whatever the case of their letters.
 
-use super::question::Question;
-use super::wire::{self, HEADER, OPT_LENGTH, flag};
+use hickory_proto::ProtoError;
+use hickory_proto::op::{Header, HeaderCounts, Metadata, ResponseCode};
+use hickory_proto::serialize::binary::{BinDecodable as _, BinEncodable as _, BinEncoder};
 
-/// What this server takes at most in a datagram: what fits into one frame.
-const DATAGRAM: u16 = 1232;
+use super::question::Question;
+
+/// Bytes before the question.
+pub const HEADER: usize = 12;
+/// No packet is longer.
+pub const MAX_PACKET: usize = u16::MAX as usize;
+/// The length of an EDNS record without options.
+pub const OPT_LENGTH: usize = 11;
 
 #[derive(Debug, Default)]
 pub struct Answer {
-    /// Which of the header's flags it sets beside those of every answer.
-    pub flags: u16,
-    pub code: u16,
-    /// By section.
-    pub counts: [u16; 3],
+    pub code: ResponseCode,
+    pub is_authoritative: bool,
+    pub is_authentic: bool,
+    /// Who gave it had more to say.
+    pub is_truncated: bool,
+    /// Answers, authorities and additional records, with those for which no packet has room.
+    pub counts: [usize; 3],
     pub body: Box<[u8]>,
-    /// One for each record.
+    /// One for each record of the body.
     pub marks: Box<[Mark]>,
     /// The length of each record if they are equal in rank; then nobody is always the first.
     pub turning: usize,
 }
 
-/// Where in the body a record's time to live stands, and where it ends.
+/// Where in the packet a record's time to live stands, and where it ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     pub ttl_at: u16,
@@ -31,17 +40,16 @@ pub struct Mark {
 }
 
 /// Writes an answer that has nothing but a code, to a packet of which only the header can be read.
-pub fn refuse(packet: &[u8], code: u16, out: &mut Vec<u8>) {
+pub fn refuse(packet: &[u8], code: ResponseCode, out: &mut Vec<u8>) -> Result<(), ProtoError> {
     out.clear();
-    let asked = wire::word(packet, 1).unwrap_or_default() & (flag::OPERATION | flag::RECURSION_DESIRED);
-    for word in [wire::word(packet, 0).unwrap_or_default(), flag::RESPONSE | asked | code, 0, 0, 0, 0] {
-        out.extend_from_slice(&word.to_be_bytes());
-    }
+    let mut metadata = Metadata::response_from_request(&Header::from_bytes(packet)?.metadata);
+    metadata.response_code = code;
+    Header { metadata, counts: HeaderCounts::default() }.emit(&mut BinEncoder::new(out))
 }
 
 impl Answer {
     /// No records, only a code.
-    pub fn empty(code: u16) -> Answer {
+    pub fn empty(code: ResponseCode) -> Answer {
         Answer { code, ..Answer::default() }
     }
 
@@ -52,57 +60,52 @@ impl Answer {
 
     /// Writes the packet for a client: of `limit` bytes at most, after `age` seconds in a cache. Of several addresses of
     /// equal rank the one whose `turn` it is comes first.
-    pub fn write(&self, question: &Question, limit: usize, age: u32, turn: usize, out: &mut Vec<u8>) {
-        let opt = if question.edns.is_some() { OPT_LENGTH } else { 0 };
-        let room = limit.saturating_sub(HEADER + question.section().len() + opt);
-        let (records, length) = self.fitting(room);
-        let mut counts = [0; 3];
-        let mut left = records;
-        for (count, all) in counts.iter_mut().zip(self.counts) {
-            *count = all.min(u16::try_from(left).unwrap_or(u16::MAX));
-            left -= usize::from(*count);
-        }
-        // Additional records are a courtesy: nobody has to ask again for them.
-        let cut = if counts[..2] == self.counts[..2] { 0 } else { flag::TRUNCATED };
-        let flags = flag::RESPONSE
-            | flag::RECURSION_AVAILABLE
-            | question.flags & (flag::RECURSION_DESIRED | flag::CHECKING_DISABLED)
-            | self.flags
-            | cut
-            | self.code & 0xf;
+    pub fn write(
+        &self,
+        question: &Question,
+        limit: usize,
+        age: u32,
+        turn: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ProtoError> {
+        let room = limit - if question.edns.is_some() { OPT_LENGTH } else { 0 };
+        let fitting = &self.marks[..self.marks.partition_point(|mark| usize::from(mark.end) <= room)];
         out.clear();
-        for word in [question.id, flags, 1, counts[0], counts[1], counts[2] + u16::from(opt > 0)] {
-            out.extend_from_slice(&word.to_be_bytes());
+        let mut encoder = BinEncoder::new(out);
+        self.header(question, fitting.len()).emit(&mut encoder)?;
+        question.query.emit(&mut encoder)?;
+        let length = fitting.last().map_or(0, |last| usize::from(last.end) - encoder.offset());
+        let (before, after) = self.body.split_at(turn % self.marks.len().max(1) * self.turning);
+        let after = &after[..after.len().min(length)];
+        encoder.emit_vec(after)?;
+        encoder.emit_vec(&before[..length - after.len()])?;
+        if let Some(mut edns) = question.own_edns() {
+            edns.set_rcode_high(self.code.high()).emit(&mut encoder)?;
         }
-        out.extend_from_slice(question.section());
-        let begin = out.len();
-        if self.turning > 0 {
-            let first = turn % self.marks.len() * self.turning;
-            let (before, after) = self.body.split_at(first);
-            let after = &after[..after.len().min(length)];
-            out.extend_from_slice(after);
-            out.extend_from_slice(&before[..before.len().min(length - after.len())]);
-        } else {
-            out.extend_from_slice(&self.body[..length]);
-        }
-        if age > 0 {
-            for mark in &self.marks[..records] {
-                let at = begin + usize::from(mark.ttl_at);
-                let ttl = u32::from_be_bytes([out[at], out[at + 1], out[at + 2], out[at + 3]]);
-                out[at..at + 4].copy_from_slice(&ttl.saturating_sub(age).to_be_bytes());
+        for mark in fitting.iter().take_while(|_| age > 0) {
+            if let Some(ttl) = out[usize::from(mark.ttl_at)..].first_chunk_mut() {
+                *ttl = u32::from_be_bytes(*ttl).saturating_sub(age).to_be_bytes();
             }
         }
-        if let Some(edns) = question.edns {
-            out.extend_from_slice(&wire::opt(DATAGRAM, (self.code >> 4) as u8, edns.dnssec_ok));
-        }
+        Ok(())
     }
 
-    /// How many records fit, and how long they are.
-    fn fitting(&self, room: usize) -> (usize, usize) {
-        if self.body.len() <= room {
-            return (self.marks.len(), self.body.len());
-        }
-        let records = self.marks.partition_point(|mark| usize::from(mark.end) <= room);
-        (records, records.checked_sub(1).map_or(0, |last| usize::from(self.marks[last].end)))
+    /// Of a packet with the first `records`.
+    fn header(&self, question: &Question, records: usize) -> Header {
+        let mut left = records;
+        let [answers, authorities, additionals] = self.counts.map(|all| {
+            let taken = all.min(left);
+            left -= taken;
+            taken as u16
+        });
+        let mut metadata = Metadata::response_from_request(&question.header);
+        metadata.response_code = self.code;
+        metadata.recursion_available = true;
+        metadata.authoritative = self.is_authoritative;
+        metadata.authentic_data = self.is_authentic;
+        // Additional records are a courtesy: nobody has to ask again for them.
+        metadata.truncation = self.is_truncated || records < self.counts[0] + self.counts[1];
+        let additionals = additionals + u16::from(question.edns.is_some());
+        Header { metadata, counts: HeaderCounts { queries: 1, answers, authorities, additionals } }
     }
 }

@@ -18,7 +18,6 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod untracked;
-mod wire;
 
 use std::net::IpAddr;
 use std::sync::Arc;

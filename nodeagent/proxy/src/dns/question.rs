@@ -1,143 +1,106 @@
-//! What a client asks: the one question of its packet, read without an allocation.
+//! What a client asks: the one question of its packet, in a form in which parts of its name are looked up without a copy.
 
-use super::wire::{HEADER, INTERNET, MAX_LABEL, MAX_NAME, Record, code, flag, kind, word};
+use hickory_proto::op::{Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{DNSClass, Name, RecordType};
+use hickory_proto::serialize::binary::BinDecodable as _;
 
 /// The labels of the longest name, each of one letter.
 const MAX_LABELS: usize = 127;
-const TYPE_AND_CLASS: usize = 4;
-
-/// What the client said about itself (RFC 6891).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Edns {
-    /// The largest datagram that it takes.
-    pub size: u16,
-    pub dnssec_ok: bool,
-    pub version: u8,
-}
+/// Records in a section of a question's packet: EDNS and a signature are all that clients send.
+const MAX_RECORDS: u16 = 2;
+/// What follows the name in a key: the type, and the flags that change an answer.
+const KEY_END: usize = 3;
+/// What a datagram may carry without being cut into fragments on its way.
+const DATAGRAM: u16 = 1232;
 
 /// Why there is no question in a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// Nobody waits for an answer to this, or nobody could tell to whom it belongs.
     Silence,
-    Code(u16),
+    Code(ResponseCode),
 }
 
-const MALFORMED: Refusal = Refusal::Code(code::MALFORMED);
+const MALFORMED: Refusal = Refusal::Code(ResponseCode::FormErr);
 
 #[derive(Clone)]
 pub struct Question {
-    pub id: u16,
-    /// Which records are wanted.
-    pub kind: u16,
+    pub header: Metadata,
+    /// As the client wrote it.
+    pub query: Query,
+    /// What the client said about itself (RFC 6891).
     pub edns: Option<Edns>,
-    /// The header's second word.
-    pub flags: u16,
-    /// The name as the client wrote it, its type and its class.
-    section: [u8; MAX_NAME + TYPE_AND_CLASS],
-    /// The name in lower case and in the form of a packet; after it the type, and what else changes an answer.
-    key: [u8; MAX_NAME + 3],
-    name_length: usize,
-    /// Where each label begins in the name, and the root after them.
+    /// The labels in lower case, each with its length before it, and [`KEY_END`].
+    key: Vec<u8>,
+    /// Where each label begins in the key, and where the last one ends.
     starts: [u8; MAX_LABELS + 1],
     labels: usize,
 }
 
 impl Question {
     pub fn read(packet: &[u8]) -> Result<Question, Refusal> {
-        let header = packet.get(..HEADER).ok_or(Refusal::Silence)?;
-        let word = |index| word(header, index).unwrap_or_default();
-        let flags = word(1);
-        if flags & flag::RESPONSE != 0 {
+        let Header { metadata, counts } = Header::from_bytes(packet).map_err(|_| Refusal::Silence)?;
+        if metadata.message_type == MessageType::Response {
             return Err(Refusal::Silence);
         }
-        if flags & flag::OPERATION != 0 {
-            return Err(Refusal::Code(code::NOT_IMPLEMENTED));
+        if metadata.op_code != OpCode::Query {
+            return Err(Refusal::Code(ResponseCode::NotImp));
         }
-        if word(2) != 1 {
+        if counts.queries != 1 || counts.answers.max(counts.authorities).max(counts.additionals) > MAX_RECORDS {
             return Err(MALFORMED);
         }
-        let mut question = Question {
-            id: word(0),
-            kind: 0,
-            edns: None,
-            flags,
-            section: [0; MAX_NAME + TYPE_AND_CLASS],
-            key: [0; MAX_NAME + 3],
-            name_length: 0,
-            starts: [0; MAX_LABELS + 1],
-            labels: 0,
-        };
-        let after = question.read_section(&packet[HEADER..]).ok_or(MALFORMED)?;
-        question.edns = read_edns(packet, HEADER + after, usize::from(word(3)) + usize::from(word(4)), word(5))?;
-        question.finish_key();
-        if question.edns.is_some_and(|edns| edns.version > 0) {
-            return Ok(question);
+        let mut message = Message::from_vec(packet).map_err(|_| MALFORMED)?;
+        let query = message.queries.pop().ok_or(MALFORMED)?;
+        if query.query_class != DNSClass::IN && message.version() == 0 {
+            return Err(Refusal::Code(ResponseCode::Refused));
         }
-        match question.section[question.name_length + 2..][..2] {
-            [high, low] if u16::from_be_bytes([high, low]) == INTERNET => Ok(question),
-            _ => Err(Refusal::Code(code::REFUSED)),
+        Ok(Question::new(metadata, query, message.edns))
+    }
+
+    fn new(header: Metadata, query: Query, edns: Option<Edns>) -> Question {
+        let mut key = Vec::with_capacity(query.name.len() + KEY_END);
+        let mut starts = [0; MAX_LABELS + 1];
+        let mut labels = 0;
+        for (label, end) in query.name.iter().zip(&mut starts[1..]) {
+            key.push(label.len() as u8);
+            key.extend(label.iter().map(u8::to_ascii_lowercase));
+            *end = key.len() as u8;
+            labels += 1;
         }
+        key.extend(u16::from(query.query_type).to_be_bytes());
+        let mut question = Question { header, query, edns, key, starts, labels };
+        let flags = [header.authentic_data, header.checking_disabled, question.is_dnssec_ok()];
+        question.key.push(flags.into_iter().fold(0, |all, flag| all << 1 | u8::from(flag)));
+        question
     }
 
     /// The same question about another name.
-    pub fn about(&self, name: &[u8]) -> Option<Question> {
-        let mut packet = vec![0; HEADER];
-        packet[5] = 1;
-        packet.extend_from_slice(name);
-        packet.extend_from_slice(&self.section[self.name_length..][..TYPE_AND_CLASS]);
-        let mut question = Question::read(&packet).ok()?;
-        (question.id, question.flags, question.edns) = (self.id, self.flags, self.edns);
-        question.finish_key();
-        Some(question)
+    pub fn about(&self, name: Name) -> Question {
+        Question::new(self.header, Query::query(name, self.kind()), self.edns.clone())
     }
 
-    /// Reads name, type and class; says where they end.
-    fn read_section(&mut self, bytes: &[u8]) -> Option<usize> {
-        let mut at = 0;
-        loop {
-            if at >= MAX_NAME {
-                return None;
-            }
-            let length = usize::from(*bytes.get(at)?);
-            *self.starts.get_mut(self.labels)? = u8::try_from(at).ok()?;
-            if length == 0 {
-                break;
-            }
-            // What is longer than a label is a pointer, and there is nothing yet to point to.
-            if length > MAX_LABEL {
-                return None;
-            }
-            at += 1 + length;
-            self.labels += 1;
-        }
-        self.name_length = at + 1;
-        let end = self.name_length + TYPE_AND_CLASS;
-        let section = bytes.get(..end)?;
-        self.section[..end].copy_from_slice(section);
-        self.kind = u16::from_be_bytes([section[end - 4], section[end - 3]]);
-        // The lengths between the labels are below every letter.
-        self.key[..self.name_length].copy_from_slice(&section[..self.name_length]);
-        self.key[..self.name_length].make_ascii_lowercase();
-        Some(end)
+    /// Which records are wanted.
+    pub fn kind(&self) -> RecordType {
+        self.query.query_type
     }
 
-    fn finish_key(&mut self) {
-        let dnssec_ok = self.edns.is_some_and(|edns| edns.dnssec_ok);
-        let flags = self.flags & (flag::AUTHENTIC | flag::CHECKING_DISABLED);
-        let end = self.name_length;
-        self.key[end..end + 2].copy_from_slice(&self.section[end..end + 2]);
-        self.key[end + 2] = u8::try_from(flags).unwrap_or_default() | u8::from(dnssec_ok);
+    pub fn is_dnssec_ok(&self) -> bool {
+        self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok)
+    }
+
+    /// What this server says about itself, to the client or on its behalf. Nothing if the client speaks no EDNS: there are
+    /// old ones that take offence.
+    pub fn own_edns(&self) -> Option<Edns> {
+        self.edns.as_ref().map(|_| {
+            let mut edns = Edns::new();
+            edns.set_max_payload(DATAGRAM).set_dnssec_ok(self.is_dnssec_ok());
+            edns
+        })
     }
 
     /// The same for all who get the same answer.
     pub fn key(&self) -> &[u8] {
-        &self.key[..self.name_length + 3]
-    }
-
-    /// The question as the client wrote it.
-    pub fn section(&self) -> &[u8] {
-        &self.section[..self.name_length + TYPE_AND_CLASS]
+        &self.key
     }
 
     /// How many labels the name has.
@@ -155,40 +118,20 @@ impl Question {
         &self.key[usize::from(self.starts[from])..usize::from(self.starts[to])]
     }
 
-    /// Where a label begins in the packet: names after the question can point to it.
-    pub fn offset(&self, label: usize) -> u16 {
-        HEADER as u16 + u16::from(self.starts[label])
+    /// How many labels come before a domain; None for names elsewhere.
+    pub fn labels_before(&self, domain: &Name) -> Option<usize> {
+        let before = self.labels.checked_sub(domain.iter().len())?;
+        let is_same = |(label, index): (&[u8], usize)| label.eq_ignore_ascii_case(self.label(index));
+        domain.iter().zip(before..).all(is_same).then_some(before)
     }
 
-    /// The whole name in lower case, with the root at its end.
-    pub fn name(&self) -> &[u8] {
-        &self.key[..self.name_length]
-    }
-
-    /// The name without the labels before this one.
-    pub fn name_from(&self, label: usize) -> &[u8] {
-        &self.key[usize::from(self.starts[label])..self.name_length]
+    /// The whole name in lower case.
+    pub fn name(&self) -> Name {
+        self.query.name.to_lowercase()
     }
 
     /// The largest datagram that the client takes.
     pub fn datagram(&self) -> usize {
-        usize::from(self.edns.map_or(512, |edns| edns.size.clamp(512, 4096)))
+        usize::from(self.edns.as_ref().map_or(512, |edns| edns.max_payload().clamp(512, 4096)))
     }
-}
-
-/// Looks through the records after the question for the client's EDNS.
-fn read_edns(packet: &[u8], mut at: usize, others: usize, additional: u16) -> Result<Option<Edns>, Refusal> {
-    let mut found = None;
-    for number in 0..others + usize::from(additional) {
-        let record = Record::at(packet, at).ok_or(MALFORMED)?;
-        if record.kind == kind::OPT && number >= others {
-            if found.is_some() || packet[at] != 0 {
-                return Err(MALFORMED);
-            }
-            let [_, version, high, _] = record.ttl.to_be_bytes();
-            found = Some(Edns { size: record.class, dnssec_ok: high & 0x80 != 0, version });
-        }
-        at = record.end;
-    }
-    Ok(found)
 }

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::RecordType;
 use keelson_process::metrics::Metrics;
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 
-use super::answer::{self, Answer};
+use super::answer::{self, Answer, MAX_PACKET};
 use super::cluster::alias::Alias;
 use super::cluster::index::Index;
 use super::cluster::zone::{Found, Zone};
 use super::others::Others;
 use super::question::{Question, Refusal};
-use super::wire::{MAX_PACKET, code, kind};
 
 pub struct Server {
     zone: Zone,
@@ -75,16 +76,14 @@ impl Server {
             Err(refusal) => {
                 self.counts.refused.inc();
                 let Refusal::Code(code) = refusal else { return Step::Nothing };
-                answer::refuse(packet, code, out);
-                return Step::Send;
+                return Step::after(answer::refuse(packet, code, out));
             }
         };
-        let is_transfer = matches!(question.kind, kind::AXFR | kind::IXFR);
-        if is_transfer || question.edns.is_some_and(|edns| edns.version > 0) {
+        let is_transfer = matches!(question.kind(), RecordType::AXFR | RecordType::IXFR);
+        if is_transfer || question.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
             self.counts.refused.inc();
-            let code = if is_transfer { code::REFUSED } else { code::BAD_VERSION };
-            Answer::empty(code).write(&question, transport.limit(&question), 0, 0, out);
-            return Step::Send;
+            let code = if is_transfer { ResponseCode::Refused } else { ResponseCode::BADVERS };
+            return Step::after(Answer::empty(code).write(&question, transport.limit(&question), 0, 0, out));
         }
         let found = self.zone.answer(&self.index.read(), &question);
         let (answer, age) = match found {
@@ -102,8 +101,7 @@ impl Server {
             Found::Alias(alias) => return Step::Ask(Box::new(Open { question, transport, alias: Some(alias) })),
         };
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        answer.write(&question, transport.limit(&question), seconds(age), turn, out);
-        Step::Send
+        Step::after(answer.write(&question, transport.limit(&question), seconds(age), turn, out))
     }
 
     /// Asks others for a client. `send` gets the packet of the reply, on some other thread or at once.
@@ -114,13 +112,23 @@ impl Server {
         let reply = move |answer: &Answer, age| {
             let (limit, age) = (transport.limit(&question), seconds(age));
             let mut out = Vec::new();
-            match alias {
+            let written = match alias {
                 Some(alias) => alias.join(&question, answer, age).write(&question, limit, 0, 0, &mut out),
                 None => answer.write(&question, limit, age, 0, &mut out),
+            };
+            if let Step::Send = Step::after(written) {
+                send(&out);
             }
-            send(&out);
         };
         self.others.ask(&target, client, Box::new(reply));
+    }
+}
+
+impl Step {
+    fn after(written: Result<(), hickory_proto::ProtoError>) -> Step {
+        let Err(error) = written else { return Step::Send };
+        tracing::debug!(%error, "an answer cannot be written");
+        Step::Nothing
     }
 }
 

@@ -1,22 +1,25 @@
 //! Packets as they come: whatever is in them, there is an answer or silence, and no answer is longer than it may be.
+//!
+//! Clients are played by another library than the one that the server is built on.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RecordType;
 use proptest::prelude::*;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord};
 
-use super::answer::{Answer, refuse};
+use super::answer::{Answer, MAX_PACKET, refuse};
 use super::question::{Question, Refusal};
 use super::records::of_addresses;
-use super::wire::{self, code, kind};
 
 /// A question as others write it. `size` is the largest datagram that the client takes, if it speaks EDNS.
-pub fn packet(name: &str, kind: u16, size: Option<u16>) -> Vec<u8> {
+pub fn packet(name: &str, kind: RecordType, size: Option<u16>) -> Vec<u8> {
     let mut packet = Packet::new_query(7);
     packet.set_flags(PacketFlag::RECURSION_DESIRED);
     let name = Name::new(name).expect("a name");
-    let kind = QTYPE::try_from(kind).expect("a type that the library knows");
+    let kind = QTYPE::try_from(u16::from(kind)).expect("a type that the library knows");
     packet.questions.push(simple_dns::Question::new(name, kind, CLASS::IN.into(), false));
     *packet.opt_mut() = size.map(|udp_packet_size| OPT { opt_codes: vec![], udp_packet_size, version: 0 });
     packet.build_bytes_vec_compressed().expect("a packet")
@@ -40,7 +43,7 @@ pub fn data(record: &ResourceRecord<'_>) -> String {
 fn written(answer: &Answer, packet: &[u8], turn: usize) -> Vec<u8> {
     let question = Question::read(packet).expect("a question");
     let mut out = Vec::new();
-    answer.write(&question, question.datagram(), 0, turn, &mut out);
+    answer.write(&question, question.datagram(), 0, turn, &mut out).expect("written");
     out
 }
 
@@ -51,7 +54,7 @@ fn a_long_answer_is_cut_to_what_the_client_takes() {
     for (size, want, is_cut) in
         [(None, 30, true), (Some(1232), 74, true), (Some(4096), 100, false), (Some(100), 29, true)]
     {
-        let asked = packet("db.example.com", kind::A, size);
+        let asked = packet("db.example.com", RecordType::A, size);
         let answer = of_addresses(&Question::read(&asked).expect("a question"), &addresses, 5);
         let out = written(&answer, &asked, 98);
         let answer = Packet::parse(&out).expect("readable");
@@ -63,8 +66,20 @@ fn a_long_answer_is_cut_to_what_the_client_takes() {
 }
 
 #[test]
+fn the_longest_packet_is_filled_with_addresses_that_have_aged() {
+    let addresses: Vec<IpAddr> = (0..10_000).map(|number| Ipv4Addr::from(0x0af4_0000 + number).into()).collect();
+    let question = Question::read(&packet("DB.example.com", RecordType::A, Some(1232))).expect("a question");
+    let mut out = Vec::new();
+    of_addresses(&question, &addresses, 5).write(&question, MAX_PACKET, 2, 200, &mut out).expect("written");
+    let answer = Packet::parse(&out).expect("readable");
+    assert!(answer.answers.len() > 4090 && answer.has_flags(PacketFlag::TRUNCATION), "{}", answer.answers.len());
+    assert!(answer.answers.iter().all(|record| record.ttl == 3 && record.name.to_string() == "DB.example.com"));
+    assert_eq!(data(&answer.answers[0]), "10.244.0.200");
+}
+
+#[test]
 fn packets_without_a_question_are_refused_or_ignored() {
-    let good = packet("www.example.com", kind::A, None);
+    let good = packet("www.example.com", RecordType::A, None);
     let with = |at: usize, value: u8| {
         let mut packet = good.clone();
         packet[at] = value;
@@ -76,17 +91,17 @@ fn packets_without_a_question_are_refused_or_ignored() {
         long.extend_from_slice(&[b'a'; 60]);
     }
     long.extend_from_slice(&[0, 0, 1, 0, 1]);
-    let malformed = (Refusal::Code(code::MALFORMED), RCODE::FormatError);
+    let malformed = (Refusal::Code(ResponseCode::FormErr), RCODE::FormatError);
     let silence = (Refusal::Silence, RCODE::Reserved);
     let table = [
         (Vec::new(), silence),
         (good[..11].to_vec(), silence),
         (with(2, 0x81), silence),
-        (with(2, 0x28), (Refusal::Code(code::NOT_IMPLEMENTED), RCODE::NotImplemented)),
+        (with(2, 0x28), (Refusal::Code(ResponseCode::NotImp), RCODE::NotImplemented)),
         (with(5, 0), malformed),
         (with(5, 2), malformed),
         (with(12, 0xc0), malformed),
-        (with(good.len() - 1, 3), (Refusal::Code(code::REFUSED), RCODE::Refused)),
+        (with(good.len() - 1, 3), (Refusal::Code(ResponseCode::Refused), RCODE::Refused)),
         (good[..good.len() - 1].to_vec(), malformed),
         (long, malformed),
     ];
@@ -94,7 +109,7 @@ fn packets_without_a_question_are_refused_or_ignored() {
         assert_eq!(Question::read(&packet).err(), Some(refusal), "{packet:?}");
         if let Refusal::Code(code) = refusal {
             let mut out = Vec::new();
-            refuse(&packet, code, &mut out);
+            refuse(&packet, code, &mut out).expect("written");
             let reply = Packet::parse(&out).expect("readable");
             assert_eq!((reply.rcode(), &out[..2]), (means, &packet[..2]));
         }
@@ -116,11 +131,9 @@ proptest! {
         if let Ok(question) = Question::read(&bytes) {
             let addresses = vec![IpAddr::from([10, 0, 0, 1]); size % 50];
             let mut out = Vec::new();
-            of_addresses(&question, &addresses, 5).write(&question, question.datagram(), 1, size, &mut out);
+            of_addresses(&question, &addresses, 5).write(&question, question.datagram(), 1, size, &mut out).expect("written");
             prop_assert!(out.len() <= question.datagram());
-            let records = wire::records(&out).expect("whole");
-            prop_assert_eq!(records.last().map_or(out.len(), |(_, last)| last.end), out.len());
-            prop_assert!(wire::records(&bytes).is_some());
+            prop_assert_eq!(&Message::from_vec(&out).expect("whole").queries[0], &question.query);
         }
     }
 
@@ -128,13 +141,13 @@ proptest! {
     #[test]
     fn questions_are_read_as_they_were_written(
         labels in proptest::collection::vec("[a-zA-Z0-9_-]{1,20}", 0..10),
-        kind in proptest::sample::select(vec![kind::A, kind::AAAA, kind::SRV, kind::PTR, kind::TXT, 65, 255]),
+        kind in proptest::sample::select(vec![1_u16, 12, 16, 28, 33, 65, 255]).prop_map(RecordType::from),
         size in proptest::option::of(512_u16..),
     ) {
         let question = Question::read(&packet(&labels.join("."), kind, size)).expect("a question");
-        prop_assert_eq!(Some(question.name().to_vec()), wire::name(&labels.join(".").to_lowercase()));
-        prop_assert_eq!(question.kind, kind);
-        prop_assert_eq!(question.edns.map(|edns| edns.size), size);
+        prop_assert_eq!(question.name().iter().collect::<Vec<_>>().concat(), labels.concat().to_lowercase().into_bytes());
+        prop_assert_eq!(question.kind(), kind);
+        prop_assert_eq!(question.edns.as_ref().map(|edns| edns.max_payload()), size);
         prop_assert_eq!(question.labels(), labels.len());
         for (index, label) in labels.iter().enumerate() {
             prop_assert!(question.label(index).eq_ignore_ascii_case(label.as_bytes()));

@@ -2,14 +2,15 @@
 
 use std::net::IpAddr;
 
+use hickory_proto::rr::RecordType;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
 use simple_dns::{Packet, RCODE, ResourceRecord};
 
+use super::super::answer::MAX_PACKET;
 use super::super::question::Question;
 use super::super::tests::{data, packet};
-use super::super::wire::{MAX_PACKET, kind};
 use super::facts::{ServiceFacts, SliceFacts};
 use super::index::Index;
 use super::zone::{Found, Zone};
@@ -59,7 +60,7 @@ fn index() -> Index {
 }
 
 /// `code: answers; authorities; additionals;`
-fn ask(index: &Index, name: &str, kind: u16) -> String {
+fn ask(index: &Index, name: &str, kind: RecordType) -> String {
     let question = Question::read(&packet(name, kind, None)).expect("a question");
     let answer = match zone().answer(index, &question) {
         Found::Answer(answer) => answer,
@@ -67,7 +68,7 @@ fn ask(index: &Index, name: &str, kind: u16) -> String {
         Found::Alias(alias) => return format!("alias of {}", String::from_utf8_lossy(alias.target.label(1))),
     };
     let mut packet = Vec::new();
-    answer.write(&question, MAX_PACKET, 0, 0, &mut packet);
+    answer.write(&question, MAX_PACKET, 0, 0, &mut packet).expect("written");
     let answer = Packet::parse(&packet).expect("a readable answer");
     let asked = &answer.questions[0].qname;
     assert_eq!(format!("{asked}."), name, "the name comes back as it was written");
@@ -87,8 +88,7 @@ fn ask(index: &Index, name: &str, kind: u16) -> String {
 
 #[test]
 fn names_mean_what_the_specification_says() {
-    use kind::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
-    const HTTPS: u16 = 65;
+    use RecordType::{A, AAAA, CNAME, HTTPS, NS, PTR, SOA, SRV, TXT};
     const NO_DATA: &str = "; cluster.local. SOA ns.dns.cluster.local.; ;";
     const NO_NAME: &str = "no such name: ; cluster.local. SOA ns.dns.cluster.local.; ;";
     let index = index();
@@ -121,7 +121,7 @@ fn names_mean_what_the_specification_says() {
             "_sql._tcp.db.shop.svc.cluster.local.",
             SRV,
             "0 50 5432 10-244-1-8.db.shop.svc.cluster.local., 0 50 5432 db-0.db.shop.svc.cluster.local.; ; \
-             db-0.db.shop.svc.cluster.local. 10.244.0.7, 10-244-1-8.db.shop.svc.cluster.local. 10.244.1.8;",
+             10-244-1-8.db.shop.svc.cluster.local. 10.244.1.8, db-0.db.shop.svc.cluster.local. 10.244.0.7;",
         ),
         ("portless.shop.svc.cluster.local.", A, "10.244.0.6; ; ;"),
         ("portless.shop.svc.cluster.local.", SRV, NO_DATA),
@@ -169,24 +169,24 @@ fn names_mean_what_the_specification_says() {
 fn the_index_forgets_what_is_gone() {
     let mut index = index();
     let name = "db.shop.svc.cluster.local.";
-    assert_eq!(ask(&index, name, kind::A), "10.244.0.7, 10.244.1.8; ; ;");
+    assert_eq!(ask(&index, name, RecordType::A), "10.244.0.7, 10.244.1.8; ; ;");
     let ports = json!([{ "name": "sql", "port": 5432, "protocol": "TCP" }]);
     put_slice(&mut index, "db", "db-y", json!([{ "addresses": ["10.244.0.7"] }]), ports);
     index.set_slice("shop", "db", "db-x", None);
-    assert_eq!(ask(&index, name, kind::A), "10.244.0.7; ; ;");
+    assert_eq!(ask(&index, name, RecordType::A), "10.244.0.7; ; ;");
     let reverse = "7.0.244.10.in-addr.arpa.";
-    assert_eq!(ask(&index, reverse, kind::PTR), "10-244-0-7.db.shop.svc.cluster.local.; ; ;");
+    assert_eq!(ask(&index, reverse, RecordType::PTR), "10-244-0-7.db.shop.svc.cluster.local.; ; ;");
     // An address may have its new owner before the old one is gone.
     put_service(&mut index, "next", json!({ "clusterIP": "10.96.1.1", "ports": [{ "port": 80 }] }));
     index.set_service("shop", "web", None);
     let reverse = "1.1.96.10.in-addr.arpa.";
-    assert_eq!(ask(&index, reverse, kind::PTR), "next.shop.svc.cluster.local.; ; ;");
+    assert_eq!(ask(&index, reverse, RecordType::PTR), "next.shop.svc.cluster.local.; ; ;");
 }
 
 #[test]
 fn before_anything_is_known_nothing_is_denied() {
     let mut index = index();
     index.is_complete = false;
-    assert_eq!(ask(&index, "web.shop.svc.cluster.local.", kind::A), "10.96.1.1; ; ;");
-    assert_eq!(ask(&index, "none.shop.svc.cluster.local.", kind::A), "failure: ; ; ;");
+    assert_eq!(ask(&index, "web.shop.svc.cluster.local.", RecordType::A), "10.96.1.1; ; ;");
+    assert_eq!(ask(&index, "none.shop.svc.cluster.local.", RecordType::A), "failure: ; ; ;");
 }

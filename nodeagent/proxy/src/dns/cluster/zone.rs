@@ -6,11 +6,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::rdata::{CNAME, NS, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::BinDecodable as _;
+
 use super::super::answer::Answer;
-use super::super::domain::Domain;
+use super::super::domain;
 use super::super::question::Question;
-use super::super::records::{Part, Records, of_addresses};
-use super::super::wire::{self, code, flag, kind, section};
+use super::super::records::{Records, of_addresses};
 use super::TTL;
 use super::alias::Alias;
 use super::index::{Index, Part as Wanted, Place, Service};
@@ -19,19 +23,21 @@ use super::place::{Meaning, meaning, reversed};
 const VERSION_TTL: u32 = 28800;
 const VERSION: &str = "1.1.0";
 /// Seconds after which others who copied the domain would look again, try again and give up. Nobody copies it.
-const REFRESH: u32 = 7200;
-const RETRY: u32 = 1800;
-const EXPIRE: u32 = 86400;
+const REFRESH: i32 = 7200;
+const RETRY: i32 = 1800;
+const EXPIRE: i32 = 86400;
 /// Names that lead to one another, at most.
 const MAX_ALIASES: usize = 8;
+/// More SRV records than the longest packet has room for.
+const MAX_PORTS: usize = 4096;
 
 pub struct Zone {
-    domain: Domain,
-    /// The names of the server and of who looks after it.
-    server: Vec<u8>,
-    mailbox: Vec<u8>,
+    domain: Name,
+    /// The name of the server.
+    server: Name,
     servers: Vec<IpAddr>,
-    serial: u32,
+    /// The SOA.
+    authority: Record,
 }
 
 pub enum Found {
@@ -45,13 +51,16 @@ pub enum Found {
 impl Zone {
     /// `servers` are the addresses at which it is served. None if there cannot be such a domain.
     pub fn new(domain: &str, servers: Vec<IpAddr>, serial: u32) -> Option<Zone> {
-        let domain = Domain::new(domain)?;
-        let (server, mailbox) = (domain.below(&[b"ns", b"dns"])?, domain.below(&[b"hostmaster"])?);
-        Some(Zone { domain, server, mailbox, servers, serial })
+        let domain = domain::parse(domain)?;
+        let below = |name| Name::from_ascii(name).and_then(|name| name.append_domain(&domain)).ok();
+        let server = below("ns.dns")?;
+        let soa = SOA::new(server.clone(), below("hostmaster")?, serial, REFRESH, RETRY, EXPIRE, TTL);
+        let authority = Record::from_rdata(domain.clone(), TTL, RData::SOA(soa));
+        Some(Zone { domain, server, servers, authority })
     }
 
     pub fn answer(&self, index: &Index, question: &Question) -> Found {
-        let Some(labels) = self.domain.labels_before(question) else {
+        let Some(labels) = question.labels_before(&self.domain) else {
             return self.reverse(index, question).map_or(Found::Outside, |answer| Found::Answer(answer.into()));
         };
         let meaning = meaning(question, labels);
@@ -65,9 +74,9 @@ impl Zone {
         if let Some(name) = service.external() {
             return self.external(index, question, name);
         }
-        let kept = match question.kind {
-            kind::A => Some(&service.ipv4),
-            kind::AAAA => Some(&service.ipv6),
+        let kept = match question.kind() {
+            RecordType::A => Some(&service.ipv4),
+            RecordType::AAAA => Some(&service.ipv6),
             _ => None,
         };
         if let Some(kept) = kept.and_then(|kept| kept.get()) {
@@ -81,7 +90,7 @@ impl Zone {
     }
 
     fn of_meaning(&self, index: &Index, question: &Question, meaning: Meaning<'_>) -> Answer {
-        let nothing = || self.negative(question, code::NO_ERROR);
+        let nothing = || self.negative(question, ResponseCode::NoError);
         let part = |service: &[u8], wanted| match index.service(service) {
             Some(service) => self.of_service(index, question, service, wanted),
             None => self.unknown(index, question),
@@ -89,9 +98,9 @@ impl Zone {
         match meaning {
             Meaning::Domain => self.apex(question).unwrap_or_else(nothing),
             Meaning::Branch => nothing(),
-            Meaning::Version if question.kind == kind::TXT => {
-                let text = [&[VERSION.len() as u8], VERSION.as_bytes()].concat();
-                one(question, kind::TXT, VERSION_TTL, &[Part::Bytes(&text)])
+            Meaning::Version if question.kind() == RecordType::TXT => {
+                Records::answering(question, VERSION_TTL, TXT::try_from(VERSION.to_owned()).map(RData::TXT))
+                    .encode(question)
             }
             Meaning::Version => nothing(),
             Meaning::Server => self.addresses(question, &self.servers),
@@ -113,7 +122,7 @@ impl Zone {
         if places.is_empty() {
             return self.unknown(index, question);
         }
-        if question.kind == kind::SRV {
+        if question.kind() == RecordType::SRV {
             return self.ports(question, &places);
         }
         let addresses: BTreeSet<IpAddr> = places.iter().map(|place| place.address).collect();
@@ -123,116 +132,107 @@ impl Zone {
     fn ports(&self, question: &Question, places: &[Place<'_>]) -> Answer {
         // Name, namespace and `svc`: before them may stand an endpoint, or port and protocol.
         const SERVICE: usize = 3;
-        let service = question.name_from(question.labels() - self.domain.labels() - SERVICE);
+        let service = question.name().trim_to(self.domain.iter().len() + SERVICE);
         let weight = u16::try_from(100 / places.len()).unwrap_or_default().max(1);
-        let mut records = Records::after(question);
+        let mut ports = Vec::new();
         let (mut known_ports, mut known_addresses) = (BTreeSet::new(), BTreeSet::new());
-        for place in places {
+        for place in places.iter().take(MAX_PORTS) {
             let Some(port) = place.port.filter(|port| *port > 0) else { continue };
-            let name = name_of(place.label, service);
             if known_ports.insert((place.label, port)) {
-                let numbers = [0, weight, port].map(u16::to_be_bytes).concat();
-                let data = [Part::Bytes(&numbers), Part::Bytes(&name)];
-                records.push(section::ANSWER, question.name(), kind::SRV, TTL, &data);
+                ports.extend(name_of(place.label, &service).map(|name| RData::SRV(SRV::new(0, weight, port, name))));
             }
-            known_addresses.insert((name, place.address));
+            known_addresses.insert((place.label, place.address));
         }
-        if known_ports.is_empty() {
-            return self.negative(question, code::NO_ERROR);
+        if ports.is_empty() {
+            return self.negative(question, ResponseCode::NoError);
         }
-        for (name, address) in known_addresses {
-            records.push_address(section::ADDITIONAL, &name, TTL, address);
+        let mut records = Records::answering(question, TTL, ports);
+        for (label, address) in known_addresses {
+            records
+                .additionals
+                .extend(name_of(label, &service).map(|name| Record::from_rdata(name, TTL, address.into())));
         }
-        records.into_answer(flag::AUTHORITATIVE, code::NO_ERROR)
+        records.encode(question)
     }
 
     /// Those of the family that is asked for.
     fn addresses(&self, question: &Question, all: &[IpAddr]) -> Answer {
-        let wanted: Vec<IpAddr> = match question.kind {
-            kind::A => all.iter().filter(|address| address.is_ipv4()).copied().collect(),
-            kind::AAAA => all.iter().filter(|address| address.is_ipv6()).copied().collect(),
+        let wanted: Vec<IpAddr> = match question.kind() {
+            RecordType::A => all.iter().filter(|address| address.is_ipv4()).copied().collect(),
+            RecordType::AAAA => all.iter().filter(|address| address.is_ipv6()).copied().collect(),
             _ => Vec::new(),
         };
         match wanted.is_empty() {
-            true => self.negative(question, code::NO_ERROR),
+            true => self.negative(question, ResponseCode::NoError),
             false => of_addresses(question, &wanted, TTL),
         }
     }
 
     fn apex(&self, question: &Question) -> Option<Answer> {
-        let mut records = Records::after(question);
-        match question.kind {
-            kind::SOA => self.push_authority(&mut records, section::ANSWER),
-            kind::NS => {
-                records.push(section::ANSWER, question.name(), kind::NS, TTL, &[Part::Name(&self.server)]);
-                for address in &self.servers {
-                    records.push_address(section::ADDITIONAL, &self.server, TTL, *address);
-                }
-            }
+        let address = |address: &IpAddr| Record::from_rdata(self.server.clone(), TTL, (*address).into());
+        let records = match question.kind() {
+            RecordType::SOA => Records::answering(question, TTL, [self.authority.data.clone()]),
+            RecordType::NS => Records {
+                additionals: self.servers.iter().map(address).collect(),
+                ..Records::answering(question, TTL, [RData::NS(NS(self.server.clone()))])
+            },
             _ => return None,
-        }
-        Some(records.into_answer(flag::AUTHORITATIVE, code::NO_ERROR))
+        };
+        Some(records.encode(question))
     }
 
     /// There is no such name; or nobody can tell yet.
     fn unknown(&self, index: &Index, question: &Question) -> Answer {
         match index.is_complete {
-            true => self.negative(question, code::NO_NAME),
-            false => Answer::empty(code::SERVER_FAILURE),
+            true => self.negative(question, ResponseCode::NXDomain),
+            false => Answer::empty(ResponseCode::ServFail),
         }
     }
 
-    fn negative(&self, question: &Question, code: u16) -> Answer {
-        let mut records = Records::after(question);
-        self.push_authority(&mut records, section::AUTHORITY);
-        records.into_answer(flag::AUTHORITATIVE, code)
-    }
-
-    fn push_authority(&self, records: &mut Records, section: usize) {
-        let numbers = [self.serial, REFRESH, RETRY, EXPIRE, TTL].map(u32::to_be_bytes).concat();
-        let data = [Part::Name(&self.server), Part::Name(&self.mailbox), Part::Bytes(&numbers)];
-        records.push(section, self.domain.name(), kind::SOA, TTL, &data);
+    fn negative(&self, question: &Question, code: ResponseCode) -> Answer {
+        let records = Records { authorities: vec![self.authority.clone()], ..Records::default() };
+        Answer { code, ..records.encode(question) }
     }
 
     /// The names of an address; None if it is not the cluster's.
     fn reverse(&self, index: &Index, question: &Question) -> Option<Answer> {
-        if question.kind != kind::PTR {
+        if question.kind() != RecordType::PTR {
             return None;
         }
         let address = reversed(question)?;
-        let service_name = |service: &[u8]| [service, b"\x03svc", self.domain.name()].concat();
-        let names: BTreeSet<Vec<u8>> = match index.service_at(address) {
-            Some(service) => BTreeSet::from([service_name(service)]),
-            None => {
-                let endpoints = index.endpoints_at(address).into_iter();
-                endpoints.map(|(label, service)| name_of(Some(label), &service_name(service))).collect()
-            }
+        let name = |label: Option<&str>, service: &[u8]| {
+            let service = Name::from_bytes(&[service, b"\x03svc\0"].concat()).ok()?;
+            name_of(label, &service.append_domain(&self.domain).ok()?)
         };
-        let mut records = Records::after(question);
-        for name in &names {
-            records.push(section::ANSWER, question.name(), kind::PTR, TTL, &[Part::Name(name)]);
-        }
-        (!names.is_empty()).then(|| records.into_answer(flag::AUTHORITATIVE, code::NO_ERROR))
+        let names: BTreeSet<Name> = match index.service_at(address) {
+            Some(service) => name(None, service).into_iter().collect(),
+            None => index
+                .endpoints_at(address)
+                .into_iter()
+                .filter_map(|(label, service)| name(Some(label), service))
+                .collect(),
+        };
+        let records = Records::answering(question, TTL, names.into_iter().map(|name| RData::PTR(PTR(name))));
+        (!records.answers.is_empty()).then(|| records.encode(question))
     }
 
     /// A Service that is another name for `external`: follows it as far as the cluster knows.
     fn external(&self, index: &Index, question: &Question, external: &str) -> Found {
-        let failure = || Found::Answer(Answer::empty(code::SERVER_FAILURE).into());
+        let failure = || Found::Answer(Answer::empty(ResponseCode::ServFail).into());
         if external.parse::<IpAddr>().is_ok() {
             // It looks like an address and is meant as a name, which nobody has.
-            return Found::Answer(self.negative(question, code::NO_NAME).into());
+            return Found::Answer(self.negative(question, ResponseCode::NXDomain).into());
         }
         let mut alias = Alias { steps: Vec::new(), target: question.clone() };
         let mut external = external;
         while alias.steps.len() < MAX_ALIASES {
-            let Some(name) = wire::name(external) else { return failure() };
-            let Some(target) = question.about(&name) else { return failure() };
-            alias.steps.push((alias.target.name().to_vec(), name));
-            alias.target = target;
-            if question.kind == kind::CNAME {
+            let Some(name) = domain::parse(external) else { return failure() };
+            alias.steps.push(Record::from_rdata(alias.target.name(), TTL, RData::CNAME(CNAME(name.clone()))));
+            alias.target = question.about(name);
+            if question.kind() == RecordType::CNAME {
                 return Found::Answer(alias.alone(question).into());
             }
-            let Some(labels) = self.domain.labels_before(&alias.target) else { return Found::Alias(Box::new(alias)) };
+            let Some(labels) = alias.target.labels_before(&self.domain) else { return Found::Alias(Box::new(alias)) };
             let next = match meaning(&alias.target, labels) {
                 Meaning::Service(key) => index.service(key).and_then(Service::external),
                 _ => None,
@@ -249,17 +249,10 @@ impl Zone {
     }
 }
 
-/// An answer of one record.
-fn one(question: &Question, kind: u16, ttl: u32, data: &[Part<'_>]) -> Answer {
-    let mut records = Records::after(question);
-    records.push(section::ANSWER, question.name(), kind, ttl, data);
-    records.into_answer(flag::AUTHORITATIVE, code::NO_ERROR)
-}
-
-/// An endpoint has a name of its own below its Service's.
-fn name_of(endpoint: Option<&str>, service: &[u8]) -> Vec<u8> {
+/// An endpoint has a name of its own below its Service's; none if that would be too long.
+fn name_of(endpoint: Option<&str>, service: &Name) -> Option<Name> {
     match endpoint {
-        Some(label) => [&[label.len() as u8], label.as_bytes(), service].concat(),
-        None => service.to_vec(),
+        Some(label) => service.prepend_label(label.as_bytes()).ok(),
+        None => Some(service.clone()),
     }
 }

@@ -64,7 +64,8 @@ impl Cache {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::wire::code;
+    use hickory_proto::op::ResponseCode;
+
     use super::*;
 
     #[test]
@@ -72,7 +73,7 @@ mod tests {
         let mut cache = Cache::default();
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let answer = Arc::new(Answer::empty(code::NO_ERROR));
+        let answer = Arc::new(Answer::empty(ResponseCode::NoError));
         cache.insert(b"used", answer.clone(), Duration::from_secs(30), start);
         cache.insert(b"never", answer.clone(), Duration::ZERO, start);
         assert_eq!(cache.get(b"used", after(29)).map(|(_, age)| age.as_secs()), Some(29));

@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
+use hickory_proto::rr::RData;
+use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -12,11 +15,8 @@ use tokio::time::timeout;
 use super::super::answer::Answer;
 use super::super::question::Question;
 use super::super::records::Records;
-use super::super::wire::{self, HEADER, INTERNET, code, flag, kind, section, word};
 use super::servers::Group;
 
-/// What a datagram may carry without being cut into fragments on its way.
-const DATAGRAM: u16 = 1232;
 /// What servers send that do not care.
 const LONGEST_DATAGRAM: usize = 4096;
 /// How long one server may think. Clients give up after five seconds.
@@ -37,7 +37,7 @@ pub async fn ask(question: &Question, servers: &Group) -> (Answer, Duration) {
         let index = (first + turn) % count;
         let Some(reply) = ask_one(&query, servers.addresses[index]).await else { continue };
         let Some((answer, holds)) = read(&reply, question) else { continue };
-        if matches!(answer.code, code::NO_ERROR | code::NO_NAME) {
+        if matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain) {
             servers.good.store(index, Ordering::Relaxed);
             return (answer, holds);
         }
@@ -47,28 +47,21 @@ pub async fn ask(question: &Question, servers: &Group) -> (Answer, Duration) {
             break;
         }
     }
-    let code = last.filter(|code| *code < code::BAD_VERSION).unwrap_or(code::SERVER_FAILURE);
+    let code = last.filter(|code| code.high() == 0).unwrap_or(ResponseCode::ServFail);
     (Answer::empty(code), FAILURE)
 }
 
-/// EDNS is spoken with servers if the client speaks it: there are old ones that take offence.
-fn query(question: &Question) -> Vec<u8> {
-    let flags = flag::RECURSION_DESIRED | question.flags & (flag::AUTHENTIC | flag::CHECKING_DISABLED);
-    let mut packet = Vec::new();
-    for word in [rand::random(), flags, 1, 0, 0, u16::from(question.edns.is_some())] {
-        packet.extend_from_slice(&word.to_be_bytes());
-    }
-    packet.extend_from_slice(question.name());
-    for word in [question.kind, INTERNET] {
-        packet.extend_from_slice(&word.to_be_bytes());
-    }
-    if let Some(edns) = question.edns {
-        packet.extend_from_slice(&wire::opt(DATAGRAM, 0, edns.dnssec_ok));
-    }
-    packet
+fn query(question: &Question) -> Message {
+    let mut query = Message::query();
+    query.metadata.recursion_desired = true;
+    query.metadata.authentic_data = question.header.authentic_data;
+    query.metadata.checking_disabled = question.header.checking_disabled;
+    query.queries.push(Query::query(question.name(), question.kind()));
+    query.edns = question.own_edns();
+    query
 }
 
-async fn ask_one(query: &[u8], server: SocketAddr) -> Option<Vec<u8>> {
+async fn ask_one(query: &Message, server: SocketAddr) -> Option<Vec<u8>> {
     let reply = match timeout(PATIENCE, by_datagram(query, server)).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(error)) => {
@@ -77,7 +70,7 @@ async fn ask_one(query: &[u8], server: SocketAddr) -> Option<Vec<u8>> {
         }
         Err(_) => return None,
     };
-    if word(&reply, 1)? & flag::TRUNCATED == 0 {
+    if !Header::from_bytes(&reply).ok()?.metadata.truncation {
         return Some(reply);
     }
     // What there is of a cut answer is better than nothing.
@@ -88,11 +81,11 @@ async fn ask_one(query: &[u8], server: SocketAddr) -> Option<Vec<u8>> {
 }
 
 /// From a port that the kernel draws for this question alone: who wants to forge an answer has to guess it too.
-async fn by_datagram(query: &[u8], server: SocketAddr) -> io::Result<Vec<u8>> {
+async fn by_datagram(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
-    socket.send(query).await?;
+    socket.send(&query.to_vec().map_err(io::Error::other)?).await?;
     let mut packet = vec![0; LONGEST_DATAGRAM];
     loop {
         let length = socket.recv(&mut packet).await?;
@@ -103,52 +96,47 @@ async fn by_datagram(query: &[u8], server: SocketAddr) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn by_stream(query: &[u8], server: SocketAddr) -> io::Result<Vec<u8>> {
+async fn by_stream(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
+    let query = query.to_vec().map_err(io::Error::other)?;
     let length = (query.len() as u16).to_be_bytes();
-    stream.write_all(&[&length, query].concat()).await?;
+    stream.write_all(&[&length, &query[..]].concat()).await?;
     let mut packet = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut packet).await?;
     Ok(packet)
 }
 
-/// Whether a packet answers this very query.
-fn is_reply(query: &[u8], packet: &[u8]) -> bool {
-    let end = wire::end_of_name(query, HEADER).map_or(query.len(), |end| end + 4);
-    let is_response = word(packet, 1).is_some_and(|flags| flags & flag::RESPONSE != 0);
-    let is_about = match word(packet, 2) {
-        Some(1) => packet.get(HEADER..end).is_some_and(|asked| asked.eq_ignore_ascii_case(&query[HEADER..end])),
+/// Whether a packet answers this very query. Its records are not looked at: a datagram may end in the middle of one.
+fn is_reply(query: &Message, packet: &[u8]) -> bool {
+    let mut decoder = BinDecoder::new(packet);
+    let Ok(Header { metadata, counts }) = Header::read(&mut decoder) else { return false };
+    let is_about = match counts.queries {
+        1 => Query::read(&mut decoder).is_ok_and(|asked| query.queries.contains(&asked)),
         // Some servers leave the question out when they refuse it.
-        Some(0) => word(packet, 1).is_some_and(|flags| flags & 0xf != code::NO_ERROR),
+        0 => metadata.response_code != ResponseCode::NoError,
         _ => false,
     };
-    is_response && is_about && word(packet, 0) == word(query, 0)
+    metadata.message_type == MessageType::Response && is_about && metadata.id == query.metadata.id
 }
 
 /// What of a reply clients get, and for how long it holds. None if it cannot be read.
 fn read(packet: &[u8], question: &Question) -> Option<(Answer, Duration)> {
-    let flags = word(packet, 1)?;
-    let mut code = flags & 0xf;
-    let mut records = Records::after(question);
-    let (mut answers_hold, mut denial_holds) = (None, 0);
-    for (section, record) in wire::records(packet)? {
-        if record.kind == kind::OPT {
-            code |= (record.ttl >> 24 << 4) as u16;
-            continue;
-        }
-        let ttl = record.ttl.min(MAX_TTL);
-        if section == section::ANSWER {
-            answers_hold = Some(answers_hold.unwrap_or(MAX_TTL).min(ttl));
-        }
-        if section == section::AUTHORITY && record.kind == kind::SOA {
-            // How long a "no" holds is the last number of the domain's SOA (RFC 2308).
-            let minimum: &[u8; 4] = packet.get(record.data_at..record.end)?.last_chunk()?;
-            denial_holds = ttl.min(u32::from_be_bytes(*minimum));
-        }
-        records.copy(section, packet, &record, ttl)?;
+    let Message { metadata, mut answers, mut authorities, mut additionals, .. } = Message::from_vec(packet).ok()?;
+    for record in answers.iter_mut().chain(&mut authorities).chain(&mut additionals) {
+        record.ttl = record.ttl.min(MAX_TTL);
     }
-    let wants_proof = question.flags & flag::AUTHENTIC != 0 || question.edns.is_some_and(|edns| edns.dnssec_ok);
-    let flags = flags & (flag::TRUNCATED | if wants_proof { flag::AUTHENTIC } else { 0 });
-    let holds = if flags & flag::TRUNCATED == 0 { answers_hold.unwrap_or(denial_holds) } else { 0 };
-    Some((records.into_answer(flags, code), Duration::from_secs(holds.into())))
+    // How long a "no" holds is the last number of the domain's SOA (RFC 2308).
+    let denial_holds = authorities.iter().find_map(|record| match &record.data {
+        RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
+        _ => None,
+    });
+    let holds = answers.iter().map(|record| record.ttl).min().or(denial_holds).filter(|_| !metadata.truncation);
+    let answer = Answer {
+        code: metadata.response_code,
+        is_authoritative: false,
+        is_authentic: metadata.authentic_data && (question.header.authentic_data || question.is_dnssec_ok()),
+        is_truncated: metadata.truncation,
+        ..Records { answers, authorities, additionals }.encode(question)
+    };
+    Some((answer, Duration::from_secs(holds.unwrap_or_default().into())))
 }

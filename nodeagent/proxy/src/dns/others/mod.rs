@@ -11,13 +11,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hickory_proto::op::ResponseCode;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::answer::Answer;
 use super::question::Question;
 use super::shares::{Share, Shares};
-use super::wire::code;
 use cache::Cache;
 pub use servers::{Servers, StubDomain};
 
@@ -62,7 +62,7 @@ impl Others {
         if let Some((answer, age)) = self.known(question) {
             return reply(&answer, age);
         }
-        let refuse = |reply: Reply| reply(&Answer::empty(code::REFUSED), Duration::ZERO);
+        let refuse = |reply: Reply| reply(&Answer::empty(ResponseCode::Refused), Duration::ZERO);
         let Some(share) = self.shares.take(client) else { return refuse(reply) };
         let mut waiting = self.waiting.lock();
         if let Some(others) = waiting.get_mut(question.key()) {
@@ -85,7 +85,7 @@ impl Others {
             // On a task of its own: whatever a server sends, those who wait are answered.
             tokio::spawn(async move { exchange::ask(&question, &this.servers.of(&question)).await })
         };
-        let (answer, holds) = asking.await.unwrap_or_else(|_| (Answer::empty(code::SERVER_FAILURE), Duration::ZERO));
+        let (answer, holds) = asking.await.unwrap_or_else(|_| (Answer::empty(ResponseCode::ServFail), Duration::ZERO));
         let answer = Arc::new(answer);
         self.cache.lock().insert(question.key(), answer.clone(), holds, Instant::now());
         let waiting = self.waiting.lock().remove(question.key());

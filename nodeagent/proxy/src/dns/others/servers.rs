@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
+use hickory_proto::rr::Name;
 use parking_lot::Mutex;
 
-use super::super::domain::Domain;
+use super::super::domain;
 use super::super::question::Question;
 
 const PORT: u16 = 53;
@@ -37,7 +38,7 @@ impl Group {
 /// A domain that has servers of its own: `corp.example=10.0.0.53,10.0.0.54:5353`.
 #[derive(Clone, Debug)]
 pub struct StubDomain {
-    domain: Domain,
+    domain: Name,
     servers: Arc<Group>,
 }
 
@@ -46,7 +47,7 @@ impl FromStr for StubDomain {
 
     fn from_str(text: &str) -> Result<StubDomain, String> {
         let (domain, servers) = text.split_once('=').ok_or("write DOMAIN=ADDRESS,…")?;
-        let domain = Domain::new(domain).filter(|domain| domain.labels() > 0).ok_or("write a domain before the =")?;
+        let domain = domain::parse(domain).filter(|domain| !domain.is_root()).ok_or("write a domain before the =")?;
         let server = |text: &str| {
             let plain = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
             plain.or_else(|_| text.parse()).map_err(|_| format!("{text:?} is no address of a server"))
@@ -67,12 +68,12 @@ pub struct Servers {
 impl Servers {
     pub fn new(resolv_conf: PathBuf, own: Vec<IpAddr>, mut stubs: Vec<StubDomain>) -> Servers {
         // The narrowest domain first.
-        stubs.sort_by_key(|stub| std::cmp::Reverse(stub.domain.labels()));
+        stubs.sort_by_key(|stub| std::cmp::Reverse(stub.domain.num_labels()));
         Servers { resolv_conf, own, stubs, of_node: Mutex::new(None) }
     }
 
     pub fn of(&self, question: &Question) -> Arc<Group> {
-        if let Some(stub) = self.stubs.iter().find(|stub| stub.domain.labels_before(question).is_some()) {
+        if let Some(stub) = self.stubs.iter().find(|stub| question.labels_before(&stub.domain).is_some()) {
             return stub.servers.clone();
         }
         let mut known = self.of_node.lock();
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn a_domain_of_its_own_is_read_from_a_flag() {
         let stub: StubDomain = "Corp.Example=10.0.0.53,10.0.0.54:5353,[fd00::1]:53".parse().expect("right");
-        assert_eq!(stub.domain.name(), b"\x04corp\x07example\0");
+        assert_eq!(stub.domain.to_string(), "corp.example.");
         let servers: Vec<String> = stub.servers.addresses.iter().map(SocketAddr::to_string).collect();
         assert_eq!(servers, ["10.0.0.53:53", "10.0.0.54:5353", "[fd00::1]:53"]);
         for wrong in ["corp.example", "=10.0.0.53", "corp.example=", "corp.example=ns.corp.example"] {

@@ -4,14 +4,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use hickory_proto::rr::RecordType;
 use simple_dns::rdata::{A, RData, SOA};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::oneshot;
 
+use super::super::answer::MAX_PACKET;
 use super::super::tests::{data, packet};
-use super::super::wire::{MAX_PACKET, kind};
 use super::*;
 
 const LOOPBACK: &str = "127.0.53.1:0";
@@ -33,12 +34,12 @@ struct Got {
 }
 
 async fn ask(others: &Arc<Others>, client: u8, name: &str) -> Got {
-    let question = Question::read(&packet(name, kind::A, None)).expect("a question");
+    let question = Question::read(&packet(name, RecordType::A, None)).expect("a question");
     let (sender, receiver) = oneshot::channel();
     let asked = question.clone();
     let reply = move |answer: &Answer, age: Duration| {
         let mut out = Vec::new();
-        answer.write(&asked, MAX_PACKET, age.as_secs() as u32, 0, &mut out);
+        answer.write(&asked, MAX_PACKET, age.as_secs() as u32, 0, &mut out).expect("written");
         let packet = Packet::parse(&out).expect("readable");
         let _ = sender.send(Got {
             code: packet.rcode(),
