@@ -69,10 +69,9 @@ pub fn enough(nodes: usize, percent: u8) -> usize {
 pub type Choices = Vec<(String, i64)>;
 
 /// The best of them; `dice(n)` chooses among n equals.
-pub fn best(choices: &[(String, i64)], mut dice: impl FnMut(usize) -> usize) -> Option<&str> {
+pub fn best<Node>(choices: &[(Node, i64)], mut dice: impl FnMut(usize) -> usize) -> Option<&Node> {
     let highest = choices.iter().map(|(_, score)| *score).max()?;
-    let best: Vec<&str> =
-        choices.iter().filter(|(_, score)| *score == highest).map(|(name, _)| name.as_str()).collect();
+    let best: Vec<&Node> = choices.iter().filter(|(_, score)| *score == highest).map(|(node, _)| node).collect();
     Some(best[dice(best.len()) % best.len()])
 }
 
@@ -85,14 +84,14 @@ pub fn decide(
     dice: impl FnMut(usize) -> usize,
 ) -> Result<String, Unfit> {
     let choices = survey(cluster, pod, start)?;
-    Ok(best(&choices, dice).unwrap_or_default().to_owned())
+    Ok(best(&choices, dice).map(|node| node.name().to_owned()).unwrap_or_default())
 }
 
 /// The nodes among which to choose.
-pub fn survey(cluster: &ClusterState, pod: &PodInfo, start: usize) -> Result<Choices, Unfit> {
-    let nodes: Vec<&NodeInfo> = cluster.nodes().collect();
-    let enough = enough(nodes.len(), pod.profile().enough);
-    let unfit = |rejections, everywhere| Unfit { rejections, everywhere, nodes: nodes.len() };
+pub fn survey<'a>(cluster: &'a ClusterState, pod: &PodInfo, start: usize) -> Result<Vec<(&'a NodeInfo, i64)>, Unfit> {
+    let nodes = cluster.node_count();
+    let enough = enough(nodes, pod.profile().enough);
+    let unfit = |rejections, everywhere| Unfit { rejections, everywhere, nodes };
     let prepared = filters::prepare(cluster, pod).map_err(|rejection| unfit(Vec::new(), Some(rejection)))?;
     let judge = |node: &NodeInfo| match &cluster.with_nominated(node, pod) {
         Some(crowded) => filters::local(pod, crowded).and_then(|()| filters::filter(cluster, &prepared, pod, node)),
@@ -101,27 +100,29 @@ pub fn survey(cluster: &ClusterState, pod: &PodInfo, start: usize) -> Result<Cho
     // Room was made there for this pod.
     let promised = pod.pod.status.nominated_node_name.as_deref().and_then(|name| cluster.node(name));
     if let Some(node) = promised.filter(|node| judge(node).is_ok()) {
-        return Ok(vec![(node.name().to_owned(), 0)]);
+        return Ok(vec![(node, 0)]);
     }
     let mut rejections = Vec::new();
     let mut feasible = Vec::new();
-    for offset in 0..nodes.len() {
-        let node = nodes[(start + offset) % nodes.len()];
+    for node in cluster.nodes_from(start) {
         match judge(node) {
             Ok(()) => feasible.push(node),
-            Err(rejection) => rejections.push((node.name().to_owned(), rejection)),
+            Err(rejection) => rejections.push((node, rejection)),
         }
         if feasible.len() >= enough {
             break;
         }
     }
     match feasible.as_slice() {
-        [] => return Err(unfit(rejections, None)),
-        [only] => return Ok(vec![(only.name().to_owned(), 0)]),
+        [] => {
+            let named = rejections.into_iter().map(|(node, rejection)| (node.name().to_owned(), rejection));
+            return Err(unfit(named.collect(), None));
+        }
+        [only] => return Ok(vec![(*only, 0)]),
         _ => {}
     }
     let scores = scores::score(cluster, pod, &feasible);
-    Ok(feasible.iter().map(|node| node.name().to_owned()).zip(scores).collect())
+    Ok(feasible.into_iter().zip(scores).collect())
 }
 
 /// Whether a node still does, after others were placed.

@@ -84,17 +84,18 @@ struct Trial<'a> {
 
 impl Trial<'_> {
     fn take(&mut self, other: &PodInfo) {
-        self.prepared.shift(self.cluster, self.pod, other, &self.node, -1);
+        self.prepared.shift(self.cluster, other, &self.node, -1);
         self.node.remove_pod(&other.key);
     }
 
     fn put_back(&mut self, other: &Arc<PodInfo>) {
         self.node.add_pod(other.clone());
-        self.prepared.shift(self.cluster, self.pod, other, &self.node, 1);
+        self.prepared.shift(self.cluster, other, &self.node, 1);
     }
 
     fn judge(&self) -> Result<(), Rejection> {
         filters::local(self.pod, &self.node)?;
+        filters::attachable(&self.cluster.storage, self.pod, &self.node)?;
         filters::company(self.prepared, self.pod, &self.node)
     }
 }
@@ -113,7 +114,9 @@ fn victims(
     if lower.is_empty() {
         return Err(vec![NO_VICTIMS.to_owned()]);
     }
-    let mut trial = Trial { cluster, pod, node: node.without([]), prepared };
+    // Room that is promised to others is not there for this pod.
+    let crowded = cluster.with_nominated(node, pod).unwrap_or_else(|| node.without([]));
+    let mut trial = Trial { cluster, pod, node: crowded, prepared };
     lower.iter().for_each(|other| trial.take(other));
     let has_left = |key: &ObjectKey| lower.iter().any(|other| other.key == *key);
     let emptied = trial.judge().and_then(|()| filters::claims(cluster, pod, node, has_left));
@@ -186,6 +189,15 @@ mod tests {
             outcome(&cluster, &prioritized("p", 10, "4")).unwrap(),
             ("a".to_owned(), vec!["a1".to_owned(), "a2".to_owned()])
         );
+    }
+
+    #[test]
+    fn two_pods_do_not_count_on_the_same_victim() {
+        let mut cluster = cluster(&["a", "b"]);
+        place(&mut cluster, &prioritized("a1", 1, "4"), "a");
+        place(&mut cluster, &prioritized("b1", 2, "4"), "b");
+        cluster.nominate(prioritized("first", 10, "3"), "a");
+        assert_eq!(outcome(&cluster, &prioritized("second", 10, "3")).expect("victims").0, "b");
     }
 
     #[test]

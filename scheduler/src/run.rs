@@ -47,6 +47,9 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         claims: Informer::start(&client, InformerOptions::default(), &shutdown),
         volumes: Informer::start(&client, InformerOptions::default(), &shutdown),
         classes: Informer::start(&client, InformerOptions::default(), &shutdown),
+        drivers: Informer::start(&client, InformerOptions::default(), &shutdown),
+        driver_nodes: Informer::start(&client, InformerOptions::default(), &shutdown),
+        capacities: Informer::start(&client, InformerOptions::default(), &shutdown),
         budgets: Informer::start(&client, InformerOptions::default(), &shutdown),
     };
     if !caches.synced().await {
@@ -99,6 +102,9 @@ async fn schedule(options: &Options, process: &Process, client: &Client, caches:
     tokio::spawn(feed(caches.namespaces.subscribe(), inbox.clone(), shutdown.clone(), Mail::Namespaces));
     tokio::spawn(feed(caches.nodes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Nodes));
     tokio::spawn(feed(caches.classes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Classes));
+    tokio::spawn(feed(caches.drivers.subscribe(), inbox.clone(), shutdown.clone(), Mail::Drivers));
+    tokio::spawn(feed(caches.driver_nodes.subscribe(), inbox.clone(), shutdown.clone(), Mail::DriverNodes));
+    tokio::spawn(feed(caches.capacities.subscribe(), inbox.clone(), shutdown.clone(), Mail::Capacities));
     tokio::spawn(feed(caches.budgets.subscribe(), inbox.clone(), shutdown.clone(), Mail::Budgets));
     tokio::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Volumes));
     tokio::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Mail::Claims));

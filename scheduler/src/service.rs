@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use keelson_client::informer::Informer;
 use keelson_client::{Error, ObjectKey};
 use keelson_process::BoxError;
@@ -45,6 +45,9 @@ pub(crate) enum Mail {
     Claims(Vec<ObjectKey>),
     Volumes(Vec<ObjectKey>),
     Classes(Vec<ObjectKey>),
+    Drivers(Vec<ObjectKey>),
+    DriverNodes(Vec<ObjectKey>),
+    Capacities(Vec<ObjectKey>),
     Budgets(Vec<ObjectKey>),
     /// Volumes were asked for, or could not be.
     Asked {
@@ -73,6 +76,9 @@ pub(crate) struct Caches {
     pub claims: Informer<PersistentVolumeClaim>,
     pub volumes: Informer<PersistentVolume>,
     pub classes: Informer<StorageClass>,
+    pub drivers: Informer<CSIDriver>,
+    pub driver_nodes: Informer<CSINode>,
+    pub capacities: Informer<CSIStorageCapacity>,
     pub budgets: Informer<PodDisruptionBudget>,
 }
 
@@ -81,7 +87,8 @@ impl Caches {
     pub async fn synced(&self) -> bool {
         let cluster = self.pods.synced().await && self.nodes.synced().await && self.namespaces.synced().await;
         let storage = self.claims.synced().await && self.volumes.synced().await && self.classes.synced().await;
-        cluster && storage && self.budgets.synced().await
+        let drivers = self.drivers.synced().await && self.driver_nodes.synced().await;
+        cluster && storage && drivers && self.capacities.synced().await && self.budgets.synced().await
     }
 }
 
@@ -143,6 +150,15 @@ impl Scheduler {
         }
         for (key, _) in self.caches.claims.store().iter() {
             self.take_claim(key, &mut changes);
+        }
+        for (key, _) in self.caches.drivers.store().iter() {
+            self.take_driver(key, &mut changes);
+        }
+        for (key, _) in self.caches.driver_nodes.store().iter() {
+            self.take_driver_node(key, &mut changes);
+        }
+        for (key, _) in self.caches.capacities.store().iter() {
+            self.take_capacity(key, &mut changes);
         }
         for (key, _) in self.caches.budgets.store().iter() {
             self.take_budget(key);
@@ -283,6 +299,9 @@ impl Role for Scheduler {
             Mail::Claims(keys) => keys.iter().for_each(|key| self.take_claim(key, &mut changes)),
             Mail::Volumes(keys) => keys.iter().for_each(|key| self.take_volume(key, &mut changes)),
             Mail::Classes(keys) => keys.iter().for_each(|key| self.take_class(key, &mut changes)),
+            Mail::Drivers(keys) => keys.iter().for_each(|key| self.take_driver(key, &mut changes)),
+            Mail::DriverNodes(keys) => keys.iter().for_each(|key| self.take_driver_node(key, &mut changes)),
+            Mail::Capacities(keys) => keys.iter().for_each(|key| self.take_capacity(key, &mut changes)),
             Mail::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
             Mail::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
             Mail::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),

@@ -1,17 +1,17 @@
 //! Terms of affinity between pods.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use k8s_openapi::api::core::v1::{PodAffinityTerm, WeightedPodAffinityTerm};
 use keelson_client::labels::selector;
 use keelson_objects::selector::label::Selector;
 
-use super::{Pod, PodInfo};
+use super::{Pod, PodInfo, Topology};
 
 type Labels = BTreeMap<String, String>;
 
 /// A term with its selectors parsed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AffinityTerm {
     pub topology_key: String,
     selector: Selector,
@@ -39,6 +39,10 @@ impl AffinityTerm {
         }
     }
 
+    pub fn topology(&self) -> Topology {
+        Topology::named(&self.topology_key)
+    }
+
     /// Whether the term means `pod`; `namespace_labels` are those of the pod's namespace.
     pub fn matches(&self, pod: &PodInfo, namespace_labels: Option<&Labels>) -> bool {
         let none = Labels::new();
@@ -49,7 +53,14 @@ impl AffinityTerm {
 }
 
 pub(super) fn required(pod: &Pod, terms: Option<&Vec<PodAffinityTerm>>) -> Vec<AffinityTerm> {
-    terms.into_iter().flatten().map(|term| AffinityTerm::new(pod, term)).collect()
+    // A pod is counted once for each term that it has.
+    let mut seen = HashSet::new();
+    terms
+        .into_iter()
+        .flatten()
+        .map(|term| AffinityTerm::new(pod, term))
+        .filter(|term| seen.insert(term.clone()))
+        .collect()
 }
 
 pub(super) fn preferred(pod: &Pod, terms: Option<&Vec<WeightedPodAffinityTerm>>, sign: i64) -> Vec<WeightedTerm> {

@@ -5,13 +5,17 @@
 
 mod affinity;
 mod budget;
+mod census;
 mod change;
+mod drivers;
 mod node;
 mod object;
 mod pod;
 mod resources;
 mod state;
 mod storage;
+mod tally;
+mod topology;
 
 pub use affinity::{AffinityTerm, WeightedTerm};
 pub use budget::Budget;
@@ -22,3 +26,5 @@ pub use pod::{HostPort, PodInfo, SpreadConstraint};
 pub use resources::Resources;
 pub use state::{ClusterState, NodeChange};
 pub use storage::Storage;
+pub use tally::{Subject, Tally};
+pub use topology::{Counts, Domain, Topology};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Taint};
-use keelson_client::ObjectKey;
+use k8s_openapi::api::core::v1::{Node, NodeSelector, Taint};
+use keelson_client::{ObjectKey, placement};
 
-use super::{PodInfo, Resources};
+use super::{Domain, PodInfo, Resources, Topology};
 
 /// Amounts are kept as sums, so that adding and removing a pod costs the same however many there are.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub struct NodeInfo {
     pub images: BTreeMap<String, i64>,
     /// Pods of it with required anti-affinity.
     pub anti_affine_pods: usize,
+    /// Its labels.
+    pub(super) domains: Vec<(Topology, Domain)>,
 }
 
 impl NodeInfo {
@@ -37,11 +39,24 @@ impl NodeInfo {
                 self.images.insert(name.clone(), image.size_bytes.unwrap_or_default());
             }
         }
+        let labels = node.metadata.labels.iter().flatten();
+        self.domains = labels.map(|(key, value)| (Topology::named(key), Domain::named(value))).collect();
         self.node = Some(node);
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
         self.node.as_ref()?.metadata.labels.as_ref()?.get(key).map(String::as_str)
+    }
+
+    pub fn domain(&self, topology: Topology) -> Option<Domain> {
+        self.domains.iter().find(|(of, _)| *of == topology).map(|(_, domain)| *domain)
+    }
+
+    /// Whether it has all of the labels, and meets one of the affinity's terms.
+    pub fn is_selected(&self, labels: Option<&BTreeMap<String, String>>, affinity: Option<&NodeSelector>) -> bool {
+        let is_met = |term| placement::matches_term(term, Some(self.name()), |key| self.label(key));
+        labels.into_iter().flatten().all(|(key, value)| self.label(key) == Some(value))
+            && affinity.is_none_or(|affinity| affinity.node_selector_terms.iter().any(is_met))
     }
 
     pub fn taints(&self) -> &[Taint] {
@@ -85,6 +100,7 @@ impl NodeInfo {
             score_requested: self.score_requested.clone(),
             pods: self.pods.clone(),
             images: BTreeMap::new(),
+            domains: self.domains.clone(),
             anti_affine_pods: self.anti_affine_pods,
         };
         for key in pods {

@@ -150,6 +150,17 @@ impl Cached for Pod {
         self.metadata.managed_fields = None;
         self.spec.volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
         self.spec.volumes.shrink_to_fit();
+        // A list that was read has room for four.
+        self.spec.containers.shrink_to_fit();
+        self.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
+        if self.spec.node_name.as_ref().is_some_and(|name| !name.is_empty()) {
+            // These only matter until the pod has its node.
+            self.metadata.annotations = None;
+            self.spec.tolerations = None;
+            self.spec.node_selector = None;
+            self.spec.topology_spread_constraints = None;
+            self.status.conditions = None;
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::NodeSelector;
 use keelson_client::labels::selector;
 use keelson_client::storage::ephemeral_claim;
 use keelson_client::{Cached, ObjectKey};
@@ -121,6 +122,17 @@ impl PodInfo {
 
     pub fn spec(&self) -> &PodSpec {
         &self.pod.spec
+    }
+
+    /// The required one.
+    pub fn node_affinity(&self) -> Option<&NodeSelector> {
+        self.spec()
+            .affinity
+            .as_ref()?
+            .node_affinity
+            .as_ref()?
+            .required_during_scheduling_ignored_during_execution
+            .as_ref()
     }
 
     pub fn labels(&self) -> &BTreeMap<String, String> {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::{Cached, ObjectKey};
 
-use super::{Budget, NodeInfo, PodChange, PodInfo, Storage};
+use super::census::Census;
+use super::tally::Namespaces;
+use super::{Budget, Counts, NodeInfo, PodChange, PodInfo, Storage, Subject, Tally, Topology};
 
 /// What a change of a node can mean to a pod that fits nowhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +31,16 @@ struct Place {
 pub struct ClusterState {
     nodes: BTreeMap<String, NodeInfo>,
     places: HashMap<ObjectKey, Place>,
-    namespaces: HashMap<String, BTreeMap<String, String>>,
+    namespaces: Namespaces,
+    census: Census,
     /// On how many nodes each image is.
     image_nodes: HashMap<String, usize>,
-    ready_nodes: usize,
+    /// Of the nodes that exist, in order.
+    names: Vec<String>,
     /// Pods for which room is being made on a node.
-    nominated: HashMap<ObjectKey, (String, Arc<PodInfo>)>,
+    nominated: HashMap<ObjectKey, String>,
+    /// The same by node.
+    nominees: HashMap<String, Vec<Arc<PodInfo>>>,
     pub storage: Storage,
     pub(super) budgets: BTreeMap<ObjectKey, Budget>,
     /// The pods on nodes that use a claim.
@@ -46,7 +52,9 @@ pub struct ClusterState {
 impl ClusterState {
     /// Keeps the room that is made on `node` for this pod from pods of lower priority.
     pub fn nominate(&mut self, pod: Arc<PodInfo>, node: &str) {
-        self.nominated.insert(pod.key.clone(), (node.to_owned(), pod));
+        self.end_nomination(&pod.key);
+        self.nominated.insert(pod.key.clone(), node.to_owned());
+        self.nominees.entry(node.to_owned()).or_default().push(pod);
     }
 
     pub fn set_budget(&mut self, key: &ObjectKey, budget: Option<Budget>) {
@@ -58,13 +66,18 @@ impl ClusterState {
 
     /// The less important pods for which room was to be kept on the node, too: who preempts there takes it from them.
     pub fn outdone(&self, node: &str, by: &PodInfo) -> Vec<Arc<PodInfo>> {
-        let on_node = self.nominated.values().filter(|(place, _)| place == node);
-        on_node.map(|(_, pod)| pod).filter(|pod| pod.priority < by.priority).cloned().collect()
+        self.nominees.get(node).into_iter().flatten().filter(|pod| pod.priority < by.priority).cloned().collect()
     }
 
     /// Gives the node back on which room is no longer kept.
     pub fn end_nomination(&mut self, key: &ObjectKey) -> Option<String> {
-        self.nominated.remove(key).map(|(node, _)| node)
+        let node = self.nominated.remove(key)?;
+        let nominees = self.nominees.get_mut(&node)?;
+        nominees.retain(|pod| pod.key != *key);
+        if nominees.is_empty() {
+            self.nominees.remove(&node);
+        }
+        Some(node)
     }
 
     /// What happened to pods on nodes since this was last asked.
@@ -80,7 +93,10 @@ impl ClusterState {
         for (claim, _) in &pod.claims {
             self.claim_users.entry(claim.clone()).or_default().insert(pod.key.clone());
         }
-        let before = self.nodes.entry(node.to_owned()).or_default().add_pod(pod.clone());
+        let node = self.nodes.entry(node.to_owned()).or_default();
+        let before = node.add_pod(pod.clone());
+        self.census.shift_pod(&pod, node, 1, &self.namespaces);
+        before.iter().for_each(|before| self.census.shift_pod(before, node, -1, &self.namespaces));
         self.pod_changes.extend(PodChange::between(before.clone(), Some(pod)));
         before
     }
@@ -91,12 +107,13 @@ impl ClusterState {
             return None;
         }
         let mut before = self
-            .nominated
-            .values()
-            .filter(|(place, other)| place == node.name() && other.priority >= pod.priority && other.key != pod.key);
+            .nominees
+            .get(node.name())?
+            .iter()
+            .filter(|other| other.priority >= pod.priority && other.key != pod.key);
         let first = before.next()?;
         let mut copy = node.without([]);
-        for (_, other) in std::iter::once(first).chain(before) {
+        for other in std::iter::once(first).chain(before) {
             copy.add_pod(other.clone());
         }
         Some(copy)
@@ -107,12 +124,41 @@ impl ClusterState {
         self.nodes.values().filter(|node| node.node.is_some())
     }
 
+    /// The same, beginning with the one of this number (modulo theirs).
+    pub fn nodes_from(&self, start: usize) -> impl Iterator<Item = &NodeInfo> {
+        let first = self.names.get(start % self.names.len().max(1)).cloned().unwrap_or_default();
+        let all = self.nodes.range(first.clone()..).chain(self.nodes.range(..first));
+        all.map(|(_, node)| node).filter(|node| node.node.is_some())
+    }
+
+    /// How many of these pods there are at each value of a node label.
+    pub fn tally(&self, subject: Subject, topology_key: &str) -> Arc<Tally> {
+        self.census.tally(subject, Topology::named(topology_key), &self.nodes, &self.namespaces)
+    }
+
+    /// Where pods are that this one must not come near.
+    pub fn avoiding(&self, pod: &PodInfo) -> impl Iterator<Item = Arc<Tally>> {
+        let labels = self.namespace_labels(&pod.key.namespace);
+        self.census.avoiding.iter().filter(move |(term, _)| term.matches(pod, labels)).map(|(_, tally)| tally.clone())
+    }
+
+    /// How much the pods in each domain like to have this one near.
+    pub fn liking(&self, pod: &PodInfo) -> impl Iterator<Item = (Topology, &Counts)> {
+        let labels = self.namespace_labels(&pod.key.namespace);
+        let meaning = self.census.liking.iter().filter(move |(term, _)| term.matches(pod, labels));
+        meaning.map(|(term, weights)| (term.topology(), weights))
+    }
+
+    pub fn namespaces(&self) -> &Namespaces {
+        &self.namespaces
+    }
+
     pub fn node(&self, name: &str) -> Option<&NodeInfo> {
         self.nodes.get(name).filter(|node| node.node.is_some())
     }
 
     pub fn node_count(&self) -> usize {
-        self.ready_nodes
+        self.names.len()
     }
 
     pub fn namespace_labels(&self, namespace: &str) -> Option<&BTreeMap<String, String>> {
@@ -124,6 +170,7 @@ impl ClusterState {
     }
 
     pub fn set_namespace(&mut self, name: &str, labels: Option<BTreeMap<String, String>>) {
+        self.census.namespaces_changed();
         match labels {
             Some(labels) => self.namespaces.insert(name.to_owned(), labels),
             None => self.namespaces.remove(name),
@@ -132,16 +179,25 @@ impl ClusterState {
 
     pub fn set_node(&mut self, node: Arc<Node>) -> NodeChange {
         let name = node.metadata.name.clone().unwrap_or_default();
+        if let Err(place) = self.names.binary_search(&name) {
+            self.names.insert(place, name.clone());
+        }
         let info = self.nodes.entry(name).or_default();
         let change = match &info.node {
             Some(old) if !decides_otherwise(old, &node) => NodeChange::Nothing,
             _ => NodeChange::Relevant,
         };
-        self.ready_nodes += usize::from(info.node.is_none());
         for image in info.images.keys() {
             decrement(&mut self.image_nodes, image);
         }
+        let mut shift = |info: &NodeInfo, by| {
+            if change == NodeChange::Relevant {
+                self.census.shift_node(info, by, &self.namespaces);
+            }
+        };
+        shift(info, -1);
         info.set_node(node);
+        shift(info, 1);
         for image in info.images.keys() {
             *self.image_nodes.entry(image.clone()).or_default() += 1;
         }
@@ -151,10 +207,11 @@ impl ClusterState {
     /// The node is gone; its pods are still counted on it until they are gone, too.
     pub fn remove_node(&mut self, name: &str) {
         let Some(info) = self.nodes.get_mut(name) else { return };
-        if info.node.take().is_none() {
-            return;
-        }
-        self.ready_nodes -= 1;
+        let Ok(place) = self.names.binary_search_by(|other| other.as_str().cmp(name)) else { return };
+        self.names.remove(place);
+        self.census.shift_node(info, -1, &self.namespaces);
+        info.node = None;
+        info.domains.clear();
         for image in std::mem::take(&mut info.images).keys() {
             decrement(&mut self.image_nodes, image);
         }
@@ -209,6 +266,7 @@ impl ClusterState {
         let Some(place) = self.places.remove(key) else { return promised };
         if let Some(info) = self.nodes.get_mut(&place.node) {
             let pod = info.remove_pod(key);
+            pod.iter().for_each(|pod| self.census.shift_pod(pod, info, -1, &self.namespaces));
             for (claim, _) in pod.iter().flat_map(|pod| &pod.claims) {
                 if let Some(users) = self.claim_users.get_mut(claim)
                     && users.remove(key)

@@ -9,8 +9,11 @@ use keelson_client::ObjectKey;
 use keelson_client::storage::class_of_volume;
 use keelson_objects::storage::SELECTED_NODE;
 
+use super::drivers::Drivers;
+
 #[derive(Default)]
 pub struct Storage {
+    pub drivers: Drivers,
     claims: HashMap<ObjectKey, Arc<PersistentVolumeClaim>>,
     volumes: HashMap<String, Arc<PersistentVolume>>,
     classes: HashMap<String, Arc<StorageClass>>,

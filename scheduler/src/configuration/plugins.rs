@@ -18,17 +18,18 @@ fn parts(name: &str) -> Option<(Option<Plugin>, Option<Weight>)> {
         "NodeResourcesBalancedAllocation" => (None, Some(|weights| &mut weights.balance)),
         "ImageLocality" => (None, Some(|weights| &mut weights.images)),
         "VolumeRestrictions" => (Some(Plugin::VolumeRestrictions), None),
+        "NodeVolumeLimits" => (Some(Plugin::NodeVolumeLimits), None),
         "VolumeBinding" => (Some(Plugin::VolumeBinding), None),
         "PodTopologySpread" => (Some(Plugin::PodTopologySpread), Some(|weights| &mut weights.spread)),
         "InterPodAffinity" => (Some(Plugin::InterPodAffinity), Some(|weights| &mut weights.pod_affinity)),
         // They are as they are.
-        "PrioritySort" | "SchedulingGates" | "DefaultBinder" | "DefaultPreemption" | "NodeVolumeLimits"
-        | "VolumeZone" | "DynamicResources" => (None, None),
+        "PrioritySort" | "SchedulingGates" | "DefaultBinder" | "DefaultPreemption" | "VolumeZone"
+        | "DynamicResources" => (None, None),
         _ => return None,
     })
 }
 
-const ALL: [&str; 12] = [
+const ALL: [&str; 13] = [
     "NodeUnschedulable",
     "NodeName",
     "TaintToleration",
@@ -38,6 +39,7 @@ const ALL: [&str; 12] = [
     "NodeResourcesBalancedAllocation",
     "ImageLocality",
     "VolumeRestrictions",
+    "NodeVolumeLimits",
     "VolumeBinding",
     "PodTopologySpread",
     "InterPodAffinity",

@@ -8,8 +8,7 @@ pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     let mut resolvable = true;
     let pods = i64::try_from(node.pods.len()).unwrap_or(i64::MAX);
     // A pod that is already counted here, as a nominated one is, does not stand in its own way.
-    let others = pods - i64::from(node.pods.contains_key(&pod.key));
-    if others + 1 > node.allocatable.pods {
+    if pods >= node.allocatable.pods && pods - i64::from(node.pods.contains_key(&pod.key)) >= node.allocatable.pods {
         reasons.push("Too many pods".to_owned());
     }
     let mut check = |name: &str, asked: i64, allocatable: i64, taken: i64| {

@@ -8,12 +8,13 @@ mod node_unschedulable;
 mod pod_affinity;
 mod taints;
 mod topology_spread;
+mod volume_limits;
 mod volume_restrictions;
 pub mod volumes;
 
 pub use node_affinity::matches_term;
 pub use taints::tolerates;
-pub(crate) use topology_spread::{counts_for, matching};
+pub use volume_limits::filter as attachable;
 pub use volume_restrictions::rivals;
 
 use std::collections::BTreeSet;
@@ -32,6 +33,7 @@ pub enum Plugin {
     NodePorts,
     NodeResourcesFit,
     VolumeRestrictions,
+    NodeVolumeLimits,
     VolumeBinding,
     PodTopologySpread,
     InterPodAffinity,
@@ -64,9 +66,9 @@ pub struct Prepared {
 
 impl Prepared {
     /// Counts a pod of the node by so many more, where other pods are counted.
-    pub fn shift(&mut self, cluster: &ClusterState, pod: &PodInfo, other: &PodInfo, node: &NodeInfo, by: i64) {
-        self.spread.shift(pod, other, node, by);
-        self.affinity.shift(cluster, pod, other, node, by);
+    pub fn shift(&mut self, cluster: &ClusterState, other: &PodInfo, node: &NodeInfo, by: i64) {
+        self.spread.shift(cluster, other, node, by);
+        self.affinity.shift(cluster, other, node, by);
     }
 }
 
@@ -74,7 +76,7 @@ impl Prepared {
 pub fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     let is_used = |plugin| pod.profile().uses(plugin);
     if is_used(Plugin::PodTopologySpread) {
-        topology_spread::filter(&prepared.spread, pod, node)?;
+        topology_spread::filter(&prepared.spread, node)?;
     }
     if is_used(Plugin::InterPodAffinity) {
         pod_affinity::filter(&prepared.affinity, node)?;
@@ -95,9 +97,13 @@ pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared, Reject
 /// The first plugin that rejects the node.
 pub fn filter(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     local(pod, node)?;
+    if pod.claims.is_empty() {
+        return company(prepared, pod, node);
+    }
     if pod.profile().uses(Plugin::VolumeRestrictions) {
         volume_restrictions::filter(&prepared.rivals)?;
     }
+    attachable(&cluster.storage, pod, node)?;
     if pod.profile().uses(Plugin::VolumeBinding) {
         volumes::filter(&prepared.volumes, cluster, node)?;
     }

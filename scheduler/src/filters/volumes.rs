@@ -13,6 +13,7 @@ use super::{Plugin, Rejection};
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 
 const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
+const NO_ROOM: &str = "node(s) did not have enough free storage";
 const ELSEWHERE: &str = "node(s) didn't match PersistentVolume's node affinity";
 const OTHER_ZONE: &str = "node(s) had no available volume zone";
 const LOST: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
@@ -132,6 +133,10 @@ fn judge(prepared: &Prepared, cluster: &ClusterState, node: &NodeInfo) -> Result
         }
         if !can_be_made(claim, cluster, node) {
             return Err(NO_VOLUME);
+        }
+        let class = class_of_claim(claim).and_then(|class| cluster.storage.class(class));
+        if class.is_some_and(|class| !cluster.storage.drivers.has_room(class, &request(claim), node)) {
+            return Err(NO_ROOM);
         }
         plan.provisions.push(claim.clone());
     }

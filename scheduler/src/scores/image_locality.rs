@@ -9,21 +9,21 @@ const LEAST: i64 = 23 * MEGABYTE;
 /// More than this for each container is as good as all.
 const MOST: i64 = 1000 * MEGABYTE;
 
-pub(super) fn score(cluster: &ClusterState, pod: &PodInfo, node: &NodeInfo) -> i64 {
+pub(super) fn scores(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<i64> {
     let spec = pod.spec();
-    let nodes = cluster.node_count().max(1);
-    let mut sum = 0;
+    let mut sums = vec![0; nodes.len()];
     let mut containers = 0;
     for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
         containers += 1;
         let image = normalized(container.image.as_deref().unwrap_or_default());
-        if let Some(size) = node.images.get(&image) {
-            // An image that is everywhere already draws more than one that would crowd a single node.
-            sum += (*size as f64 * (cluster.nodes_with_image(&image) as f64 / nodes as f64)) as i64;
+        // An image that is everywhere already draws more than one that would crowd a single node.
+        let share = cluster.nodes_with_image(&image) as f64 / cluster.node_count().max(1) as f64;
+        for (sum, node) in sums.iter_mut().zip(nodes).take_while(|_| share > 0.0) {
+            *sum += node.images.get(&image).map_or(0, |size| (*size as f64 * share) as i64);
         }
     }
     let most = MOST * i64::max(containers, 1);
-    MAX * (sum.clamp(LEAST, most) - LEAST) / (most - LEAST)
+    sums.into_iter().map(|sum: i64| MAX * (sum.clamp(LEAST, most) - LEAST) / (most - LEAST)).collect()
 }
 
 /// A name without a tag means `latest`.

@@ -31,7 +31,7 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
         add(weights.balance, each(&|node| resources::balanced(pod, node)));
     }
     if weights.images != 0 {
-        add(weights.images, each(&|node| image_locality::score(cluster, pod, node)));
+        add(weights.images, image_locality::scores(cluster, pod, nodes));
     }
     if weights.taints != 0 {
         add(weights.taints, share_of_highest(each(&|node| taints::intolerable(pod, node)), true));

@@ -14,8 +14,10 @@ pub(super) fn allocated(packing: Packing, pod: &PodInfo, node: &NodeInfo) -> i64
     };
     let (asked, taken, all) = (&pod.score_requests, &node.score_requested, &node.allocatable);
     let shares = [free(asked.milli_cpu, taken.milli_cpu, all.milli_cpu), free(asked.memory, taken.memory, all.memory)];
-    let known: Vec<i64> = shares.into_iter().flatten().collect();
-    known.iter().sum::<i64>() / i64::try_from(known.len().max(1)).unwrap_or(1)
+    match shares {
+        [Some(cpu), Some(memory)] => (cpu + memory) / 2,
+        [cpu, memory] => cpu.or(memory).unwrap_or_default(),
+    }
 }
 
 /// How near the used shares of CPU and memory are to each other with the pod.

@@ -8,25 +8,37 @@ use tracing::Span;
 
 use super::{Mail, Scheduler};
 use crate::cluster::PodInfo;
-use crate::decide::{Choices, Unfit, best, still_does, survey};
+use crate::decide::{Choices, Unfit, best, enough, still_does, survey};
 use crate::extenders::Advice;
 use crate::filters::{Plugin, Rejection, volumes};
 use crate::hints::Changes;
 use crate::outcome;
 use crate::preempt::preempt;
 
+fn dice(equals: usize) -> usize {
+    rand::rng().random_range(0..equals)
+}
+
 impl Scheduler {
     pub(super) fn try_pod(&mut self, pod: Arc<PodInfo>, attempts: u32, changes: &mut Changes) {
         let span = outcome::span(&pod);
         let started = Instant::now();
         let decision = span.in_scope(|| survey(&self.cluster, &pod, self.start));
-        self.start = self.start.wrapping_add(1);
+        // The next pod chooses among the next nodes.
+        self.start = self.start.wrapping_add(enough(self.cluster.node_count(), pod.profile().enough) + 1);
         self.counts.deciding.observe(started.elapsed().as_secs_f64());
         match decision {
             Ok(choices) if self.extenders.iter().any(|extender| extender.is_concerned(&pod)) => {
-                self.consult(pod, attempts, choices);
+                self.consult(
+                    pod,
+                    attempts,
+                    choices.into_iter().map(|(node, score)| (node.name().to_owned(), score)).collect(),
+                );
             }
-            Ok(choices) => self.place(pod, attempts, &choices, span, changes),
+            Ok(choices) => {
+                let Some(node) = best(&choices, dice) else { return };
+                self.place(pod, attempts, node.name().to_owned(), span, changes);
+            }
             Err(unfit) => {
                 self.counts.attempt("unschedulable");
                 self.leave(pod, unfit);
@@ -34,17 +46,7 @@ impl Scheduler {
         }
     }
 
-    /// Gives the pod the best of these nodes.
-    fn place(
-        &mut self,
-        pod: Arc<PodInfo>,
-        attempts: u32,
-        choices: &[(String, i64)],
-        span: Span,
-        changes: &mut Changes,
-    ) {
-        let Some(node) = best(choices, |equals| rand::rng().random_range(0..equals)) else { return };
-        let node = node.to_owned();
+    fn place(&mut self, pod: Arc<PodInfo>, attempts: u32, node: String, span: Span, changes: &mut Changes) {
         self.counts.attempt("scheduled");
         span.record("node", node.as_str());
         self.queue.remove(&pod.key);
@@ -90,11 +92,11 @@ impl Scheduler {
         }
         // Others were placed meanwhile.
         choices.retain(|(node, _)| still_does(&self.cluster, &pod, node));
-        match choices.is_empty() {
-            true => self.queue.failed(pod, attempts, Instant::now()),
-            false => {
+        match best(&choices, dice) {
+            None => self.queue.failed(pod, attempts, Instant::now()),
+            Some(node) => {
                 let span = outcome::span(&pod);
-                self.place(pod, attempts, &choices, span, changes);
+                self.place(pod, attempts, node.clone(), span, changes);
             }
         }
     }

@@ -19,6 +19,21 @@ impl Scheduler {
         changes.volumes = true;
     }
 
+    pub(super) fn take_driver(&mut self, key: &ObjectKey, changes: &mut Changes) {
+        self.cluster.storage.drivers.set_driver(&key.name, self.caches.drivers.get_key(key).as_deref());
+        changes.volumes = true;
+    }
+
+    pub(super) fn take_capacity(&mut self, key: &ObjectKey, changes: &mut Changes) {
+        self.cluster.storage.drivers.set_capacity(key, self.caches.capacities.get_key(key).as_deref());
+        changes.volumes = true;
+    }
+
+    pub(super) fn take_driver_node(&mut self, key: &ObjectKey, changes: &mut Changes) {
+        self.cluster.storage.drivers.set_node(&key.name, self.caches.driver_nodes.get_key(key).as_deref());
+        changes.nodes.insert(key.name.to_string());
+    }
+
     pub(super) fn take_volume(&mut self, key: &ObjectKey, changes: &mut Changes) {
         let volume = self.caches.volumes.get_key(key);
         let claim = volume

@@ -1,0 +1,71 @@
+//! What CSI drivers say that they can do on each node: how much room they have, and how many volumes they attach.
+
+use std::collections::{HashMap, HashSet};
+
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+use keelson_client::ObjectKey;
+use keelson_client::labels::selector;
+use keelson_objects::quantity::Quantity;
+use keelson_objects::selector::label::Selector;
+
+use super::NodeInfo;
+
+struct Room {
+    class: String,
+    nodes: Selector,
+    /// Of one volume.
+    size: Quantity,
+}
+
+#[derive(Default)]
+pub struct Drivers {
+    /// Those that publish their room.
+    publishing: HashSet<String>,
+    rooms: HashMap<ObjectKey, Room>,
+    /// By node: drivers with the most volumes that they attach there.
+    limits: HashMap<String, Vec<(String, usize)>>,
+}
+
+impl Drivers {
+    pub fn set_driver(&mut self, name: &str, driver: Option<&CSIDriver>) {
+        match driver.and_then(|driver| driver.spec.storage_capacity) {
+            Some(true) => self.publishing.insert(name.to_owned()),
+            _ => self.publishing.remove(name),
+        };
+    }
+
+    pub fn set_capacity(&mut self, key: &ObjectKey, capacity: Option<&CSIStorageCapacity>) {
+        let room = capacity.and_then(|capacity| {
+            let size = capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref())?.0.parse().ok()?;
+            let nodes = selector(capacity.node_topology.as_ref());
+            Some(Room { class: capacity.storage_class_name.clone(), nodes, size })
+        });
+        match room {
+            Some(room) => self.rooms.insert(key.clone(), room),
+            None => self.rooms.remove(key),
+        };
+    }
+
+    pub fn set_node(&mut self, name: &str, node: Option<&CSINode>) {
+        let drivers = node.into_iter().flat_map(|node| &node.spec.drivers);
+        let limits: Vec<_> = drivers
+            .filter_map(|driver| Some((driver.name.clone(), driver.allocatable.as_ref()?.count?.try_into().ok()?)))
+            .collect();
+        match limits.is_empty() {
+            false => self.limits.insert(name.to_owned(), limits),
+            true => self.limits.remove(name),
+        };
+    }
+
+    pub fn limits(&self, node: &str) -> &[(String, usize)] {
+        self.limits.get(node).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a volume of this size can be made for the node. A driver that says nothing of its room has enough.
+    pub fn has_room(&self, class: &StorageClass, size: &Quantity, node: &NodeInfo) -> bool {
+        let labels = node.node.as_ref().and_then(|node| node.metadata.labels.as_ref());
+        let mut rooms = self.rooms.values().filter(|room| class.metadata.name.as_ref() == Some(&room.class));
+        !self.publishing.contains(&class.provisioner)
+            || rooms.any(|room| room.size >= *size && room.nodes.matches(&labels))
+    }
+}
