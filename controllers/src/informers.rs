@@ -14,7 +14,7 @@ use keelson_client::{Client, Object};
 use keelson_process::Shutdown;
 use parking_lot::Mutex;
 
-use crate::{meta, slices, storage};
+use crate::{meta, slices, storage, trim};
 
 /// The index of objects that nobody controls, by namespace.
 pub const ORPHANS: &str = "orphans";
@@ -61,7 +61,10 @@ impl Shared for ReplicationController {
 
 impl Shared for Pod {
     fn options() -> InformerOptions<Self> {
-        claimable().index(index::NODE, index::node_name).index(storage::CLAIM, storage::claims_of_pod)
+        claimable()
+            .index(index::NODE, index::node_name)
+            .index(storage::CLAIM, storage::claims_of_pod)
+            .transform(trim::pod)
     }
 }
 

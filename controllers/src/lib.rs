@@ -56,6 +56,7 @@ mod storage;
 mod storageprotection;
 mod telemetry;
 mod template;
+mod trim;
 mod ttlafterfinished;
 mod workers;
 mod workloads;
