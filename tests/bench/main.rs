@@ -8,6 +8,7 @@
 
 mod bare;
 mod connection;
+mod crowd;
 mod inside;
 mod load;
 mod memory;
@@ -35,6 +36,9 @@ struct Options {
     /// and takes Debian's dnsperf, knot and unbound
     #[arg(long)]
     only: Vec<String>,
+    /// Nodes that the groups `placing` and `full` play; each of these runs only if named, and alone
+    #[arg(long, default_value_t = 5000)]
+    nodes: usize,
     /// Use the cluster below this directory instead of a new one
     #[arg(long)]
     root: Option<PathBuf>,
@@ -55,7 +59,7 @@ fn main() -> Result<()> {
     } else {
         cluster.keep();
     }
-    let table = runtime.block_on(rows::measure(&cluster, options.secs, &options.only))?;
+    let table = runtime.block_on(rows::measure(&cluster, options.secs, options.nodes, &options.only))?;
     if own {
         cluster.purge()?;
     }

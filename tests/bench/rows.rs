@@ -4,6 +4,7 @@ mod api;
 mod custom;
 mod network;
 mod pods;
+mod scale;
 mod schedule;
 mod start;
 
@@ -31,7 +32,7 @@ impl World {
 }
 
 /// Measures the groups that are named, or all but the network, in the order in which they disturb each other least.
-pub async fn measure(cluster: &Cluster, seconds: u64, only: &[String]) -> Result<Table> {
+pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[String]) -> Result<Table> {
     let wanted = |group: &str| only.is_empty() || only.iter().any(|name| name == group);
     let mut table = Table::default();
     let server = Server::new(&cluster.configuration(), api_port(cluster)?)?;
@@ -68,6 +69,8 @@ pub async fn measure(cluster: &Cluster, seconds: u64, only: &[String]) -> Result
             "rules" => custom::rules(&server, seconds, &mut table).await?,
             "objects" => custom::objects(cluster, &server, seconds, &mut table).await?,
             "definitions" => custom::definitions(cluster, &server, seconds, &mut table).await?,
+            "placing" => scale::placing(cluster, &server, nodes, &mut table).await?,
+            "full" => scale::at_rest(cluster, &server, nodes, &mut table).await?,
             _ => {}
         }
     }

@@ -1,5 +1,8 @@
 //! A watch of a collection, as whole objects.
 
+use std::collections::HashSet;
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
@@ -8,6 +11,9 @@ use keelson_tests::harness::Result;
 use serde_json::Value;
 
 use crate::connection::{Connection, Server};
+
+/// Without any event for so long, what is waited for will not come.
+const SILENCE: Duration = Duration::from_secs(60);
 
 pub struct Watch {
     _connection: Connection,
@@ -29,6 +35,20 @@ impl Watch {
         let path = format!("{path}?watch=true&resourceVersion={resource_version}");
         let body = connection.open(Method::GET, &path, "application/json", Bytes::new()).await?.into_body();
         Ok(Self { _connection: connection, body, pending: Vec::new() })
+    }
+
+    /// Until so many objects were seen as they are wanted.
+    pub async fn until(&mut self, count: usize, is_wanted: fn(&Value) -> bool) -> Result<()> {
+        let mut seen = HashSet::new();
+        while seen.len() < count {
+            let event = tokio::time::timeout(SILENCE, self.next()).await;
+            let object =
+                &event.map_err(|_| format!("nothing happens after {} objects of {count}", seen.len()))??["object"];
+            if is_wanted(object) {
+                seen.insert(object["metadata"]["name"].to_string());
+            }
+        }
+        Ok(())
     }
 
     /// The next event: `type` and `object`.

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -62,7 +63,8 @@ fn in_turns(targets: [SocketAddr; 2]) -> Result<[Vec<Duration>; 2]> {
     Ok(times)
 }
 
-pub fn throughput(pair: &Pair, seconds: u64, table: &mut Table) -> Result<()> {
+/// `far` is the network of a pod on another node.
+pub fn throughput(pair: &Pair, far: &Path, seconds: u64, table: &mut Table) -> Result<()> {
     let time = Duration::from_secs(seconds);
     let between = |listener: TcpListener, send: &(dyn Fn() -> Result<()> + Sync)| -> Result<f64> {
         thread::scope(|scope| {
@@ -72,6 +74,7 @@ pub fn throughput(pair: &Pair, seconds: u64, table: &mut Table) -> Result<()> {
         })
     };
     let listener = inside(&pair.server, || Ok(TcpListener::bind(("0.0.0.0", PORT))?))?;
+    let across = between(listener.try_clone()?, &|| inside(far, || send(pair.address, time)))?;
     let pods = between(listener, &|| inside(&pair.client, || send(pair.address, time)))?;
     let mut bare = 0.0;
     on_a_machine_of_its_own(|| {
@@ -79,7 +82,11 @@ pub fn throughput(pair: &Pair, seconds: u64, table: &mut Table) -> Result<()> {
         bare = between(TcpListener::bind(address)?, &|| on_the_machine_beside(|| send(address, time)))?;
         Ok(())
     })?;
-    table.add("throughput pod to pod", format!("{pods:.1} Gbit/s (a bare veth pair {bare:.1})"), "-");
+    table.add(
+        "throughput pod to pod",
+        format!("{pods:.1} Gbit/s on a node, {across:.1} across two (a bare veth pair {bare:.1})"),
+        "-",
+    );
     Ok(())
 }
 

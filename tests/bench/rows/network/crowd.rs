@@ -2,14 +2,13 @@
 
 use std::ops::Range;
 
-use http::Method;
-use keelson_tests::harness::{Failure, Result};
+use keelson_tests::harness::Result;
 use serde_json::{Value, json};
 
 use super::NAMESPACE;
 use crate::connection::Server;
+use crate::crowd::{Write, write};
 
-const WRITERS: usize = 16;
 const ENDPOINTS: usize = 5;
 
 pub fn name(number: usize) -> String {
@@ -18,26 +17,15 @@ pub fn name(number: usize) -> String {
 
 /// Makes the Services of these numbers. Who has no selector says himself where its traffic goes.
 pub async fn fill(server: &Server, numbers: Range<usize>) -> Result<()> {
-    let mut writers = Vec::new();
-    for writer in 0..WRITERS {
-        let mut connection = server.connect().await?;
-        let numbers = numbers.clone().skip(writer).step_by(WRITERS);
-        writers.push(tokio::spawn(async move {
-            for number in numbers {
-                let service = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": name(number) },
-                    "spec": { "ports": [{ "port": 80 }] } });
-                let path = format!("/api/v1/namespaces/{NAMESPACE}/services");
-                connection.call(Method::POST, &path, service.to_string()).await?;
-                let path = format!("/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices");
-                connection.call(Method::POST, &path, slice(number).to_string()).await?;
-            }
-            Ok::<_, Failure>(())
-        }));
-    }
-    for writer in writers {
-        writer.await??;
-    }
-    Ok(())
+    let writes = |number| {
+        let service = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": name(number) },
+            "spec": { "ports": [{ "port": 80 }] } });
+        vec![
+            Write::Create(format!("/api/v1/namespaces/{NAMESPACE}/services"), service),
+            Write::Create(format!("/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices"), slice(number)),
+        ]
+    };
+    write(server, numbers, writes).await
 }
 
 /// Of addresses that no pod of the cluster has.

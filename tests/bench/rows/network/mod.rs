@@ -11,7 +11,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use http::Method;
-use keelson_tests::harness::{Cluster, Result};
+use keelson_tests::harness::{Cluster, Network, Result, Shape};
+use keelson_tests::scenarios::test_flags;
 
 use super::World;
 use super::api::namespace;
@@ -38,10 +39,13 @@ pub async fn measure(cluster: &Cluster, server: &Server, world: &World, seconds:
     let (agent, proxy) = (megabytes(cluster, &["nodeagent"])?, megabytes(cluster, &["nodeproxy"])?);
     table.add(format!("node agent with {MANY} Services"), format!("{agent:.0} MB, its proxy {proxy:.0} MB"), "-");
     watchers::measure(cluster, server, table).await?;
-    connections::throughput(&pair, seconds, table)?;
     names::measure(cluster, &node, seconds, table)?;
-    // The first connection was idle for too long.
+    // Only now, since its proxy would have shared the processors with the first one's.
+    cluster.up(Shape { nodes: 2, members: 1, network: Network::Namespaces }, &test_flags())?;
     let mut connection = server.connect().await?;
-    connection.call(Method::DELETE, &format!("/api/v1/namespaces/{NAMESPACE}"), Bytes::new()).await?;
+    let (far, _) = pods::start(server, &mut connection, world, "far", 2).await?;
+    connections::throughput(&pair, &far, seconds, table)?;
+    // That connection was idle for too long.
+    server.connect().await?.call(Method::DELETE, &format!("/api/v1/namespaces/{NAMESPACE}"), Bytes::new()).await?;
     Ok(())
 }

@@ -37,8 +37,8 @@ impl Pair {
         let made = connection.call(Method::POST, &path("services"), service.to_string()).await?;
         let made: Value = serde_json::from_slice(&made)?;
         let service: IpAddr = made["spec"]["clusterIP"].as_str().ok_or("a Service has an address")?.parse()?;
-        let (client, _) = start(server, &mut connection, world, "client").await?;
-        let (server, address) = start(server, &mut connection, world, "server").await?;
+        let (client, _) = start(server, &mut connection, world, "client", 1).await?;
+        let (server, address) = start(server, &mut connection, world, "server", 1).await?;
         Ok(Pair { client, server, address: (address, PORT).into(), service: (service, 80).into() })
     }
 }
@@ -51,11 +51,18 @@ fn pull_secret(world: &World) -> Value {
 }
 
 /// Answers the pod's network and address.
-async fn start(server: &Server, connection: &mut Connection, world: &World, name: &str) -> Result<(PathBuf, IpAddr)> {
+pub async fn start(
+    server: &Server,
+    connection: &mut Connection,
+    world: &World,
+    name: &str,
+    node: u8,
+) -> Result<(PathBuf, IpAddr)> {
     let path = format!("/api/v1/namespaces/{NAMESPACE}/pods");
     let mut watch = Watch::from_now(server, &path).await?;
-    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": { "app": name } },
+    let mut pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": { "app": name } },
         "spec": super::super::pods::spec(world) });
+    pod["spec"]["nodeName"] = format!("node-{node}").into();
     connection.call(Method::POST, &path, pod.to_string()).await?;
     let running = async {
         loop {

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::{NAMESPACE, crowd};
 use crate::connection::Server;
 use crate::load::milliseconds;
+use crate::memory::processor_time;
 use crate::plain::{END_OF_HEAD, find, succeeded};
 use crate::rows::api::{arrivals, since_epoch};
 use crate::table::Table;
@@ -31,8 +32,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
     let name = crowd::name(0);
     let path = format!("/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices/{name}");
     let mut delays = Vec::new();
-    let pid = cluster.pid_of("apiserver")?;
-    let before = processor_time(pid)?;
+    let before = processor_time(cluster, "apiserver")?;
     for change in 0..CHANGES {
         let mut slice = crowd::slice(0);
         slice["metadata"]["annotations"] = json!({ "sent": since_epoch().as_nanos().to_string() });
@@ -57,7 +57,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
             })?;
         }
     }
-    let each = (processor_time(pid)? - before) / CHANGES as u32;
+    let each = (processor_time(cluster, "apiserver")? - before) / CHANGES as u32;
     let text = format!("{:.2} ms", milliseconds(each));
     table.add(format!("API server's processor time for one endpoint's change, {WATCHERS} watchers"), text, "-");
     Ok(())
@@ -69,14 +69,4 @@ async fn latest(server: &Server) -> Result<String> {
     let list = connection.call(Method::GET, path, bytes::Bytes::new()).await?;
     let list: serde_json::Value = serde_json::from_slice(&list)?;
     Ok(list["metadata"]["resourceVersion"].as_str().ok_or("a list has a resourceVersion")?.to_owned())
-}
-
-/// Of all threads that the process has now.
-fn processor_time(pid: i32) -> Result<Duration> {
-    let mut nanoseconds = 0;
-    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-        let text = std::fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
-        nanoseconds += text.split(' ').next().and_then(|time| time.parse::<u64>().ok()).unwrap_or_default();
-    }
-    Ok(Duration::from_nanos(nanoseconds))
 }
