@@ -104,7 +104,8 @@ impl Attachments {
         for entry in entries {
             let entry = entry.map_err(Error::io("listing", &self.directory))?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name.starts_with('.') || !chosen(&name) {
+            // Plugins keep their own state in directories beside the records.
+            if name.starts_with('.') || !chosen(&name) || entry.path().is_dir() {
                 continue;
             }
             let path = entry.path();

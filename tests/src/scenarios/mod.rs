@@ -4,6 +4,7 @@ mod admission_policies;
 mod applications;
 mod asking;
 mod bad_input;
+mod between_nodes;
 mod faults;
 mod host_ports;
 mod in_cluster;
@@ -58,6 +59,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(on_the_cluster);
     scenarios.push(Scenario::alone("purge", life_cycle::purge));
     scenarios.push(Scenario::apart("two-clusters-at-once", life_cycle::two_at_once));
+    scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);

@@ -132,9 +132,8 @@ fn forgetting(world: &World) -> Result<()> {
     let spec = json!({ "selector": { "app": "web" }, "ports": ports, "sessionAffinity": "ClientIP", "sessionAffinityConfig": affinity });
     let target = format!("{}:80", text(&service(&kubectl, "web", &spec)?, "/spec/clusterIP")?);
     let asker = Asker::Node(1);
-    let first = eventually("the Service answers", || world.ask(&asker, "tcp", &target, 1))?;
-    let seen = world.ask(&asker, "tcp", &target, 10)?;
-    assert!(seen.iter().all(|answer| answer.who == first[0].who), "{seen:?}");
+    let first = eventually("the Service answers", || world.ask(&asker, "tcp", &target, 11))?;
+    assert!(first.iter().all(|answer| answer.who == first[0].who), "{first:?}");
     eventually("somebody else answers", || {
         // The time runs from the last connection on.
         std::thread::sleep(Duration::from_secs(3));
@@ -194,7 +193,7 @@ fn udp(world: &World) -> Result<()> {
 }
 
 /// Pods that come, go and are not ready, by a rollout and by a failing probe.
-fn following(world: &World) -> Result<()> {
+pub fn following(world: &World) -> Result<()> {
     let kubectl = world.namespace("following")?;
     serving(world, &kubectl, "web", 2)?;
     let asking = serving(world, &kubectl, "client", 1)?;

@@ -42,13 +42,15 @@ pub struct Programmer {
     handle: Handle,
     /// Ours, as far as is known.
     current: Routes,
+    /// The subnet from which the tunnel has its address.
+    own: Option<IpNet>,
 }
 
 impl Programmer {
     pub fn start() -> Result<Programmer, Error> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         tokio::spawn(connection);
-        Ok(Programmer { handle, current: Routes::new() })
+        Ok(Programmer { handle, current: Routes::new(), own: None })
     }
 
     /// Reads the routes that are there: those of an earlier agent, or what somebody has left of ours.
@@ -91,6 +93,11 @@ impl Programmer {
             Some(uplink) if has_tunnel => Some(tunnel::ensure(&self.handle, uplink, own).await?),
             _ => None,
         };
+        if own != self.own {
+            // A device that loses its address loses its routes, and the kernel tells nobody.
+            self.read().await?;
+            self.own = own;
+        }
         let mut first_error = None;
         let gone: Vec<(IpNet, Way)> =
             self.current.iter().filter(|(subnet, _)| !wanted.contains_key(subnet)).map(|(s, w)| (*s, *w)).collect();
