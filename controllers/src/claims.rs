@@ -56,7 +56,7 @@ pub async fn claim<O: Object, K: Object>(
 }
 
 /// Asks the API server itself, so that an owner that is being deleted, or was replaced, adopts nothing.
-async fn is_live<O: Object>(client: &Client, owner: &O) -> Result<bool, Error> {
+pub async fn is_live<O: Object>(client: &Client, owner: &O) -> Result<bool, Error> {
     let api = client.namespaced::<O>(meta::namespace(owner.metadata()));
     let live = api.find(meta::name(owner.metadata())).await?;
     Ok(live.is_some_and(|live| {

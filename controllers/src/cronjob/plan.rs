@@ -10,8 +10,9 @@ use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::events::EventType;
+use keelson_objects::cron::Schedule;
 
-use super::schedule::Schedule;
+use super::schedule::last_time;
 use crate::{job, meta, ownership};
 
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -129,7 +130,16 @@ fn schedule(cron: &CronJob, spec: &CronJobSpec, now: Timestamp, plan: &mut Plan)
         }
     };
     let until = |time: Timestamp| Duration::try_from(time.duration_since(now)).ok().map(|rest| rest + LATENESS);
-    plan.look_again = schedule.next(now, &zone).and_then(until);
+    let Some(next) = schedule.next(now, &zone) else {
+        // Upstream's words for a date that never comes.
+        let why = "time difference between two schedules is less than 1 second";
+        return plan.tell(
+            EventType::Warning,
+            "InvalidSchedule",
+            format!("invalid schedule: {} : {why}", spec.schedule),
+        );
+    };
+    plan.look_again = until(next);
     let Some(due) = due(cron, spec, &schedule, &zone, now, plan) else {
         return;
     };
@@ -174,7 +184,7 @@ fn due(
     if let Some(deadline) = spec.starting_deadline_seconds {
         earliest = earliest.max(now.checked_sub(SignedDuration::from_secs(deadline)).unwrap_or(earliest));
     }
-    let due = schedule.last(earliest, now, zone)?;
+    let due = last_time(schedule, earliest, now, zone)?;
     let missed = std::iter::successors(schedule.next(earliest, zone), |time| schedule.next(*time, zone));
     if missed.take_while(|time| *time <= now).take(MANY_MISSED + 1).count() > MANY_MISSED {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";

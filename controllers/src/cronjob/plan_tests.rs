@@ -82,7 +82,7 @@ fn what_keeps_a_run_from_beginning() {
         (|spec| spec.time_zone = Some("Nowhere/Land".into()), &["UnknownTimeZone"]),
         (|spec| spec.schedule = "often".into(), &["UnparsableSchedule"]),
         (|spec| spec.concurrency_policy = Some("Forbid".into()), &["JobAlreadyActive"]),
-        (|spec| spec.schedule = "0 0 31 2 *".into(), &[]),
+        (|spec| spec.schedule = "0 0 31 2 *".into(), &["InvalidSchedule"]),
     ];
     for (change, expected) in table {
         let mut cron = cron(change);
@@ -129,4 +129,9 @@ fn jobs_that_are_over_leave_the_list_and_then_the_history() {
     assert_eq!(plan.status.last_successful_time.as_ref().map(|last| last.0), Some(time("2026-01-01T12:40:00Z")));
     let surplus: Vec<_> = plan.surplus.iter().map(|job| meta::name(&job.metadata)).collect();
     assert_eq!(surplus, ["old-1", "bad-1"]);
+}
+
+#[test]
+fn every_schedule_runs_that_the_api_takes() {
+    assert!(at(&cron(|spec| spec.schedule = "5,10, * * * *".into()), "2026-01-01T12:10:01Z").start.is_some());
 }

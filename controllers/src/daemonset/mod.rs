@@ -6,6 +6,7 @@ mod pump;
 mod reconcile;
 mod rollout;
 mod status;
+mod view;
 
 use std::sync::Arc;
 

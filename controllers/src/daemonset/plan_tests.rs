@@ -1,10 +1,12 @@
-use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetUpdateStrategy, RollingUpdateDaemonSet};
-use k8s_openapi::api::core::v1::{NodeSpec, PodCondition, PodSpec, PodStatus, PodTemplateSpec, Taint};
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, RollingUpdateDaemonSet};
+use k8s_openapi::api::core::v1::{Node, NodeSpec, PodCondition, PodSpec, PodStatus, PodTemplateSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::super::status::status;
 use super::*;
+use crate::{meta, revisions};
 
 fn now() -> Timestamp {
     Timestamp::from_second(1_700_000_000).expect("a time within range")
@@ -85,7 +87,9 @@ fn steps() {
         (in_place(), "a b c", "ax+ bx+ cx+", "-ax+"),
         (in_place(), "a b c", "ay. bx+ cx+", ""),
         (in_place(), "a b c", "ay+ bx+ cx+", "-bx+"),
+        (in_place(), "a b c", "ax+ bx. cx+", "-bx."),
         (in_place(), "a b c", "ay. bx. cx+", "-bx."),
+        (in_place(), "a b c", "ax+ bx. cx+", "-bx."),
         (spec(0, 2), "a b c", "ax+ bx+ cx+", "-ax+ -bx+"),
         // With surge the new pod comes first.
         (beside(), "a b", "ax+ bx+", "+a"),

@@ -14,8 +14,8 @@ use keelson_process::traced;
 use parking_lot::Mutex;
 use tracing::Instrument;
 
-use super::plan::{self, Plan, View};
-use super::{node, status};
+use super::view::{Plan, View};
+use super::{node, plan, status};
 use crate::context::Context;
 use crate::podcontrol::PodControl;
 use crate::revisions::{self, History, Settled};

@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::{DaemonSetSpec, RollingUpdateDaemonSet};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::node::Verdict;
-use super::plan::{Plan, View};
+use super::view::{Plan, View};
 use crate::scaled;
 
 fn strategy(spec: &DaemonSetSpec) -> Option<&RollingUpdateDaemonSet> {
@@ -66,7 +66,10 @@ fn replace(view: &View<'_>, max_unavailable: usize, plan: &mut Plan) {
         match pair(view, present) {
             Some(Pair { new: None, old: Some(old) }) if view.is_available(old) => candidates.push(old),
             // Nothing is lost with an old pod that is not available anyway.
-            Some(Pair { new: None, old: Some(old) }) => plan.delete.push(old.clone()),
+            Some(Pair { new: None, old: Some(old) }) => {
+                plan.delete.push(old.clone());
+                unavailable += 1;
+            }
             Some(Pair { new: Some(new), old: None }) if view.is_available(new) => {}
             _ => unavailable += 1,
         }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 
 use super::node::Verdict;
-use super::plan::View;
+use super::view::View;
 use crate::{meta, pods};
 
 /// The status by the pods as they are. The generation counts as observed only if it was planned for.

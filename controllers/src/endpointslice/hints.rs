@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForNode, ForZone};
 
 use super::fill::Draft;
-use super::topology::{self, Zones};
+use super::topology::{self, Zones, is_ready};
 use crate::meta;
 
 const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
@@ -52,14 +52,6 @@ pub fn assign(drafts: &mut [Draft], mode: Mode, zones: Option<&Zones>) -> Result
         };
     }
     outcome
-}
-
-pub fn is_ready(endpoint: &Endpoint) -> bool {
-    endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) == Some(true)
-}
-
-pub fn for_zone(zone: &str) -> EndpointHints {
-    EndpointHints { for_zones: Some(vec![ForZone { name: zone.to_owned() }]), for_nodes: None }
 }
 
 fn near(endpoint: &Endpoint, node: bool) -> Option<EndpointHints> {

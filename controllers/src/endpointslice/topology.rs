@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointHints, ForZone};
 use keelson_objects::quantity::Quantity;
 
 use super::fill::Draft;
-use super::hints::{for_zone, is_ready};
 use crate::nodes;
 
 /// How much more than its part an endpoint may have to bear.
@@ -109,6 +109,14 @@ pub fn assign(drafts: &mut [Draft], zones: Option<&Zones>) -> Result<(), String>
         }
     }
     Ok(())
+}
+
+pub fn is_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) == Some(true)
+}
+
+fn for_zone(zone: &str) -> EndpointHints {
+    EndpointHints { for_zones: Some(vec![ForZone { name: zone.to_owned() }]), for_nodes: None }
 }
 
 /// The hints of a slice by zone; nothing if they have to be made anew.

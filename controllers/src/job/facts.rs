@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
@@ -20,6 +21,8 @@ pub struct View<'a> {
     pub pods: &'a [Arc<Pod>],
     /// The pods that were counted and let go, which the cache does not show yet.
     pub released: &'a HashSet<String>,
+    /// How long new pods have to wait after failures.
+    pub backoff: Option<Duration>,
     pub now: Timestamp,
 }
 

@@ -3,6 +3,7 @@
 mod count;
 mod facts;
 mod indexes;
+mod memory;
 mod orphans;
 mod plan;
 mod pod;

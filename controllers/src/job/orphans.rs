@@ -1,4 +1,4 @@
-//! Pods whose Job is gone: nobody will count them, so nothing has to hold them any more.
+//! Pods whose Job is gone or over: nobody will count them, so nothing has to hold them any more.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use keelson_client::informer::{Event, Informer, index};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, ObjectKey};
 
-use super::pod;
-use super::reconcile::release;
+use super::reconcile::{is_ours, release};
+use super::{finished, pod};
 use crate::context::Context;
 use crate::meta;
 use crate::workers::{Error, Reconciler};
@@ -20,15 +20,20 @@ fn job_of(pod: &Pod) -> Option<(ObjectKey, &str)> {
     Some((ObjectKey::new(meta::namespace(&pod.metadata), &owner.name), &owner.uid))
 }
 
+/// Whether this is the Job with the uid, and somebody may still count its pods.
+fn counts(job: &Job, uid: &str) -> bool {
+    job.uid() == uid && (finished(job).is_none() || !is_ours(job))
+}
+
 pub async fn follow_jobs(jobs: Informer<Job>, pods: Informer<Pod>, queue: WorkQueue<ObjectKey>) {
     let mut changes = jobs.subscribe();
     while let Some(event) = changes.next().await {
         let gone = match event {
-            Event::Applied { old: Some(old), new } if old.uid() != new.uid() => old,
+            Event::Applied { old: Some(old), new } if !counts(&new, old.uid()) => old,
             Event::Deleted(job) => job,
             Event::Applied { .. } | Event::Resync => continue,
         };
-        for pod in pods.by_index(index::OWNER, gone.uid()) {
+        for pod in pods.by_index(index::OWNER, gone.uid()).iter().filter(|pod| pod::is_tracked(pod)) {
             queue.add(pod.key());
         }
     }
@@ -39,7 +44,7 @@ pub async fn follow_pods(pods: Informer<Pod>, jobs: Informer<Job>, queue: WorkQu
         if !pod::is_tracked(pod) {
             return;
         }
-        let is_there = |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| job.uid() == uid);
+        let is_there = |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| counts(&job, uid));
         if !job_of(pod).is_some_and(is_there) {
             queue.add(pod.key());
         }
@@ -75,7 +80,7 @@ impl Reconciler for Orphans {
         // The cache may not show a young Job yet: only the API server knows that there is none.
         if let Some((job, uid)) = job_of(&pod)
             && let Some(present) = self.client.namespaced::<Job>(&job.namespace).find(&job.name).await?
-            && present.uid() == uid
+            && counts(&present, uid)
         {
             return Ok(None);
         }

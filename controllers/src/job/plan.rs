@@ -4,19 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::facts::{ByIndex, Facts, View};
+use super::memory::rest_of_backoff;
 use super::pod;
 use super::policy::{self, Failure};
 use crate::podcontrol::BURST;
 use crate::pods;
 use crate::replicaset::rank::{self, Colocated};
-
-/// How long a first failure delays the next pod. It doubles with each further one.
-const FIRST_BACKOFF: Duration = Duration::from_secs(10);
-const MAX_BACKOFF: Duration = Duration::from_secs(10 * 60);
 
 /// How a Job ends.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -140,7 +137,7 @@ pub fn order(view: &View<'_>, facts: &Facts) -> Order {
     }
     let limited_by_index = facts.by_index.as_ref().filter(|by_index| by_index.failed.is_some());
     if limited_by_index.is_none()
-        && let Some(rest) = backoff(view)
+        && let Some(rest) = view.backoff
     {
         return Order::Wait(rest);
     }
@@ -206,24 +203,6 @@ fn new_indexes(view: &View<'_>, facts: &Facts, by_index: &ByIndex, count: usize)
 fn carried_on(view: &View<'_>, pod: &Pod) -> (u32, u32) {
     let (counted, ignored) = pod::failures(pod);
     if view.judge(pod) == Failure::Ignored { (counted, ignored + 1) } else { (counted + 1, ignored) }
-}
-
-/// How long new pods have to wait, by the failures since the last success.
-fn backoff(view: &View<'_>) -> Option<Duration> {
-    let ends = |judge: &dyn Fn(&Pod) -> bool| -> Vec<Timestamp> {
-        view.pods.iter().filter(|pod| judge(pod)).map(|pod| pod::ended_at(pod)).collect()
-    };
-    let last_success = ends(&|pod| pods::phase(pod) == "Succeeded").into_iter().max();
-    let mut failures = ends(&|pod| pod::is_failed(pod, view.spec));
-    failures.retain(|end| last_success.is_none_or(|success| *end > success));
-    rest_of_backoff(u32::try_from(failures.len()).unwrap_or(u32::MAX), failures.into_iter().max()?, view.now)
-}
-
-fn rest_of_backoff(failures: u32, last: Timestamp, now: Timestamp) -> Option<Duration> {
-    let doublings = failures.saturating_sub(1).min(16);
-    let wait = FIRST_BACKOFF.saturating_mul(1 << doublings).min(MAX_BACKOFF);
-    let waited = Duration::try_from(now.duration_since(last)).unwrap_or(Duration::ZERO);
-    Some(wait.saturating_sub(waited)).filter(|rest| !rest.is_zero())
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 use std::collections::{BTreeMap, HashSet};
 
+use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus, SuccessPolicy, SuccessPolicyRule, UncountedTerminatedPods};
 use k8s_openapi::api::core::v1::{PodCondition, PodStatus, PodTemplateSpec};
 
 use super::super::count;
 use super::super::facts::gather;
+use super::super::memory::Memory;
 use super::*;
 use crate::meta;
 
@@ -68,7 +70,10 @@ fn with_view<T>(spec: &JobSpec, status: JobStatus, pods: &str, use_it: impl FnOn
     let mut job = Job { status: Some(status), ..Default::default() };
     job.metadata.name = Some("work".into());
     let pods: Vec<_> = pods.split_whitespace().enumerate().map(|(number, word)| pod(number, word)).collect();
-    let view = View { job: &job, spec, pods: &pods, released: &HashSet::new(), now: now() };
+    let mut memory = Memory::default();
+    memory.observe(spec, &pods);
+    let view =
+        View { job: &job, spec, pods: &pods, released: &HashSet::new(), backoff: memory.backoff(now()), now: now() };
     use_it(&view, &gather(&view))
 }
 
@@ -192,4 +197,48 @@ fn indexes_are_remembered_by_number() {
         let uncounted = status.uncounted_terminated_pods.expect("uncounted pods");
         assert_eq!((uncounted.succeeded, uncounted.failed.map(|uids| uids.len())), (None, Some(1)));
     });
+}
+
+#[test]
+fn failures_delay_when_their_pods_are_gone() {
+    let mut memory = Memory::default();
+    let mut after = |pods: &[Arc<Pod>]| {
+        memory.observe(&spec(1, None), pods);
+        memory.backoff(now()).map(|rest| rest.as_secs())
+    };
+    let mut not_needed = Arc::unwrap_or_clone(pod(0, "-"));
+    not_needed.metadata.finalizers = None;
+    assert_eq!(after(&[Arc::new(not_needed)]), None);
+    assert_eq!(after(&[pod(1, "F")]), Some(9));
+    assert_eq!(after(&[pod(1, "F")]), Some(9));
+    assert_eq!(after(&[]), Some(9));
+    assert_eq!(after(&[pod(2, "F")]), Some(19));
+    assert_eq!(after(&(3..100).map(|number| pod(number, "F")).collect::<Vec<_>>()), Some(599));
+}
+
+#[test]
+fn a_job_without_its_last_status_is_not_planned() {
+    let job = |uid: &str, version: &str| {
+        let mut job = Job::default();
+        (job.metadata.uid, job.metadata.resource_version) = (Some(uid.into()), Some(version.into()));
+        job
+    };
+    let mut memory = Memory::of(&job("a", "9"), None);
+    memory.note_stored(&job("a", "10"));
+    assert!(memory.is_ahead_of(&job("a", "9")) && !memory.is_ahead_of(&job("a", "10")));
+    assert!(!Memory::of(&job("b", "9"), Some(memory)).is_ahead_of(&job("b", "9")));
+}
+
+#[test]
+fn a_huge_job_is_made_in_parts() {
+    let order = with_view(&indexed(100_000, 100_000), JobStatus::default(), "", order);
+    assert!(matches!(order, Order::Create(pods) if pods.len() == BURST));
+}
+
+#[test]
+fn a_long_name_leaves_room_for_the_index() {
+    let mut job = Job::default();
+    job.metadata.name = Some("a".repeat(60));
+    let pod = pod::new(&job, &indexed(1, 20), Some(12), None);
+    assert_eq!(pod.metadata.generate_name, Some(format!("{}-12-", "a".repeat(54))));
 }

@@ -15,6 +15,8 @@ const INDEX: &str = "batch.kubernetes.io/job-completion-index";
 const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
+/// The API server cuts a longer `generateName`.
+const LONGEST_PREFIX: usize = 58;
 
 pub fn is_tracked(pod: &Pod) -> bool {
     pod.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER)
@@ -75,7 +77,9 @@ pub fn new(job: &Job, spec: &JobSpec, index: Option<u32>, failures: Option<(u32,
         return Arc::new(pod);
     };
     let name = meta::name(&job.metadata);
-    pod.metadata.generate_name = Some(format!("{name}-{index}-"));
+    let suffix = format!("-{index}-");
+    let room = LONGEST_PREFIX - suffix.len();
+    pod.metadata.generate_name = Some(format!("{name:.room$}{suffix}"));
     pod.metadata.labels.get_or_insert_default().insert(INDEX.to_owned(), index.to_string());
     let annotations = pod.metadata.annotations.get_or_insert_default();
     annotations.insert(INDEX.to_owned(), index.to_string());

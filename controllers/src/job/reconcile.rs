@@ -17,6 +17,7 @@ use serde_json::json;
 use tracing::Instrument;
 
 use super::facts::{self, Facts, View};
+use super::memory::Memory;
 use super::plan::{self, End, Order};
 use super::{count, finished, pod};
 use crate::context::Context;
@@ -30,14 +31,18 @@ const MANAGER: &str = "kubernetes.io/job-controller";
 /// Finalizers of one Job that are removed at once.
 const CONCURRENCY: usize = 32;
 
+/// Whether no other controller is named for the Job.
+pub fn is_ours(job: &Job) -> bool {
+    job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref()).is_none_or(|manager| manager == MANAGER)
+}
+
 pub struct Jobs {
     client: Client,
     jobs: Informer<Job>,
     pods: Informer<Pod>,
     events: EventRecorder,
     pub control: PodControl,
-    /// Pods that were let go, by Job, until the cache shows it: they would be counted twice.
-    released: Mutex<HashMap<ObjectKey, HashSet<String>>>,
+    memories: Mutex<HashMap<ObjectKey, Memory>>,
 }
 
 /// Removes the finalizer that holds a pod until it is counted.
@@ -73,30 +78,14 @@ impl Jobs {
             pods: context.informer(),
             control: PodControl::new(&context.client, events.clone()),
             events,
-            released: Mutex::default(),
+            memories: Mutex::default(),
         }
-    }
-
-    /// The pods that were let go and still look as if they were not.
-    fn released(&self, key: &ObjectKey, pods: &[Arc<Pod>]) -> HashSet<String> {
-        let mut released = self.released.lock();
-        let Some(uids) = released.get_mut(key) else {
-            return HashSet::new();
-        };
-        let held: HashSet<&str> =
-            pods.iter().filter(|pod| pod::is_tracked(pod)).map(|pod| meta::uid(&pod.metadata)).collect();
-        uids.retain(|uid| held.contains(uid.as_str()));
-        let uids = uids.clone();
-        if uids.is_empty() {
-            released.remove(key);
-        }
-        uids
     }
 
     /// Lets pods go. The answer is the uids of those that are not held any more, and the first failure.
     async fn release_all(
         &self,
-        key: &ObjectKey,
+        memory: &mut Memory,
         pods: Vec<Arc<Pod>>,
     ) -> (HashSet<String>, Option<keelson_client::Error>) {
         let release = |pod: Arc<Pod>| async move { (release(&self.client, &pod).await, pod) };
@@ -109,9 +98,7 @@ impl Jobs {
                 Err(error) => drop(failure.get_or_insert(error)),
             }
         }
-        if !gone.is_empty() {
-            self.released.lock().entry(key.clone()).or_default().extend(gone.iter().cloned());
-        }
+        memory.released.extend(gone.iter().cloned());
         (gone, failure)
     }
 
@@ -127,7 +114,14 @@ impl Jobs {
         }
     }
 
-    async fn carry_out(&self, key: &ObjectKey, about: &ObjectReference, facts: &Facts, order: Order) -> After {
+    async fn carry_out(
+        &self,
+        key: &ObjectKey,
+        memory: &mut Memory,
+        about: &ObjectReference,
+        facts: &Facts,
+        order: Order,
+    ) -> After {
         let name = key.to_string();
         let unchanged = After {
             active: facts.active.len(),
@@ -142,7 +136,7 @@ impl Jobs {
                 let outcome = self.control.create(&name, about, pods).await;
                 After { active: facts.active.len() + outcome.done, failure: outcome.failure, ..unchanged }
             }
-            Order::Delete(pods) => match self.release_all(key, pods.clone()).await {
+            Order::Delete(pods) => match self.release_all(memory, pods.clone()).await {
                 (_, None) => self.delete(&name, about, facts, pods).await,
                 (_, failure) => After { failure, ..unchanged },
             },
@@ -164,6 +158,7 @@ impl Jobs {
         if view.is_suspended() {
             if count::set_condition(status, "Suspended", true, "JobSuspended", "Job suspended", now) {
                 self.events.normal(about, "Suspended", "Job suspended");
+                status.start_time = None;
             }
         } else if count::set_condition(status, "Suspended", false, "JobResumed", "Job resumed", now) {
             self.events.normal(about, "Resumed", "Job resumed");
@@ -186,7 +181,7 @@ impl Jobs {
     /// Stores what was counted, lets the counted pods go, and concludes if nothing is left.
     async fn count(
         &self,
-        key: &ObjectKey,
+        memory: &mut Memory,
         view: &View<'_>,
         facts: &Facts,
         end: Option<&End>,
@@ -205,12 +200,14 @@ impl Jobs {
             count::set_condition(&mut status, end.conditions().0, true, &end.reason, &end.message, view.now);
         }
         let job = self.store(job, &status).await?;
-        let (gone, failure) = self.release_all(key, released).await;
+        memory.note_stored(&job);
+        let (gone, failure) = self.release_all(memory, released).await;
         held.retain(|uid| !gone.contains(uid));
         count::settle(&mut status, |uid| held.contains(uid));
         let end = end.filter(|_| is_complete && failure.is_none());
         let concluded = end.filter(|end| count::conclude(&mut status, end, view.now));
         let job = self.store(job, &status).await?;
+        memory.note_stored(&job);
         if let Some(end) = concluded {
             self.tell_of_end(&reference(job.as_ref()), view.spec, &status, end);
         }
@@ -226,21 +223,32 @@ impl Reconciler for Jobs {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let is_ours = |job: &Arc<Job>| {
-            let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
-            manager.is_none_or(|manager| manager == MANAGER) && finished(job).is_none()
-        };
-        let Some(job) = self.jobs.get_key(key).filter(is_ours) else {
-            self.released.lock().remove(key);
+        let kept = self.memories.lock().remove(key);
+        let Some(job) = self.jobs.get_key(key).filter(|job| is_ours(job) && finished(job).is_none()) else {
             return Ok(None);
         };
+        let mut memory = Memory::of(&job, kept);
+        let outcome = match memory.rest_of_pause() {
+            Some(rest) => Ok(Some(rest)),
+            // The Job is queued when the cache gets its status.
+            None if memory.is_ahead_of(&job) => Ok(None),
+            None => self.round(key, job, &mut memory).await,
+        };
+        self.memories.lock().insert(key.clone(), memory);
+        outcome
+    }
+}
+
+impl Jobs {
+    async fn round(&self, key: &ObjectKey, job: Arc<Job>, memory: &mut Memory) -> Result<Option<Duration>, Error> {
         let Some((spec, selector)) = job.spec.as_ref().and_then(|spec| Some((spec, spec.selector.as_ref()?))) else {
             return Ok(None);
         };
         let ready_to_plan = self.control.expectations.satisfied(&key.to_string());
         let pods = claims::claim(&self.client, &self.pods, job.as_ref(), selector, |_| true).await?;
-        let released = self.released(key, &pods);
-        let view = View { job: &job, spec, pods: &pods, released: &released, now: Timestamp::now() };
+        memory.observe(spec, &pods);
+        let (released, now) = (memory.released.clone(), Timestamp::now());
+        let view = View { job: &job, spec, pods: &pods, released: &released, backoff: memory.backoff(now), now };
         let facts = facts::gather(&view);
         let about = reference(job.as_ref());
         let mut status = job.status.clone().unwrap_or_default();
@@ -260,7 +268,7 @@ impl Reconciler for Jobs {
                 Order::None | Order::Wait(_) => tracing::Span::none(),
                 _ => trace::continued(&job.metadata, || traced!("job sync", job = %key)),
             };
-            let after = self.carry_out(key, &about, &facts, order).instrument(span).await;
+            let after = self.carry_out(key, memory, &about, &facts, order).instrument(span).await;
             end = plan::completion(&view, &facts, after.active);
             if end.is_none() && is_managed {
                 self.tell_of_pause(&about, &view, &mut status);
@@ -270,7 +278,7 @@ impl Reconciler for Jobs {
         status.active = Some(number(after.active)).filter(|count| *count != 0);
         status.ready = Some(number(after.ready));
         status.terminating = Some(number(after.terminating));
-        self.count(key, &view, &facts, end.as_ref(), job.clone(), status).await?;
+        self.count(memory, &view, &facts, end.as_ref(), job.clone(), status).await?;
         match after.failure {
             Some(failure) => Err(failure.into()),
             None => Ok(plan::until_deadline(&view).into_iter().chain(after.wait).min()),

@@ -8,9 +8,11 @@ mod storage;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use keelson_client::informer::Informer;
+use keelson_client::informer::{Event, Informer};
+use keelson_client::workqueue::WorkQueue;
+use keelson_client::{Cached, ObjectKey};
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
@@ -48,7 +50,32 @@ async fn start(context: &Context, workers: usize) {
     sets.synced().await;
     pods.synced().await;
     context.informer::<ControllerRevision>().synced().await;
+    let claims: Informer<PersistentVolumeClaim> = context.informer();
+    claims.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
+    context.spawn_vital(ENTRY.name, follow_claims(claims, sets.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, workloads::follow_owners(sets.clone(), queue.clone(), expectations.clone()));
     context.spawn_vital(ENTRY.name, workloads::follow_pods(pods, sets, queue, expectations));
+}
+
+/// Queues the sets that may have to make a claim anew, or to change its owners.
+async fn follow_claims(
+    claims: Informer<PersistentVolumeClaim>,
+    sets: Informer<StatefulSet>,
+    queue: WorkQueue<ObjectKey>,
+) {
+    let mut changes = claims.subscribe();
+    while let Some(event) = changes.next().await {
+        match event {
+            Event::Applied { old: Some(old), new }
+                if old.metadata.owner_references == new.metadata.owner_references => {}
+            Event::Applied { new: claim, .. } | Event::Deleted(claim) => {
+                let claim = claim.key();
+                let sets = sets.store();
+                let keys = sets.namespace(&claim.namespace).map(|set| set.key());
+                keys.filter(|set| claim.name.contains(&*set.name)).for_each(|set| queue.add(set));
+            }
+            Event::Resync => sets.store().iter().for_each(|(key, _)| queue.add(key.clone())),
+        }
+    }
 }

@@ -4,6 +4,7 @@
 //! and go in the opposite order, each when all others are available.
 
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use k8s_openapi::api::apps::v1::{
 use k8s_openapi::api::core::v1::Pod;
 
 use super::identity;
+use crate::podcontrol::BURST;
 use crate::{meta, pods, revisions, scaled};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -69,6 +71,11 @@ impl View<'_> {
         self.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0)
     }
 
+    /// Those that are to have a pod.
+    pub fn ordinals(&self) -> Range<i32> {
+        self.first_ordinal()..self.first_ordinal().saturating_add(self.spec.replicas.unwrap_or(1))
+    }
+
     /// The lowest ordinal that an update may touch.
     fn partition(&self) -> i32 {
         let partition = self.rolling().and_then(|rolling| rolling.partition).unwrap_or(0);
@@ -115,14 +122,15 @@ struct Places<'a> {
 }
 
 fn places<'a>(view: &View<'a>) -> Places<'a> {
-    let start = view.first_ordinal();
-    let end = start.saturating_add(view.spec.replicas.unwrap_or(1));
-    let mut replicas: Vec<_> = (start..end).map(|ordinal| (ordinal, None)).collect();
+    let ordinals = view.ordinals();
+    // The work follows the pods that there are: `replicas` may be two billion.
+    let mut replicas: Vec<_> = ordinals.clone().take(view.pods.len() + BURST).map(|ordinal| (ordinal, None)).collect();
     let mut condemned = Vec::new();
     for pod in view.pods {
         let Some(ordinal) = identity::ordinal(view.set, pod) else { continue };
-        match usize::try_from(ordinal - start).ok().and_then(|index| replicas.get_mut(index)) {
+        match usize::try_from(ordinal - ordinals.start).ok().and_then(|index| replicas.get_mut(index)) {
             Some((_, place)) => *place = Some(pod),
+            None if ordinals.contains(&ordinal) => {}
             None => condemned.push((ordinal, pod)),
         }
     }
@@ -172,7 +180,7 @@ fn steps(view: &View<'_>) -> Vec<Step> {
             }
         }
     }
-    if !view.updates_on_delete() {
+    if !view.updates_on_delete() && replicas.len() == view.ordinals().len() {
         steps.extend(outdated(view, &replicas));
     }
     steps
@@ -182,21 +190,24 @@ fn steps(view: &View<'_>) -> Vec<Step> {
 /// unavailable than may be.
 fn outdated(view: &View<'_>, replicas: &[(i32, Option<&Arc<Pod>>)]) -> Vec<Step> {
     let max_unavailable = view.rolling().and_then(|rolling| rolling.max_unavailable.as_ref());
-    let mut room = max_unavailable.map_or(1, |max| scaled::down(max, replicas.len())).max(1);
-    let mut steps = Vec::new();
+    let most = max_unavailable.map_or(1, |max| scaled::down(max, replicas.len())).max(1);
+    let is_available = |place: Option<&Arc<Pod>>| place.is_some_and(|pod| view.is_available(pod));
+    // Without a limit only the pods above matter; a limit holds for the whole set.
+    let unavailable = replicas.iter().filter(|(_, place)| !is_available(*place)).count();
+    let mut spare = if max_unavailable.is_some() { most.saturating_sub(unavailable) } else { most };
     let lowest = view.partition();
-    for (_, place) in replicas.iter().rev().take_while(|(ordinal, _)| *ordinal >= lowest) {
-        if room == 0 {
-            break;
-        }
-        match place {
-            Some(pod) if !view.is_updated(pod) && pod.metadata.deletion_timestamp.is_none() => {
-                steps.push(Step::Delete { pod: (*pod).clone(), condemned: false });
-                room -= 1;
+    let touched = replicas.iter().rev().take_while(|(ordinal, _)| *ordinal >= lowest).map(|(_, place)| *place);
+    let open = touched.filter(|place| !place.is_some_and(|pod| view.is_updated(pod) && view.is_available(pod)));
+    let considered = if max_unavailable.is_some() { replicas.len() } else { 1 };
+    let mut steps = Vec::new();
+    for pod in open.take(considered).flatten().filter(|pod| !view.is_updated(pod) && pods::is_active(pod)) {
+        if view.is_available(pod) {
+            if spare == 0 {
+                continue;
             }
-            Some(pod) if view.is_available(pod) => {}
-            _ => room -= 1,
+            spare -= 1;
         }
+        steps.push(Step::Delete { pod: pod.clone(), condemned: false });
     }
     steps
 }
@@ -211,7 +222,7 @@ fn status(view: &View<'_>) -> StatefulSetStatus {
     let (replicas, ready) = (count(&|_| true), count(&is_running_and_ready));
     let updated = of_revision(update);
     // An update is complete when all pods have its revision and are ready.
-    let is_complete = !view.updates_on_delete() && updated == replicas && ready == replicas;
+    let is_complete = !view.updates_on_delete() && [replicas, updated, ready] == [view.spec.replicas.unwrap_or(1); 3];
     let number = |number| Some(number).filter(|number| *number != 0);
     StatefulSetStatus {
         replicas,

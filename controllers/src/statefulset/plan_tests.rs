@@ -109,6 +109,10 @@ fn steps() {
         (parallel(rolling(spec(4), 0, 2)), "0a+ 1a+ 2a+ 3b.", "-2"),
         // A pod that the update is to mend does not stand in its way.
         (parallel(rolling(spec(3), 0, 1)), "0a+ 1a+ 2a.", "-2"),
+        (parallel(rolling(spec(3), 0, 1)), "0a. 1a+ 2a+", "-0"),
+        (parallel(rolling(spec(4), 0, 2)), "0b. 1a+ 2a+ 3a+", "-3"),
+        (parallel(spec(2)), "0a+ 1a!", "-1"),
+        (spec(i32::MAX), "0b+ 9000b+", "+1b"),
     ];
     for (spec, pods, expected) in table {
         assert_eq!(planned(&spec, pods).0, expected, "{pods} of {:?}", spec.replicas);
@@ -140,6 +144,7 @@ fn an_update_is_complete_when_all_pods_have_it() {
         (revision, status.current_replicas.unwrap_or(0), status.updated_replicas.unwrap_or(0))
     };
     assert_eq!(told("0a+ 1a+ 2b+"), ("a".to_owned(), 2, 1));
+    assert_eq!(told("2b+"), ("a".to_owned(), 0, 1), "the pods below a partition come back as they were");
     assert_eq!(told("0b+ 1b+ 2b."), ("a".to_owned(), 0, 3));
     assert_eq!(told("0b+ 1b+ 2b+"), ("b".to_owned(), 3, 3));
 }
@@ -167,4 +172,10 @@ fn who_is_a_pod_of_the_set() {
         pod.metadata.name = Some(name.to_owned());
         assert_eq!(identity::ordinal(&set, &pod), expected, "{name}");
     }
+}
+
+#[test]
+fn a_huge_set_is_made_in_parts() {
+    let steps = planned(&parallel(spec(i32::MAX)), "9000a+").0;
+    assert_eq!((steps.matches('+').count(), steps.matches('-').count()), (BURST + 1, 0));
 }

@@ -20,7 +20,7 @@ use crate::expectations::Expectations;
 use crate::podcontrol::slowly;
 use crate::revisions::{self, History, Settled};
 use crate::workers::{Error, Reconciler};
-use crate::{claims, meta, patching};
+use crate::{claims, meta, patching, pods};
 
 /// The label under which a revision carries its hash.
 const REVISION_HASH: &str = "controller.kubernetes.io/hash";
@@ -29,6 +29,7 @@ pub struct StatefulSets {
     client: Client,
     sets: Informer<StatefulSet>,
     pods: Informer<Pod>,
+    claims: Informer<PersistentVolumeClaim>,
     events: EventRecorder,
     history: History,
     pub expectations: Arc<Expectations>,
@@ -40,6 +41,7 @@ impl StatefulSets {
             client: context.client.clone(),
             sets: context.informer(),
             pods: context.informer(),
+            claims: context.informer(),
             events: context.events("statefulset-controller"),
             history: History::new(context, REVISION_HASH),
             expectations: Arc::default(),
@@ -85,19 +87,27 @@ impl StatefulSets {
                 if outcome.as_ref().is_err_and(|error| error.is_already_exists()) {
                     return outcome;
                 }
-                ("create", pod, outcome)
+                ("Create", pod, outcome)
             }
             Step::Delete { pod, condemned } => {
                 if *condemned {
-                    self.hand_over_claims(set, pod).await?;
+                    self.settle_owners(set, pod, true).await?;
                 }
                 let options = DeleteOptions::of_uid(meta::uid(&pod.metadata));
                 match api.delete(meta::name(&pod.metadata), &options).await {
-                    Err(error) if error.is_not_found() || error.is_conflict() => return Ok(()),
-                    outcome => ("delete", pod, outcome),
+                    Err(error) if error.is_not_found() || error.is_conflict() => {
+                        // The cache may have shown that before it was expected.
+                        self.expectations.deletion_observed(&meta::key(&set.metadata), meta::uid(&pod.metadata));
+                        return Ok(());
+                    }
+                    outcome => ("Delete", pod, outcome),
                 }
             }
-            Step::Update(pod) => ("update", pod, api.update(meta::name(&pod.metadata), pod).await.map(drop)),
+            Step::Update(pod) => {
+                let metadata = json!({"labels": pod.metadata.labels, "resourceVersion": pod.metadata.resource_version});
+                let patch = Patch::Merge(json!({ "metadata": metadata }));
+                ("Update", pod, api.patch(meta::name(&pod.metadata), &patch).await.map(drop))
+            }
         };
         let (pod, set) = (meta::name(&pod.metadata), meta::name(&set.metadata));
         self.tell(about, verb, &outcome, |end| format!("{verb} Pod {pod} in StatefulSet {set} {end}"), "successful");
@@ -113,8 +123,6 @@ impl StatefulSets {
         message: impl Fn(&str) -> String,
         success: &str,
     ) {
-        let (first, rest) = verb.split_at(1);
-        let verb = format!("{}{rest}", first.to_uppercase());
         match outcome {
             Ok(()) => self.events.normal(about, &format!("Successful{verb}"), message(success)),
             Err(error) if error.is_namespace_terminating() => {}
@@ -140,27 +148,65 @@ impl StatefulSets {
             }
             let outcome = api.create(&claim).await.map(drop);
             let (pod, set) = (identity::pod_name(set, ordinal), meta::name(&set.metadata));
-            let message = |end: &str| format!("create Claim {name} Pod {pod} in StatefulSet {set} {end}");
-            self.tell(about, "create", &outcome, message, "success");
+            let whose = if outcome.is_ok() { "Pod" } else { "for Pod" };
+            let message = |end: &str| format!("Create Claim {name} {whose} {pod} in StatefulSet {set} {end}");
+            self.tell(about, "Create", &outcome, message, "success");
             outcome?;
         }
         Ok(())
     }
 
-    /// Claims that are to go when the set shrinks go with their pod.
-    async fn hand_over_claims(&self, set: &StatefulSet, pod: &Pod) -> Result<(), keelson_client::Error> {
-        let Some(owner) = storage::last_owner(set, pod) else {
-            return Ok(());
-        };
+    /// Gives the pod's claims the owners that the retention policy asks for.
+    async fn settle_owners(&self, set: &StatefulSet, pod: &Pod, condemned: bool) -> Result<(), keelson_client::Error> {
+        let Some(ordinal) = identity::ordinal(set, pod) else { return Ok(()) };
         let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&set.metadata));
-        for claim in identity::ordinal(set, pod).map(|ordinal| storage::claims(set, ordinal)).into_iter().flatten() {
-            let patch = Patch::Merge(json!({"metadata": {"ownerReferences": [owner]}}));
-            match api.patch(meta::name(&claim.metadata), &patch).await {
-                Err(error) if error.is_not_found() => {}
-                outcome => drop(outcome?),
+        for name in storage::claim_names(set, ordinal) {
+            let Some(claim) = api.find(&name).await? else { continue };
+            if let Some(owners) = storage::new_owners(set, &claim.metadata, pod, condemned) {
+                let metadata = json!({"ownerReferences": owners, "resourceVersion": claim.metadata.resource_version});
+                api.patch(&name, &Patch::Merge(json!({ "metadata": metadata }))).await?;
             }
         }
         Ok(())
+    }
+
+    /// The claims of an ordinal as the cache has them, or has not.
+    fn cached_claims(&self, set: &StatefulSet, ordinal: i32) -> Vec<Option<Arc<PersistentVolumeClaim>>> {
+        storage::claim_names(set, ordinal).map(|name| self.claims.get(meta::namespace(&set.metadata), &name)).collect()
+    }
+
+    /// Looks after the claims of the pods that are there: the policy may have changed, or a waiting pod's claim be gone.
+    async fn keep_claims(&self, view: &View<'_>) -> Result<(), Error> {
+        let set = view.set;
+        for pod in view.pods {
+            let Some(ordinal) = identity::ordinal(set, pod) else { continue };
+            let condemned = !view.ordinals().contains(&ordinal);
+            let cached = self.cached_claims(set, ordinal);
+            let waits = !condemned && pods::is_active(pod) && pods::phase(pod) == "Pending";
+            if waits && cached.iter().any(Option::is_none) {
+                self.ensure_claims(set, &reference(set), ordinal).await?;
+            }
+            let mut present = cached.iter().flatten();
+            // A set that is deleted with `--cascade=orphan` must not take its claims back.
+            if present.any(|claim| storage::new_owners(set, &claim.metadata, pod, condemned).is_some())
+                && claims::is_live(&self.client, set).await?
+            {
+                self.settle_owners(set, pod, condemned).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn waits_for_a_claim(&self, set: &StatefulSet, step: &Step) -> bool {
+        let Step::Create { ordinal, pod } = step else { return false };
+        let cached = self.cached_claims(set, *ordinal);
+        let Some(claim) = cached.iter().flatten().find(|claim| storage::is_leaving(set, &claim.metadata, pod)) else {
+            return false;
+        };
+        let [pod, name, claim] = [&pod.metadata, &set.metadata, &claim.metadata].map(meta::name);
+        let message = format!("Create Pod {pod} in StatefulSet {name} failed error: pvc {claim} is being deleted");
+        self.events.warning(&reference(set), "FailedCreate", message);
+        true
     }
 
     async fn write_status(&self, set: &StatefulSet, status: &StatefulSetStatus) -> Result<(), Error> {
@@ -210,15 +256,19 @@ impl Reconciler for StatefulSets {
         let update = self.settle(&set, spec, &history).await?;
         let current = set.status.as_ref().and_then(|status| status.current_revision.as_ref());
         let current = history.iter().find(|revision| revision.metadata.name.as_ref() == current).unwrap_or(&update);
-        let Plan { steps, status, look_again } =
-            plan::plan(&View { set: &set, spec, pods: &pods, current, update: &update, now: Timestamp::now() });
+        let view = View { set: &set, spec, pods: &pods, current, update: &update, now: Timestamp::now() };
+        let Plan { mut steps, status, look_again } = plan::plan(&view);
+        steps.retain(|step| !self.waits_for_a_claim(&set, step));
         let mut outcome = Ok(());
         if ready_to_plan && !steps.is_empty() {
             let span = trace::continued(&set.metadata, || traced!("statefulset sync", statefulset = %key));
             outcome = self.carry_out(&name, &set, steps).instrument(span).await;
         }
+        // Before the status: who waits for `observedGeneration` may rely on a new retention policy.
+        let kept = if set.metadata.deletion_timestamp.is_none() { self.keep_claims(&view).await } else { Ok(()) };
         self.write_status(&set, &status).await?;
         outcome?;
+        kept?;
         let is_live = |revision: &ControllerRevision| {
             let name = meta::name(&revision.metadata);
             [current, &update].iter().any(|live| meta::name(&live.metadata) == name)

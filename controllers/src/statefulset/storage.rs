@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVol
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::meta;
+use crate::ownership::controller_reference;
 
 fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
     set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
@@ -12,6 +13,10 @@ fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
 
 fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32) -> String {
     format!("{}-{}-{ordinal}", meta::name(&template.metadata), meta::name(&set.metadata))
+}
+
+pub fn claim_names(set: &StatefulSet, ordinal: i32) -> impl Iterator<Item = String> {
+    templates(set).iter().map(move |template| claim_name(set, template, ordinal))
 }
 
 /// Puts the claims among the volumes of the pod with this ordinal, in the place of volumes with their names.
@@ -46,7 +51,7 @@ pub fn claims(set: &StatefulSet, ordinal: i32) -> Vec<PersistentVolumeClaim> {
                 namespace: set.metadata.namespace.clone(),
                 labels: Some(labels),
                 owner_references: deletes(set, When::Deleted)
-                    .then(|| vec![reference("apps/v1", "StatefulSet", &set.metadata)]),
+                    .then(|| vec![controller_reference(&set.metadata, "apps/v1", "StatefulSet")]),
                 ..template.metadata.clone()
             },
             spec: template.spec.clone(),
@@ -71,18 +76,75 @@ fn deletes(set: &StatefulSet, when: When) -> bool {
     policy == Some("Delete")
 }
 
-/// Who owns the claims of a pod that goes because the set shrinks; nothing if they stay as they are.
-pub fn last_owner(set: &StatefulSet, pod: &Pod) -> Option<OwnerReference> {
-    deletes(set, When::Scaled).then(|| reference("v1", "Pod", &pod.metadata))
+/// Whether the claim is on its way out, by itself or after an earlier pod of this one's name: the pod has to wait for a
+/// new one.
+pub fn is_leaving(set: &StatefulSet, claim: &ObjectMeta, pod: &Pod) -> bool {
+    let mut owners = claim.owner_references.iter().flatten();
+    claim.deletion_timestamp.is_some()
+        || (deletes(set, When::Scaled)
+            && owners.any(|owner| owner.kind == "Pod" && owner.name == meta::name(&pod.metadata)))
 }
 
-/// A reference that makes the claim go with its owner, and leaves it uncontrolled.
-fn reference(api_version: &str, kind: &str, owner: &ObjectMeta) -> OwnerReference {
-    OwnerReference {
-        api_version: api_version.to_owned(),
-        kind: kind.to_owned(),
-        name: meta::name(owner).to_owned(),
-        uid: meta::uid(owner).to_owned(),
-        ..Default::default()
+/// The owners that the retention policy gives a claim of the pod, if it has others now. A claim that somebody else
+/// controls is theirs to delete.
+pub fn new_owners(set: &StatefulSet, claim: &ObjectMeta, pod: &Pod, condemned: bool) -> Option<Vec<OwnerReference>> {
+    let present = claim.owner_references.as_deref().unwrap_or_default();
+    let is_ours =
+        |owner: &OwnerReference| [&set.metadata, &pod.metadata].iter().any(|ours| meta::uid(ours) == owner.uid);
+    let (ours, mut owners): (Vec<_>, Vec<_>) = present.iter().cloned().partition(is_ours);
+    let wanted = if owners.iter().any(|owner| owner.controller == Some(true)) {
+        None
+    } else if condemned && deletes(set, When::Scaled) {
+        Some(controller_reference(&pod.metadata, "v1", "Pod"))
+    } else {
+        deletes(set, When::Deleted).then(|| controller_reference(&set.metadata, "apps/v1", "StatefulSet"))
+    };
+    if ours == wanted.as_slice() {
+        return None;
+    }
+    owners.extend(wanted);
+    Some(owners)
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::apps::v1::StatefulSetPersistentVolumeClaimRetentionPolicy as Policy;
+
+    use super::*;
+
+    fn named(name: &str) -> ObjectMeta {
+        ObjectMeta { name: Some(name.into()), uid: Some(name.into()), ..Default::default() }
+    }
+
+    fn owner(name: &str) -> OwnerReference {
+        match name {
+            "set" => controller_reference(&named(name), "apps/v1", "StatefulSet"),
+            "friend" => OwnerReference { uid: name.into(), name: name.into(), ..Default::default() },
+            _ => controller_reference(&named(name), "v1", "Pod"),
+        }
+    }
+
+    #[test]
+    fn owners_follow_the_retention_policy() {
+        // When deleted, when scaled, whether the pod is condemned, the owners before and after.
+        let table = [
+            ("Retain", "Retain", false, "", None),
+            ("Retain", "Retain", false, "set friend", Some("friend")),
+            ("Delete", "Retain", false, "friend", Some("friend set")),
+            ("Delete", "Retain", true, "set friend", None),
+            ("Delete", "Delete", true, "set friend", Some("friend pod")),
+            ("Retain", "Delete", false, "pod", Some("")),
+            ("Delete", "Delete", true, "operator", None),
+        ];
+        let owners = |names: &str| names.split_whitespace().map(owner).collect::<Vec<_>>();
+        for (deleted, scaled, condemned, before, after) in table {
+            let mut set = StatefulSet { metadata: named("set"), ..Default::default() };
+            set.spec.get_or_insert_default().persistent_volume_claim_retention_policy =
+                Some(Policy { when_deleted: Some(deleted.into()), when_scaled: Some(scaled.into()) });
+            let pod = Pod { metadata: named("pod"), ..Default::default() };
+            let claim = ObjectMeta { owner_references: Some(owners(before)), ..Default::default() };
+            assert_eq!(new_owners(&set, &claim, &pod, condemned), after.map(owners), "{deleted} {scaled} {before}");
+            assert_eq!(is_leaving(&set, &claim, &pod), before == "pod");
+        }
     }
 }
