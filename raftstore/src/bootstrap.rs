@@ -120,7 +120,7 @@ pub async fn begin(options: &Options, data_dir: &std::path::Path, tls: Option<Pe
 /// Asks the members as whom this one was added. They may be starting too, so it asks for a while.
 async fn identify(dialer: &Dialer, own: &Peer, others: &[Peer]) -> Result<Identity, Error> {
     let mut last = "no other member is named".to_owned();
-    for _ in 0..30 {
+    for attempt in 1..=40 {
         for other in others {
             let mut client = dialer.client(other).map_err(|status| Error::Options(status.message().to_owned()))?;
             let answer = match client.identify(wire::IdentifyRequest { asker: 0 }).await {
@@ -145,7 +145,7 @@ async fn identify(dialer: &Dialer, own: &Peer, others: &[Peer]) -> Result<Identi
                 None => last = format!("{} knows no member with the URLs {:?}: add it first", other.name, own.urls),
             }
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(Duration::from_millis(40) * attempt).await;
     }
     Err(Error::Options(format!("cannot join the cluster: {last}")))
 }

@@ -326,6 +326,26 @@ impl Consensus {
         forward.leader_node.or_else(|| self.peer(id))
     }
 
+    /// What a leader answers, unless another one leads first: one that hangs keeps its connections open for seconds.
+    pub(super) async fn unless_replaced<T>(
+        &self,
+        leader: &Peer,
+        answer: impl Future<Output = Result<T, tonic::Status>>,
+    ) -> Result<T, tonic::Status> {
+        let replaced = async {
+            // Most answers are there by then, also those of one that has handed its leadership on.
+            tokio::time::sleep(self.settings.election_timeout / 2).await;
+            while self.leadership().leader.and_then(|id| self.peer(id)).is_none_or(|now| now == *leader) {
+                tokio::time::sleep(READY_LOOK).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => answer,
+            () = replaced => Err(Refusal::LeaderChanged.into()),
+        }
+    }
+
     /// An election is under way, or it has just ended: soon there is a leader.
     async fn wait_for_leader(&self, leadership: &mut watch::Receiver<Leadership>) -> Result<(), Refusal> {
         let patience = 3 * self.settings.election_timeout;
@@ -394,7 +414,7 @@ impl Consensus {
                 let request = wire::ReadIndexRequest { cluster_id, asker, vote: self.following.own_vote() };
                 let mut request = tonic::Request::new(request);
                 request.set_timeout(2 * self.settings.election_timeout);
-                if let Ok(response) = client.read_index(request).await {
+                if let Ok(response) = self.unless_replaced(&leader, client.read_index(request)).await {
                     return Ok(response.into_inner().index);
                 }
             }

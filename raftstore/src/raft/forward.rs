@@ -75,7 +75,9 @@ async fn send(consensus: &Consensus, leader: &Peer, together: Vec<Forwarded>) {
         together.into_iter().map(|forwarded| (forwarded.command.encoded, forwarded.answer)).unzip();
     let request = wire::ProposeRequest { cluster_id: consensus.cluster_id(), commands };
     let response = match consensus.dialer().client(leader) {
-        Ok(mut client) => client.propose(request).await.map(tonic::Response::into_inner),
+        Ok(mut client) => {
+            consensus.unless_replaced(leader, client.propose(request)).await.map(tonic::Response::into_inner)
+        }
         Err(status) => Err(status),
     };
     match response {
