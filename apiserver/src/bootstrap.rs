@@ -1,5 +1,5 @@
-//! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service with the
-//! address of this server behind it, the Service at whose address the cluster's DNS answers, and the StorageClass of
+//! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service,
+//! the Service at whose address the cluster's DNS answers, and the StorageClass of
 //! claims that name none.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
@@ -22,10 +22,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Makes what is missing, says so by `made`, and puts back what goes missing until the future is dropped.
 pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
-    let advertised = pipeline.settings.advertise_address;
-    if advertised.is_loopback() {
-        tracing::warn!(%advertised, "nothing outside this host reaches that address, so the kubernetes Service has no endpoint");
-    }
     begin(pipeline).await;
     ensure(pipeline).await;
     made();
@@ -61,18 +57,11 @@ async fn ensure(pipeline: &Arc<Pipeline>) {
         persist(pipeline, "", "v1", "namespaces", "", namespace, object).await;
     }
     let Some(address) = pipeline.settings.service_cidr.hosts().next() else { return };
-    let (advertised, port) = (pipeline.settings.advertise_address, pipeline.settings.secure_port);
+    let port = pipeline.settings.secure_port;
     persist(pipeline, "", "v1", "services", "default", "kubernetes", service(address, port)).await;
     if let Some(address) = pipeline.settings.cluster_dns {
         persist(pipeline, "", "v1", "services", "kube-system", "kube-dns", dns_service(address)).await;
     }
-    if advertised.is_loopback() {
-        return;
-    }
-    let slice = endpoint_slice(advertised, port);
-    persist(pipeline, "discovery.k8s.io", "v1", "endpointslices", "default", "kubernetes", slice).await;
-    persist(pipeline, "", "v1", "endpoints", "default", "kubernetes", endpoints(advertised, port)).await;
-    persist_address(pipeline, advertised).await;
 }
 
 fn service(address: IpAddr, port: u16) -> Value {
@@ -119,61 +108,7 @@ fn dns_service(address: IpAddr) -> Value {
     })
 }
 
-fn endpoint_slice(advertised: IpAddr, port: u16) -> Value {
-    json!({
-        "metadata": {
-            "name": "kubernetes",
-            "namespace": "default",
-            "labels": { "kubernetes.io/service-name": "kubernetes" },
-        },
-        "addressType": if advertised.is_ipv4() { "IPv4" } else { "IPv6" },
-        "endpoints": [{ "addresses": [advertised.to_string()], "conditions": { "ready": true } }],
-        "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
-    })
-}
-
-fn endpoints(advertised: IpAddr, port: u16) -> Value {
-    json!({
-        "metadata": {
-            "name": "kubernetes",
-            "namespace": "default",
-            "labels": { "endpointslice.kubernetes.io/skip-mirror": "true" },
-        },
-        "subsets": [{
-            "addresses": [{ "ip": advertised.to_string() }],
-            "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
-        }],
-    })
-}
-
-/// Another server's slice may be there already: see that this server's address is among its endpoints.
-async fn persist_address(pipeline: &Arc<Pipeline>, advertised: IpAddr) {
-    let Some(kind) = pipeline.registry.find("discovery.k8s.io", "v1", "endpointslices") else { return };
-    let request = request(pipeline, "discovery.k8s.io", "v1", "endpointslices", "default", "kubernetes");
-    let Some(request) = request else { return };
-    let address = advertised.to_string();
-    let is_there = |slice: &Value| {
-        slice["endpoints"].as_array().is_some_and(|all| all.iter().any(|endpoint| endpoint["addresses"][0] == *address))
-    };
-    let known = pipeline.cache.get(&kind, "default", "kubernetes").and_then(|slice| slice.value().ok());
-    if known.as_ref().is_some_and(is_there) {
-        return;
-    }
-    let outcome = pipeline
-        .modify(&request, &kind, "default", "kubernetes", |slice| {
-            let is_missing = !is_there(slice);
-            if let Some(endpoints) = slice["endpoints"].as_array_mut().filter(|_| is_missing) {
-                endpoints.push(json!({ "addresses": [address], "conditions": { "ready": true } }));
-            }
-            Ok(())
-        })
-        .await;
-    if let Err(error) = outcome {
-        tracing::warn!(%error, "this server's address is not among the endpoints of the kubernetes Service");
-    }
-}
-
-fn request(
+pub(crate) fn request(
     pipeline: &Pipeline,
     group: &str,
     version: &str,

@@ -20,6 +20,7 @@ mod courtesy;
 mod custom;
 pub mod doors;
 pub mod expressions;
+mod fellows;
 pub mod fields;
 pub mod kinds;
 mod measurements;

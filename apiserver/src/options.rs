@@ -18,7 +18,8 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Store endpoints (scheme://ip:port or unix:///path), comma separated; the first that accepts a connection is used
+    /// Store endpoints (scheme://ip:port or unix:///path), comma separated; the first that works is used. With TLS, the
+    /// store's other members are found and used too
     #[arg(long, value_delimiter = ',', required = true)]
     pub etcd_servers: Vec<String>,
 

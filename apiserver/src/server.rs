@@ -116,6 +116,7 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
     tokio::select! {
         () = custom.keep() => {}
         () = bootstrap::keep(&pipeline, || objects_check.set_ok()) => {}
+        () = crate::fellows::keep(&pipeline) => {}
         () = basics::keep(&cluster) => {}
         () = repair::keep(&cluster) => {}
         () = aggregation::keep(&cluster) => {}
@@ -123,6 +124,7 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
         () = quota::recount::keep(&cluster) => {}
         () = process.shutdown.begun() => {}
     }
+    crate::fellows::leave(&pipeline).await;
     handle.stop(true).await;
     Ok(())
 }

@@ -112,10 +112,15 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
         Ok(connection) => connection,
         Err(error) => return End::Broken(error),
     };
-    let (requests, mut responses) = match open(channel, after + 1).await {
+    let mut left = std::pin::pin!(store.endpoints().left(&endpoint));
+    let opened = tokio::select! {
+        opened = open(channel, after + 1) => opened,
+        () = &mut left => Err(Error::left()),
+    };
+    let (requests, mut responses) = match opened {
         Ok(stream) => stream,
         Err(error) => {
-            store.endpoints().pass_on(endpoint);
+            store.endpoints().pass_on(&endpoint);
             return End::Broken(error);
         }
     };
@@ -124,6 +129,7 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
         let response = tokio::select! {
             biased;
             response = responses.message() => response,
+            () = &mut left => return End::Broken(Error::left()),
             _ = progress.tick() => {
                 cache.forget();
                 let request = RequestUnion::ProgressRequest(WatchProgressRequest {});

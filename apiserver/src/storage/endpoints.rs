@@ -1,19 +1,16 @@
-//! Where the store is: a list of endpoints, tried in turn from the one that worked last.
+//! Where the store is: the endpoints that were given and the members that they know, tried in turn from the one that worked last.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
-use keelson_process::FileStream;
+use keelson_process::{FileStream, choice::Choice};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::service_fn;
 
 use super::Error;
 
 const FILE_SCHEME: &str = "unix://";
+const CONNECT: Duration = Duration::from_secs(2);
 
 /// `--etcd-cafile`, `--etcd-certfile` and `--etcd-keyfile`.
 #[derive(Debug, Clone, Default)]
@@ -24,15 +21,15 @@ pub struct StoreTls {
 }
 
 pub struct Endpoints {
-    /// With their URLs as they were given.
-    endpoints: Vec<(String, Endpoint)>,
-    current: AtomicUsize,
+    given: Vec<String>,
+    tls: StoreTls,
+    choice: Choice,
 }
 
 /// A connection, and to which of the endpoints it goes.
 pub struct Connection {
     pub channel: Channel,
-    pub endpoint: usize,
+    pub endpoint: Arc<str>,
 }
 
 /// Why a configuration cannot be used.
@@ -51,61 +48,80 @@ pub enum ConfigurationError {
 impl Endpoints {
     /// `servers` are URLs: `http://`, `https://` or, for a socket in the file system, `unix:///path`.
     pub fn new(servers: &[String], tls: &StoreTls) -> Result<Endpoints, ConfigurationError> {
-        let mut endpoints = Vec::new();
-        let tls = client_tls(tls)?;
-        for server in servers.iter().map(|server| server.trim()).filter(|server| !server.is_empty()) {
-            let mut endpoint = Endpoint::from_shared(server.to_owned())
-                .map_err(|error| ConfigurationError::Url(server.to_owned(), error))?
-                .connect_timeout(Duration::from_secs(2))
-                .tcp_nodelay(true)
-                .http2_keep_alive_interval(Duration::from_secs(10))
-                .keep_alive_timeout(Duration::from_secs(5))
-                .keep_alive_while_idle(true)
-                .initial_stream_window_size(8 << 20)
-                .initial_connection_window_size(16 << 20);
-            if server.starts_with("https://") {
-                endpoint = endpoint.tls_config(tls.clone()).map_err(ConfigurationError::Tls)?;
-            }
-            endpoints.push((server.to_owned(), endpoint));
-        }
-        if endpoints.is_empty() {
-            return Err(ConfigurationError::Empty);
-        }
-        Ok(Endpoints { endpoints, current: AtomicUsize::new(0) })
+        let given: Vec<_> = servers.iter().map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()).collect();
+        given.iter().try_for_each(|url| target(url, tls).map(drop))?;
+        let choice = Choice::new(&given).ok_or(ConfigurationError::Empty)?;
+        Ok(Endpoints { given, tls: tls.clone(), choice })
     }
 
     /// A fresh connection to the first endpoint that accepts one, beginning with the one that worked last.
     pub async fn connect(&self) -> Result<Connection, Error> {
-        let start = self.current.load(Ordering::Relaxed);
         let mut reasons = Vec::new();
-        for step in 0..self.endpoints.len() {
-            let endpoint = (start + step) % self.endpoints.len();
-            let (url, target) = &self.endpoints[endpoint];
-            match connect(url, target).await {
-                Ok(channel) => {
-                    self.current.store(endpoint, Ordering::Relaxed);
-                    return Ok(Connection { channel, endpoint });
-                }
-                Err(error) => reasons.push(format!("{url}: {}", causes(&error))),
+        for _ in self.choice.all() {
+            let endpoint = self.choice.current();
+            let dialed = tokio::select! {
+                dialed = self.dial(&endpoint) => dialed,
+                () = self.left(&endpoint) => Err("it does not answer".to_owned()),
+            };
+            match dialed {
+                Ok(channel) => return Ok(Connection { channel, endpoint }),
+                Err(reason) => reasons.push(format!("{endpoint}: {reason}")),
             }
+            self.pass_on(&endpoint);
         }
         // All are gone, and most likely come back together: then the nearest, which is named first, is the best again.
-        self.current.store(0, Ordering::Relaxed);
+        self.choice.change(&self.choice.current(), &self.choice.first());
         Err(Error::Unreachable(reasons.join("; ")))
     }
 
-    /// The endpoint that worked last, if it is a socket in the file system.
-    pub(super) fn file(&self) -> Option<(&Path, usize)> {
-        let endpoint = self.current.load(Ordering::Relaxed);
-        self.endpoints[endpoint].0.strip_prefix(FILE_SCHEME).map(|path| (Path::new(path), endpoint))
+    /// With the certificates as they are now.
+    pub(super) async fn dial(&self, url: &str) -> Result<Channel, String> {
+        let target = target(url, &self.tls).map_err(|error| error.to_string())?;
+        connect(url, &target).await.map_err(|error| causes(&error))
     }
 
-    /// This endpoint misbehaves: begin with its neighbour next time. Several connections may find that out at once.
-    pub fn pass_on(&self, endpoint: usize) {
-        let next = (endpoint + 1) % self.endpoints.len();
-        // Another has been chosen since.
-        let _ = self.current.compare_exchange(endpoint, next, Ordering::Relaxed, Ordering::Relaxed);
+    /// The endpoint that worked last, if it is a socket in the file system.
+    pub(super) fn file(&self) -> Option<(PathBuf, Arc<str>)> {
+        let endpoint = self.choice.current();
+        Some((endpoint.strip_prefix(FILE_SCHEME)?.into(), endpoint))
     }
+
+    /// This endpoint misbehaves: all go on with its neighbour.
+    pub fn pass_on(&self, endpoint: &str) {
+        self.choice.pass_on(endpoint);
+    }
+
+    /// Resolves when nothing more is to be expected of an endpoint.
+    pub async fn left(&self, endpoint: &str) {
+        self.choice.left(endpoint).await;
+    }
+
+    pub(super) fn choice(&self) -> &Choice {
+        &self.choice
+    }
+
+    /// Adds the members' own URLs to those that were given. Without TLS nothing would show that the same store is behind them:
+    /// a member that was told nothing else names localhost.
+    pub(super) fn learn(&self, urls: impl Iterator<Item = String>) {
+        let secure = urls.filter(|url| self.tls.ca.is_some() && url.starts_with("https://"));
+        self.choice.replace(&self.given.iter().cloned().chain(secure).collect::<Vec<_>>());
+    }
+}
+
+fn target(url: &str, tls: &StoreTls) -> Result<Endpoint, ConfigurationError> {
+    let endpoint = Endpoint::from_shared(url.to_owned())
+        .map_err(|error| ConfigurationError::Url(url.to_owned(), error))?
+        .connect_timeout(CONNECT)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(Duration::from_secs(10))
+        .keep_alive_timeout(Duration::from_secs(5))
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(8 << 20)
+        .initial_connection_window_size(16 << 20);
+    if !url.starts_with("https://") {
+        return Ok(endpoint);
+    }
+    endpoint.tls_config(client_tls(tls)?.timeout(CONNECT)).map_err(ConfigurationError::Tls)
 }
 
 async fn connect(url: &str, target: &Endpoint) -> Result<Channel, tonic::transport::Error> {
@@ -151,9 +167,9 @@ mod tests {
         let url = |name: &str| format!("unix://{}", directory.path().join(name).display());
         let endpoints = Endpoints::new(&[url("near"), url("other")], &StoreTls::default()).expect("two");
         let next = || endpoints.file().map(|(_, endpoint)| endpoint);
-        endpoints.pass_on(0);
-        assert_eq!(next(), Some(1));
+        endpoints.pass_on(&url("near"));
+        assert_eq!(next(), Some(url("other").into()));
         assert!(endpoints.connect().await.is_err(), "nobody is there");
-        assert_eq!(next(), Some(0));
+        assert_eq!(next(), Some(url("near").into()));
     }
 }

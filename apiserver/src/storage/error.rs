@@ -21,6 +21,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn left() -> Error {
+        Error::Lost("its member was left for another one".to_owned())
+    }
+
     pub(crate) fn from_status(status: &tonic::Status) -> Error {
         Error::from_code(status.code(), status.message().to_owned())
     }

@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use keelson_wire::etcdserverpb::{LeaseGrantRequest, lease_client::LeaseClient};
 use tokio::sync::Mutex;
 
-use super::{Error, endpoints::Endpoints};
+use super::{
+    Error,
+    endpoints::{Connection, Endpoints},
+};
 
 /// How long one lease is handed out.
 const REUSE: Duration = Duration::from_secs(60);
@@ -26,10 +29,14 @@ impl Leases {
         {
             return Ok(id);
         }
-        let mut client = LeaseClient::new(endpoints.connect().await?.channel);
+        let Connection { channel, endpoint } = endpoints.connect().await?;
+        let mut client = LeaseClient::new(channel);
         let seconds = (time_to_live + REUSE).as_secs();
         let request = LeaseGrantRequest { ttl: i64::try_from(seconds).unwrap_or(i64::MAX), id: 0 };
-        let granted = client.lease_grant(request).await.map_err(|status| Error::from_status(&status))?.into_inner();
+        let granted = tokio::select! {
+            granted = client.lease_grant(request) => granted.map_err(|status| Error::from_status(&status))?.into_inner(),
+            () = endpoints.left(&endpoint) => return Err(Error::left()),
+        };
         *present = Some((granted.id, time_to_live, Instant::now()));
         Ok(granted.id)
     }

@@ -5,12 +5,14 @@
 //!   door has a pump of its own (`per_thread`).
 //! - [`Write`] and [`Outcome`] are the one transaction that the pipeline makes: the key must still be at a known revision.
 //!   It commits at most once: a lost answer is resolved by asking again under the same condition.
-//! - Several endpoints are tried in turn; a call fails only when none has answered within its deadline.
+//! - Several endpoints are tried in turn, and one that hangs is left (`lookout`); a call
+//!   fails only when none has answered within its deadline.
 
 mod companion;
 mod endpoints;
 mod error;
 mod leases;
+mod lookout;
 mod per_thread;
 mod pump;
 mod transaction;
@@ -77,6 +79,7 @@ impl Store {
     /// Starts a pump on the present tokio runtime. Pumps end with the last handle; `failed` is called if one ends otherwise.
     pub fn start(endpoints: Endpoints, failed: impl Fn(String) + Send + Sync + 'static) -> Store {
         let endpoints = Arc::new(endpoints);
+        keelson_process::spawn(lookout::run(Arc::downgrade(&endpoints)));
         let (pump_endpoints, failed) = (endpoints.clone(), Arc::new(failed));
         let queues = PerThread::new(move || {
             let (queue, calls) = mpsc::channel(QUEUE);

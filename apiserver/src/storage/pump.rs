@@ -79,17 +79,25 @@ pub(super) async fn run(mut calls: mpsc::Receiver<Pending>, endpoints: Arc<Endpo
             }
         };
         pause = FIRST_PAUSE;
-        let end = match line {
-            Line::Direct(line) => {
-                let (requests, answers) = line.split();
-                pipelined(&mut calls, requests, answers).await
+        let spoken = async {
+            match line {
+                Line::Direct(line) => {
+                    let (requests, answers) = line.split();
+                    pipelined(&mut calls, requests, answers).await
+                }
+                Line::Pipelined(requests, answers) => pipelined(&mut calls, PollSender::new(requests), answers).await,
+                Line::Unary(channel) => unary_calls(&mut calls, channel).await,
             }
-            Line::Pipelined(requests, answers) => pipelined(&mut calls, PollSender::new(requests), answers).await,
-            Line::Unary(channel) => unary_calls(&mut calls, channel).await,
+        };
+        // Calls that are under way go with their line, and their callers take that as a lost answer.
+        let end = tokio::select! {
+            biased;
+            end = spoken => end,
+            () = endpoints.left(&endpoint) => continue,
         };
         match end {
             End::Finished => return,
-            End::Lost => endpoints.pass_on(endpoint),
+            End::Lost => endpoints.pass_on(&endpoint),
         }
     }
 }
@@ -106,9 +114,13 @@ async fn fail_waiting(calls: &mut mpsc::Receiver<Pending>, error: &Error, pause:
     }
 }
 
-async fn open(endpoints: &Endpoints) -> Result<(Line, usize), Error> {
+async fn open(endpoints: &Endpoints) -> Result<(Line, Arc<str>), Error> {
     if let Some((path, endpoint)) = endpoints.file() {
-        match tokio::time::timeout(GREETING, open_direct(path)).await.unwrap_or_else(|late| Err(late.into())) {
+        let greeted = tokio::select! {
+            greeted = tokio::time::timeout(GREETING, open_direct(&path)) => greeted,
+            () = endpoints.left(&endpoint) => Ok(Err(io::ErrorKind::TimedOut.into())),
+        };
+        match greeted.unwrap_or_else(|late| Err(late.into())) {
             Ok(line) => return Ok((Line::Direct(line), endpoint)),
             // Nobody is there, or an etcd: what follows finds out.
             Err(error) => tracing::debug!(%error, "no direct line to the store"),
@@ -119,11 +131,15 @@ async fn open(endpoints: &Endpoints) -> Result<(Line, usize), Error> {
     let mut client = StoreClient::new(channel.clone())
         .max_decoding_message_size(unary::MESSAGE_LIMIT)
         .max_encoding_message_size(unary::MESSAGE_LIMIT);
-    match client.pipeline(ReceiverStream::new(requests)).await {
+    let opened = tokio::select! {
+        opened = client.pipeline(ReceiverStream::new(requests)) => opened,
+        () = endpoints.left(&endpoint) => return Err(Error::Unreachable(format!("{endpoint} does not answer"))),
+    };
+    match opened {
         Ok(answers) => Ok((Line::Pipelined(sender, answers.into_inner()), endpoint)),
         Err(status) if status.code() == Code::Unimplemented => Ok((Line::Unary(channel), endpoint)),
         Err(status) => {
-            endpoints.pass_on(endpoint);
+            endpoints.pass_on(&endpoint);
             Err(Error::Unreachable(status.to_string()))
         }
     }
@@ -240,7 +256,10 @@ async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> E
         let (channel, lost) = (channel.clone(), lost.clone());
         tokio::spawn(async move {
             let _slot = slot;
-            let result = unary::call(channel, pending.request).await;
+            let result = tokio::select! {
+                result = unary::call(channel, pending.request) => result,
+                () = lost.closed() => Err(Error::left()),
+            };
             if matches!(&result, Err(error) if error.is_transient()) {
                 // One word is enough, whoever says it.
                 let _ = lost.try_send(());

@@ -1,0 +1,170 @@
+//! Which API servers are behind the `kubernetes` Service: those that renew their Lease in kube-system.
+//!
+//! Each server removes the Leases that it has not seen change for a while, by its own clock, and makes the Service's endpoints of
+//! the rest. One that is alone renews nothing, since nobody would look.
+
+use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+
+use keelson_objects::status::StatusError;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use crate::{bootstrap::request, pipeline::Pipeline, registry::Verb};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+const LIFETIME: Duration = Duration::from_secs(9);
+/// The end of the process waits no longer for a store that is away.
+const LEAVING: Duration = Duration::from_secs(1);
+const IDENTITY: &str = "apiserver.kubernetes.io/identity";
+/// On the EndpointSlice: every server with its port. `keelson` tells the machines' components of them.
+const SERVERS: &str = "keelson.dev/servers";
+
+/// Group, resource and namespace.
+type Place = (&'static str, &'static str, &'static str);
+const LEASES: Place = ("coordination.k8s.io", "leases", "kube-system");
+const SLICES: Place = ("discovery.k8s.io", "endpointslices", "default");
+const ENDPOINTS: Place = ("", "endpoints", "default");
+
+/// Each server's last renewal as it says it, and when that was first seen here.
+type Seen = HashMap<SocketAddr, (Value, Instant)>;
+
+/// Runs until it is dropped.
+pub async fn keep(pipeline: &Arc<Pipeline>) {
+    let own = own_address(pipeline);
+    if own.ip().is_loopback() {
+        tracing::warn!(%own, "nothing outside this host reaches that address, so the kubernetes Service has no endpoint");
+        return std::future::pending().await;
+    }
+    let mut seen = Seen::new();
+    let mut pause = Duration::from_millis(50);
+    loop {
+        let looked = timeout(LIFETIME / 2, look(pipeline, own, &mut seen)).await;
+        if !matches!(looked, Ok(Ok(()))) {
+            tracing::debug!(?looked, "the endpoints of the kubernetes Service stay as they are");
+            // The others could not renew either, most likely.
+            seen.clear();
+        }
+        // Soon at first: a new cluster is just getting its namespaces.
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(LOOK_EVERY);
+    }
+}
+
+/// Sends new connections to the other servers, if there are any.
+pub async fn leave(pipeline: &Arc<Pipeline>) {
+    let own = own_address(pipeline);
+    let others: Vec<_> = renewals(pipeline).into_keys().filter(|server| *server != own).collect();
+    if others.is_empty() {
+        return;
+    }
+    let left = async {
+        remove_lease(pipeline, own).await?;
+        publish(pipeline, others).await
+    };
+    if !matches!(timeout(LEAVING, left).await, Ok(Ok(()))) {
+        tracing::info!("this server stays behind the kubernetes Service until its Lease ends");
+    }
+}
+
+fn own_address(pipeline: &Pipeline) -> SocketAddr {
+    SocketAddr::new(pipeline.settings.advertise_address, pipeline.settings.secure_port)
+}
+
+async fn look(pipeline: &Arc<Pipeline>, own: SocketAddr, seen: &mut Seen) -> Result<(), StatusError> {
+    if !renewals(pipeline).into_keys().eq([own]) {
+        let lease = json!({
+            "metadata": { "name": lease_name(own), "labels": { IDENTITY: "kube-apiserver" } },
+            "spec": {
+                "holderIdentity": own.to_string(),
+                "leaseDurationSeconds": LIFETIME.as_secs(),
+                "renewTime": format!("{:.6}", jiff::Timestamp::now()),
+            },
+        });
+        put(pipeline, LEASES, lease, &["/spec"]).await?;
+        pipeline.cluster().caught_up().await?;
+    }
+    let mut before = std::mem::take(seen);
+    for (server, renewal) in renewals(pipeline) {
+        let unchanged = before.remove(&server).filter(|(known, _)| *known == renewal && server != own);
+        let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
+        if since.elapsed() < LIFETIME {
+            seen.insert(server, (renewal, since));
+        } else {
+            tracing::warn!(%server, "an API server is gone, and leaves the kubernetes Service");
+            remove_lease(pipeline, server).await?;
+        }
+    }
+    publish(pipeline, seen.keys().copied().collect()).await
+}
+
+fn renewals(pipeline: &Arc<Pipeline>) -> HashMap<SocketAddr, Value> {
+    let Some(leases) = pipeline.cluster().snapshot(LEASES.0, LEASES.1) else { return HashMap::new() };
+    let leases = leases.in_namespace(LEASES.2).filter_map(|entry| entry.value().ok());
+    let renewal = |lease: Value| {
+        let server = lease["spec"]["holderIdentity"].as_str()?.parse().ok()?;
+        (lease["metadata"]["name"] == lease_name(server)).then(|| (server, lease["spec"]["renewTime"].clone()))
+    };
+    leases.filter_map(renewal).collect()
+}
+
+fn lease_name(server: SocketAddr) -> String {
+    format!("apiserver-{}-{}", server.ip(), server.port()).replace(['.', ':'], "-")
+}
+
+async fn remove_lease(pipeline: &Arc<Pipeline>, server: SocketAddr) -> Result<(), StatusError> {
+    let request = request(pipeline, LEASES.0, "v1", LEASES.1, LEASES.2, &lease_name(server));
+    let mut request = request.ok_or_else(StatusError::no_such_resource)?;
+    request.verb = Verb::Delete;
+    pipeline.cluster().remove(&request).await
+}
+
+async fn publish(pipeline: &Arc<Pipeline>, mut servers: Vec<SocketAddr>) -> Result<(), StatusError> {
+    servers.sort_unstable();
+    let Some(&first) = servers.first() else { return Ok(()) };
+    let all: Vec<String> = servers.iter().map(SocketAddr::to_string).collect();
+    // A slice has one port and one family.
+    servers.retain(|server| (server.port(), server.is_ipv4()) == (first.port(), first.is_ipv4()));
+    let each =
+        |shape: fn(String) -> Value| servers.iter().map(|server| shape(server.ip().to_string())).collect::<Value>();
+    let ports = json!([{ "name": "https", "port": first.port(), "protocol": "TCP" }]);
+    let slice = json!({
+        "metadata": {
+            "name": "kubernetes",
+            "labels": { "kubernetes.io/service-name": "kubernetes" },
+            "annotations": { SERVERS: all.join(",") },
+        },
+        "addressType": if first.is_ipv4() { "IPv4" } else { "IPv6" },
+        "endpoints": each(|ip| json!({ "addresses": [ip], "conditions": { "ready": true } })),
+        "ports": ports,
+    });
+    let endpoints = json!({
+        "metadata": { "name": "kubernetes", "labels": { "endpointslice.kubernetes.io/skip-mirror": "true" } },
+        "subsets": [{ "addresses": each(|ip| json!({ "ip": ip })), "ports": ports }],
+    });
+    put(pipeline, SLICES, slice, &["/metadata/annotations", "/endpoints", "/ports"]).await?;
+    put(pipeline, ENDPOINTS, endpoints, &["/subsets"]).await
+}
+
+/// Makes the object, or these parts of it as they are wanted.
+async fn put(pipeline: &Arc<Pipeline>, place: Place, wanted: Value, parts: &[&str]) -> Result<(), StatusError> {
+    let ((group, resource, namespace), cluster) = (place, pipeline.cluster());
+    let name = wanted["metadata"]["name"].as_str().unwrap_or_default();
+    let request = request(pipeline, group, "v1", resource, namespace, name);
+    let mut request = request.ok_or_else(StatusError::no_such_resource)?;
+    let Some(known) = cluster.cached(group, resource, namespace, name) else {
+        request.body.bytes = wanted.to_string().into();
+        return cluster.call(request).await.map(drop);
+    };
+    let known = known.value()?;
+    if parts.iter().all(|part| known.pointer(part) == wanted.pointer(part)) {
+        return Ok(());
+    }
+    let change = |object: &mut Value| {
+        for part in parts {
+            let field = part.split('/').skip(1).fold(&mut *object, |within, key| &mut within[key]);
+            *field = wanted.pointer(part).cloned().unwrap_or_default();
+        }
+        Ok(())
+    };
+    cluster.modify(&request, &request.kind, namespace, name, change).await.map(drop)
+}
