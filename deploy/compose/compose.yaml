@@ -2,14 +2,15 @@
 #
 #     cp ../../target/package/keelson_*.deb .          # made by deploy/package, or downloaded
 #     docker compose up --build --detach
-#     docker compose exec server-1 keelson kubeconfig --server localhost >kubeconfig
+#     docker compose exec -T server-1 keelson kubeconfig --server localhost >kubeconfig
 #     kubectl --kubeconfig kubeconfig get nodes
 #     docker compose up --detach --scale worker=5
 #     docker compose down --volumes                    # removes all of it
-version: "3.8"
 
 x-machine: &machine
-  image: keelson
+  image: ${KEELSON_IMAGE:-keelson}
+  # It is built here: what a registry has by that name is somebody else's.
+  pull_policy: never
   # Containers in containers need mounts, links and control groups of their own.
   privileged: true
   # Ends what pods leave behind.

@@ -156,6 +156,10 @@ pub struct Options {
     /// Files of a container's log, the current one among them.
     #[arg(long, default_value_t = 5)]
     pub container_log_max_files: u32,
+    /// Do not run pods: end those that run, each within its grace period but at most so many seconds, and exit. For a node that
+    /// shuts down, after its agent has ended.
+    #[arg(long, value_name = "SECONDS")]
+    pub end_pods: Option<u32>,
     /// Seconds between renewals of the node's Lease.
     #[arg(long, default_value_t = 10)]
     pub node_status_update_frequency: u64,

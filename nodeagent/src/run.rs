@@ -94,6 +94,11 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     };
 
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeagent/", env!("CARGO_PKG_VERSION")))?;
+    if let Some(at_most) = options.end_pods {
+        let runtime = Runtime::connect(settings(&options)?).await?;
+        let ended = crate::pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
+        return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
+    }
     let Some(runtime) = connect(&options, &process).await? else { return Ok(()) };
     let version = runtime.version().await?;
     // Nothing is being made yet: what no sandbox claims was left by an agent that died.

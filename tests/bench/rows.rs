@@ -6,9 +6,11 @@ mod network;
 mod pods;
 mod scale;
 mod schedule;
+mod servers;
 mod start;
 
 use keelson_tests::harness::{Cluster, Registry, Result, busybox};
+use nix::sys::signal::Signal;
 
 use crate::connection::Server;
 use crate::memory::megabytes;
@@ -71,6 +73,9 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
             "definitions" => custom::definitions(cluster, &server, seconds, &mut table).await?,
             "placing" => scale::placing(cluster, &server, nodes, &mut table).await?,
             "full" => scale::at_rest(cluster, &server, nodes, &mut table).await?,
+            "join" => servers::join(&mut table)?,
+            "killed" => servers::failover(cluster, group, Signal::SIGKILL, seconds, &mut table)?,
+            "frozen" => servers::failover(cluster, group, Signal::SIGSTOP, seconds, &mut table)?,
             _ => {}
         }
     }

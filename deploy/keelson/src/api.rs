@@ -4,28 +4,51 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
-use keelson_client::{Client, ListOptions};
+use keelson_client::{Client, Kubeconfig, ListOptions};
 
 use crate::cluster::Cluster;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
-use crate::plan;
 use crate::supervisor::Record;
+use crate::{kubeconfig, plan, servers};
 
+const USER_AGENT: &str = concat!("keelson/", env!("CARGO_PKG_VERSION"));
+const ANSWER: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_millis(100);
 
 /// As the operator, or on a worker as its node, which may see all nodes.
 pub fn client(layout: &Layout) -> Result<Client> {
     let worker = Cluster::load(layout)?.filter(|cluster| !cluster.is_server()).and_then(|cluster| cluster.joined);
-    let path = layout.kubeconfig(worker.as_ref().map_or("operator", |joined| &joined.node));
-    Client::from_kubeconfig(&path, concat!("keelson/", env!("CARGO_PKG_VERSION")))
-        .map_err(|error| Error::tried(format!("use {}", path.display()), error))
+    client_as(layout, worker.as_ref().map_or("operator", |joined| &joined.node))
+}
+
+/// As this machine's node. Unlike the operator's on a server, it knows the other servers.
+pub fn client_of_any_server(layout: &Layout, cluster: &Cluster) -> Result<Client> {
+    client_as(layout, &cluster.node_names()[0])
+}
+
+fn client_as(layout: &Layout, identity: &str) -> Result<Client> {
+    let path = layout.kubeconfig(identity);
+    Client::from_kubeconfig(&path, USER_AGENT).map_err(|error| Error::tried(format!("use {}", path.display()), error))
+}
+
+/// What each API server says the nodes are. All are asked at once.
+pub async fn nodes_by_server(layout: &Layout, cluster: &Cluster) -> Vec<(String, Result<Vec<Node>>)> {
+    let ask = async |door: &String| {
+        let failed = |error: &dyn std::fmt::Display| Error::tried("use the node's kubeconfig", error);
+        let mut own = Kubeconfig::read(layout.kubeconfig(&cluster.node_names()[0])).map_err(|error| failed(&error))?;
+        own.servers = vec![door.clone()];
+        nodes(&Client::new(own.into_options(USER_AGENT)).map_err(|error| failed(&error))?).await
+    };
+    let doors = kubeconfig::grpc_doors(cluster, &servers::known(layout));
+    let answers = futures::future::join_all(doors.iter().map(&ask)).await;
+    doors.into_iter().zip(answers).collect()
 }
 
 /// The nodes, or why they cannot be listed.
 pub async fn nodes(client: &Client) -> Result<Vec<Node>> {
-    let listed = client.all::<Node>().list(&ListOptions::default()).await;
-    listed.map(|list| list.items).map_err(|error| Error::tried("list the nodes", error))
+    let listed = in_time("list the nodes", ANSWER, client.all::<Node>().list(&ListOptions::default())).await?;
+    Ok(listed.items)
 }
 
 /// Waits until the API server answers.

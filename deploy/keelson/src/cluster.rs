@@ -42,6 +42,15 @@ pub struct Cluster {
     /// By which others know the machine, as long as it has it: nodes keep the address that they were made with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
+    /// The user named `address`, so no other one takes its place unasked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub address_is_given: bool,
+    /// Where others reach the API server, if not at `address`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertise_address: Option<IpAddr>,
+    /// Further names and addresses in the API server's certificate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tls_sans: Vec<String>,
     /// Flags that the user gave for single components, such as `apiserver: ["--v=4"]`.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub extra_flags: std::collections::BTreeMap<String, Vec<String>>,
@@ -112,6 +121,9 @@ impl Cluster {
             founders: None,
             recovering: None,
             address: None,
+            address_is_given: false,
+            advertise_address: None,
+            tls_sans: Vec::new(),
             extra_flags: Default::default(),
             cluster_dns: None,
             cluster_domain: None,
@@ -204,6 +216,11 @@ impl Cluster {
         self.joined.as_ref().is_none_or(|joined| joined.members.is_some())
     }
 
+    /// Whether the cluster can have no server but this machine.
+    pub fn is_alone(&self) -> bool {
+        self.joined.is_none() && !self.open_store
+    }
+
     /// Of the store's members on this machine. One that joined has the name of its machine.
     pub fn member_names(&self) -> Vec<String> {
         match &self.joined {
@@ -275,6 +292,11 @@ impl Cluster {
     pub fn cgroup_root(&self, node: &str) -> String {
         format!("/keelson{}/{node}", self.slot)
     }
+}
+
+/// Whether a member of the store is called as those of the first machine are.
+pub fn is_founders_name(name: &str) -> bool {
+    name.strip_prefix("member-").is_some_and(|number| number.parse::<u8>().is_ok())
 }
 
 /// Of a door at an address, which may be an IPv6 one.

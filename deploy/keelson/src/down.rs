@@ -13,20 +13,41 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::progress::Progress;
+use crate::standing::Mark;
 use crate::supervisor;
 use crate::{machine, network, person, plan, slot};
 
-const STOP_GRACE: Duration = Duration::from_secs(10);
+/// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
+const SHORT_GRACE: u32 = 10;
+/// A pod may ask for years.
+const LONGEST_GRACE: u32 = 3600;
 
-pub async fn down(layout: &Layout, purge: bool) -> Result<()> {
+#[derive(clap::Args)]
+pub struct Options {
+    /// Remove every trace of the cluster too: data, mounts, namespaces, cgroups, links, nft tables
+    #[arg(long)]
+    purge: bool,
+    /// Give each pod its own grace period, but no more than this; 0 kills at once [default: 3600, with --purge 10]
+    #[arg(long, value_name = "SECONDS")]
+    grace_period: Option<u32>,
+}
+
+pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
+    let purge = options.purge;
+    let grace = options.grace_period.unwrap_or(if purge { SHORT_GRACE } else { LONGEST_GRACE });
     let Some(cluster) = Cluster::load(layout)? else {
+        if purge && Mark::Joining.is_set(layout) {
+            for directory in [layout.pki(), layout.state(), layout.runtime(), layout.logs(), layout.configuration()] {
+                crate::files::remove_with_place(&directory, layout.root())?;
+            }
+        }
         println!("There is no cluster below {}.", layout.root().display());
         return Ok(());
     };
     machine::need_root()?;
     let mut progress = Progress::new(if purge { 4 } else { 2 });
     let facts = machine::facts();
-    progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts)).await?;
+    progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     progress.step("Stopping the processes", supervisor::stop(layout, &cluster, &facts)).await?;
     if !purge {
         println!("\nThe cluster is stopped. `keelson up` takes it up again; `keelson down --purge` removes it.");
@@ -39,12 +60,20 @@ pub async fn down(layout: &Layout, purge: bool) -> Result<()> {
 }
 
 /// Ends the agents first, so that nothing starts containers anew, then every container of every node.
-async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Result<()> {
+async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, grace: u32) -> Result<()> {
     supervisor::stop_agents(layout, cluster, facts).await;
+    if grace > 0 {
+        let processes = plan::processes(cluster, layout, facts);
+        let mut nodes = cluster.node_names();
+        nodes.retain(|node| !processes_in(&cluster.cgroup_root(node)).is_empty());
+        let agents =
+            processes.iter().filter(|process| nodes.iter().any(|node| process.name == plan::agent_process(node)));
+        futures::future::join_all(agents.map(|agent| end_pods(layout, agent, grace))).await;
+    }
     for node in cluster.node_names() {
         let group = cluster.cgroup_root(&node);
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-            let grace = if signal == Signal::SIGTERM { STOP_GRACE } else { Duration::from_secs(5) };
+            let grace = Duration::from_secs(if signal == Signal::SIGTERM { grace.min(SHORT_GRACE).into() } else { 5 });
             signal_all(&group, signal);
             let _ = tokio::time::timeout(grace, until_empty(&group)).await;
         }
@@ -52,6 +81,22 @@ async fn stop_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
         end_shims(&layout.containerd_socket(&node));
     }
     Ok(())
+}
+
+/// The agent's program knows of hooks, stop signals and sidecars. What it cannot end gets plain signals afterwards.
+async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
+    let mut ending = agent.clone();
+    ending.arguments.push(format!("--end-pods={grace}"));
+    // Critical pods have their turn after the others.
+    let limit = Duration::from_secs(2 * u64::from(grace) + 30);
+    match supervisor::Child::start(layout, &ending, 0) {
+        Ok(child) => {
+            if tokio::time::timeout(limit, child.ended()).await.is_err() {
+                child.stop(Duration::ZERO).await;
+            }
+        }
+        Err(error) => eprintln!("\nPods end without their hooks: {error}"),
+    }
 }
 
 async fn until_empty(group: &str) {

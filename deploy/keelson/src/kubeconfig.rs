@@ -1,6 +1,6 @@
 //! kubeconfig files: for people with keys inside, for components with the paths of keys.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use base64::Engine as _;
@@ -8,16 +8,18 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Network, url};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::pki::{Authority, SigningRequest, Subject};
+use crate::servers::{self, Server};
 use crate::{machine, output, plan};
 
 #[derive(Args)]
 pub struct Options {
-    /// Address or name by which that machine reaches the API server [default: this machine's address]
-    #[arg(long, value_name = "HOST")]
+    /// Address or name by which that machine reaches an API server; a name may stand for all servers [default: this
+    /// machine's address, and a further context for each other server]
+    #[arg(long, value_name = "HOST[:PORT]")]
     server: Option<String>,
 
     /// Whom it is for; the cluster knows them by this name [default: the administrator]
@@ -35,15 +37,40 @@ pub fn write(layout: &Layout, name: &str, server: &str, embedded: bool) -> Resul
     let (ca, certificate, key) =
         (layout.pki_file("ca", "crt"), layout.pki_file(name, "crt"), layout.pki_file(name, "key"));
     let text = if embedded {
-        with_keys(name, server, &read(&ca)?, &read(&certificate)?, &read(&key)?)
+        with_keys(name, vec![json!({ "server": server })], &read(&ca)?, &read(&certificate)?, &read(&key)?)
     } else {
         document(
             name,
-            json!({ "server": server, "certificate-authority": ca }),
+            vec![json!({ "server": server, "certificate-authority": ca })],
             json!({ "client-certificate": certificate, "client-key": key }),
         )
     };
     crate::files::write(&layout.kubeconfig(name), text.as_bytes(), 0o600)
+}
+
+/// Writes the kubeconfigs of this machine's components, which follow their changes.
+pub fn write_for_components(layout: &Layout, cluster: &Cluster, others: &[Server]) -> Result<()> {
+    let doors = grpc_doors(cluster, others).join(",");
+    let bridge = url(cluster.gateway().into(), cluster.ports().api_grpc);
+    for node in cluster.node_names() {
+        write(layout, &node, if cluster.network == Network::Host { &doors } else { &bridge }, false)?;
+    }
+    let mut control = ["controllers", "scheduler"].into_iter().filter(|_| cluster.is_server());
+    control.try_for_each(|component| write(layout, component, &doors, false))
+}
+
+/// Of all API servers, the one that this machine prefers first.
+pub fn grpc_doors(cluster: &Cluster, others: &[Server]) -> Vec<String> {
+    let mut doors: Vec<String> = others.iter().map(|server| url(server.address, server.ports().api_grpc)).collect();
+    if cluster.is_server() {
+        doors.insert(0, url(Ipv4Addr::LOCALHOST.into(), cluster.ports().api_grpc));
+    } else if doors.is_empty() {
+        doors.extend(cluster.joined.iter().map(|joined| joined.api.clone()));
+    } else {
+        // Workers spread over the servers, by their names.
+        doors.rotate_left(cluster.node_names().concat().bytes().map(usize::from).sum::<usize>() % others.len());
+    }
+    doors
 }
 
 /// Prints a kubeconfig for another machine, or for somebody else.
@@ -53,14 +80,28 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
         Error::new(format!("there is no server of a cluster below {}", layout.root().display()))
             .hint("run this on the machine where `keelson up` made the cluster, or on another server")
     })?;
-    let host = options.server.clone().unwrap_or_else(|| plan::host_address(&cluster, &machine::facts()).to_string());
-    let host = if host.parse::<IpAddr>().is_ok_and(|address| address.is_ipv6()) { format!("[{host}]") } else { host };
-    let server = format!("https://{host}:{}", cluster.ports().api);
+    let port = cluster.ports().api;
+    let clusters = match &options.server {
+        Some(host) => {
+            let server = match host.parse::<IpAddr>() {
+                Ok(address) => url(address, port),
+                Err(_) if host.contains(':') => format!("https://{}", host.trim_start_matches("https://")),
+                Err(_) => format!("https://{host}:{port}"),
+            };
+            // Every server's certificate has this name, whatever it is reached by.
+            vec![json!({ "server": server, "tls-server-name": "kubernetes" })]
+        }
+        None => {
+            let own = cluster.advertise_address.unwrap_or_else(|| plan::host_address(&cluster, &machine::facts()));
+            let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().api));
+            [url(own, port)].into_iter().chain(others).map(|server| json!({ "server": server })).collect()
+        }
+    };
     let ca = read(&layout.pki_file("ca", "crt"))?;
     let text = match &options.user {
         None => {
             let [certificate, key] = ["crt", "key"].map(|extension| read(&layout.pki_file("admin", extension)));
-            with_keys("admin", &server, &ca, &certificate?, &key?)
+            with_keys("admin", clusters, &ca, &certificate?, &key?)
         }
         Some(user) => {
             let subject = Subject {
@@ -71,7 +112,7 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
             };
             let request = SigningRequest::new(user)?;
             let certificate = Authority::ensure(layout)?.sign(&request.pem, &subject)?;
-            with_keys(user, &server, &ca, certificate.as_bytes(), request.key.as_bytes())
+            with_keys(user, clusters, &ca, certificate.as_bytes(), request.key.as_bytes())
         }
     };
     output::show(&text)
@@ -81,22 +122,28 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| Error::file("read", path, error))
 }
 
-fn with_keys(name: &str, server: &str, ca: &[u8], certificate: &[u8], key: &[u8]) -> String {
+fn with_keys(name: &str, mut clusters: Vec<Value>, ca: &[u8], certificate: &[u8], key: &[u8]) -> String {
     let encode = |content: &[u8]| STANDARD.encode(content);
-    document(
-        name,
-        json!({ "server": server, "certificate-authority-data": encode(ca) }),
-        json!({ "client-certificate-data": encode(certificate), "client-key-data": encode(key) }),
-    )
+    for cluster in &mut clusters {
+        cluster["certificate-authority-data"] = encode(ca).into();
+    }
+    document(name, clusters, json!({ "client-certificate-data": encode(certificate), "client-key-data": encode(key) }))
 }
 
-fn document(name: &str, cluster: Value, user: Value) -> String {
+/// With a context for each cluster entry; the first is the current one.
+fn document(name: &str, clusters: Vec<Value>, user: Value) -> String {
+    let entries = clusters.into_iter().zip(1..).map(|(cluster, number)| {
+        let title = if number == 1 { "keelson".to_owned() } else { format!("keelson-{number}") };
+        let context = json!({ "name": format!("{name}@{title}"), "context": { "cluster": title, "user": name } });
+        (json!({ "name": title, "cluster": cluster }), context)
+    });
+    let (clusters, contexts): (Vec<Value>, Vec<Value>) = entries.unzip();
     let configuration: Value = json!({
         "apiVersion": "v1",
         "kind": "Config",
-        "clusters": [{ "name": "keelson", "cluster": cluster }],
+        "clusters": clusters,
         "users": [{ "name": name, "user": user }],
-        "contexts": [{ "name": format!("{name}@keelson"), "context": { "cluster": "keelson", "user": name } }],
+        "contexts": contexts,
         "current-context": format!("{name}@keelson"),
     });
     serde_yaml_ng::to_string(&configuration).expect("a kubeconfig is always YAML")

@@ -14,15 +14,19 @@ mod images;
 mod join;
 mod kubeconfig;
 mod layout;
+mod lookout;
 mod machine;
 mod network;
+mod node;
 mod output;
 mod person;
 mod pki;
 mod plan;
 mod progress;
 mod seal;
+mod servers;
 mod slot;
+mod standing;
 mod status;
 mod store;
 mod supervisor;
@@ -64,9 +68,8 @@ enum Action {
     Down {
         #[command(flatten)]
         place: Place,
-        /// Remove every trace of the cluster too: data, mounts, namespaces, cgroups, links, nft tables
-        #[arg(long)]
-        purge: bool,
+        #[command(flatten)]
+        options: down::Options,
     },
     /// Print a kubeconfig for another machine, or for somebody else
     Kubeconfig {
@@ -88,6 +91,13 @@ enum Action {
         place: Place,
         #[command(flatten)]
         options: join::Options,
+    },
+    /// Take a machine out of the cluster
+    Node {
+        #[command(flatten)]
+        place: Place,
+        #[command(subcommand)]
+        action: node::Action,
     },
     /// Show processes, store members, nodes and versions
     Status {
@@ -202,7 +212,8 @@ async fn act(action: Action) -> error::Result<()> {
             upgrade::hand_over(&layout, std::env::args_os().skip(1))?;
             up::up(&layout, options).await
         }
-        Action::Down { place, purge } => down::down(&layout(place)?, purge).await,
+        Action::Down { place, options } => down::down(&layout(place)?, &options).await,
+        Action::Node { place, action } => node::act(&layout(place)?, action).await,
         Action::Kubeconfig { place, options } => kubeconfig::print(&layout(place)?, &options),
         Action::Token { place, action } => join::act(&layout(place)?, action).await,
         Action::Join { place, options } => join::join(&layout(place)?, options).await,
@@ -235,7 +246,7 @@ async fn act(action: Action) -> error::Result<()> {
             let telemetry = keelson_process::TelemetryOptions::default();
             let _telemetry = keelson_process::telemetry::start("supervisor", &telemetry)
                 .map_err(|error| error::Error::tried("start logging", error))?;
-            supervisor::run(layout(place)?, machine::facts()).await
+            supervisor::run(layout(place)?, machine::facts(), join::serve).await
         }
     }
 }

@@ -48,9 +48,7 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
     for node in cluster.node_names() {
         let file = namespace_file(&cluster.namespace(&node));
         if file.exists() {
-            // A namespace that is only a file (its mount went with a reboot) needs no unmount.
-            let _ = umount2(&file, MntFlags::MNT_DETACH);
-            crate::files::remove(&file)?;
+            remove_namespace(&file)?;
         }
     }
     let links = connect()?;
@@ -72,6 +70,27 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
         }
     }
     firewall::remove(cluster)
+}
+
+fn remove_namespace(file: &Path) -> Result<()> {
+    let remove = || {
+        // A namespace that is only a file (its mount went with a reboot) needs no unmount.
+        while umount2(file, MntFlags::MNT_DETACH).is_ok() {}
+        crate::files::remove(file)
+    };
+    // The first `ip netns add` mounts the directory over itself. Our mount lies hidden below it, and keeps the file busy. In a
+    // private copy of all mounts it can be uncovered, and the file takes its mounts along everywhere when it goes.
+    let uncover = || {
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+        while remove().is_err() {
+            umount2(NAMESPACES, MntFlags::MNT_DETACH)?;
+        }
+        nix::Result::Ok(())
+    };
+    remove().or_else(|busy| {
+        std::thread::scope(|scope| scope.spawn(uncover).join().expect("the thread does not panic")).map_err(|_| busy)
+    })
 }
 
 fn connect() -> Result<Handle> {

@@ -84,7 +84,7 @@ pub fn host_address(cluster: &Cluster, facts: &Facts) -> IpAddr {
 /// The address under which nodes and people reach the API server.
 pub fn api_address(cluster: &Cluster, facts: &Facts) -> IpAddr {
     match cluster.network {
-        Network::Host => host_address(cluster, facts),
+        Network::Host => cluster.advertise_address.unwrap_or_else(|| host_address(cluster, facts)),
         Network::Namespaces => IpAddr::from(cluster.gateway()),
     }
 }

@@ -13,6 +13,11 @@ impl Progress {
         Self { step: 0, steps }
     }
 
+    /// Says how many steps are still to come, when that is known only on the way.
+    pub fn left(&mut self, steps: u32) {
+        self.steps = self.step + steps;
+    }
+
     /// Announces a step, does it, and says how long it took.
     pub async fn step<Done, Failure>(
         &mut self,

@@ -23,12 +23,16 @@ pub async fn status(layout: &Layout) -> Result<()> {
     for process in plan::processes(&cluster, layout, &machine::facts()) {
         lines.push(process_line(layout, &process.name));
     }
-    if cluster.is_server() {
-        lines.extend(store_lines(layout, &cluster).await?);
-    }
+    let (members, mut servers) = tokio::join!(store_lines(layout, &cluster), api::nodes_by_server(layout, &cluster));
+    lines.extend(members?);
+    lines.push(format!("\n{:<32} STATUS", "API SERVER"));
+    lines.extend(servers.iter().map(|(door, answer)| match answer {
+        Ok(_) => format!("{door:<32} answers"),
+        Err(error) => format!("{door:<32} unreachable: {error}"),
+    }));
     lines.push(format!("\n{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"));
-    // Without the API server the rest is told all the same.
-    let nodes = async { api::nodes(&api::client(layout)?).await }.await;
+    // Without an API server the rest is told all the same.
+    let (_, nodes) = servers.swap_remove(servers.iter().position(|(_, answer)| answer.is_ok()).unwrap_or(0));
     lines.extend(nodes.iter().flatten().map(node_line));
     lines.push(String::new());
     output::show(&lines.join("\n"))?;
@@ -36,15 +40,20 @@ pub async fn status(layout: &Layout) -> Result<()> {
 }
 
 async fn store_lines(layout: &Layout, cluster: &Cluster) -> Result<Vec<String>> {
+    if !cluster.is_server() {
+        return Ok(Vec::new());
+    }
     let (name, role, term, index, size) = ("STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE");
     let mut lines = vec![format!("\n{name:<24} {role:<10} {term:>10} {index:>12} {size:>10}")];
-    let members = store::Access::new(layout, store::Endpoints::default())?;
-    for (index, member) in (0..).zip(cluster.member_names()) {
-        lines.push(match members.status(&cluster.client_url(index)).await {
-            Ok(status) => member_line(&member, &status),
-            Err(error) => format!("{member:<24} unreachable: {error}"),
+    let reports = store::Access::new(layout, store::Endpoints::default())?.reports().await;
+    for report in &reports {
+        let name = if report.member.name.is_empty() { report.url() } else { &report.member.name };
+        lines.push(match &report.status {
+            Ok(status) => member_line(name, status),
+            Err(error) => format!("{name:<24} unreachable: {error}"),
         });
     }
+    lines.extend(store::advice(reports.iter().filter(|report| !report.member.is_learner).count()));
     Ok(lines)
 }
 
@@ -68,7 +77,13 @@ fn resident_kib(pid: i32) -> Option<u64> {
 
 fn member_line(name: &str, status: &StatusResponse) -> String {
     let id = status.header.as_ref().map_or(0, |header| header.member_id);
-    let role = if status.leader == id { "leader" } else { "follower" };
+    let role = if status.leader == id {
+        "leader"
+    } else if status.is_learner {
+        "learner"
+    } else {
+        "follower"
+    };
     let size = format!("{:.1} MiB", status.db_size as f64 / f64::from(1 << 20));
     format!("{name:<24} {role:<10} {:>10} {:>12} {size:>10}", status.raft_term, status.raft_index)
 }

@@ -13,8 +13,9 @@ use crate::flags::ComponentFlags;
 use crate::layout::Layout;
 use crate::plan::Facts;
 use crate::progress::Progress;
+use crate::standing::Mark;
 use crate::{
-    api, backup, certs, containerd, firewall, join, kubeconfig, machine, network, person, pki, plan, slot, store,
+    api, backup, certs, containerd, firewall, kubeconfig, machine, network, person, pki, plan, servers, slot, store,
     supervisor, upgrade,
 };
 
@@ -45,6 +46,9 @@ pub struct Options {
     /// The domain of the names of Services [default: cluster.local]
     #[arg(long, value_name = "DOMAIN", value_parser = domain)]
     cluster_domain: Option<String>,
+
+    #[command(flatten)]
+    addresses: machine::Addresses,
 
     #[command(flatten)]
     flags: ComponentFlags,
@@ -99,7 +103,7 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     certs::check(layout, &cluster)?;
     replace_programs(layout, &cluster, &facts).await?;
     if !cluster.is_server() {
-        join::take_up(layout, &cluster).await?;
+        work(layout, &cluster, &mut progress).await?;
         return upgrade::remember(layout, &cluster);
     }
     serve(layout, &cluster, &facts, &mut progress).await?;
@@ -147,6 +151,25 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     progress.step("Waiting for the nodes", ready).await
 }
 
+/// Starts a worker, and returns when its node is Ready.
+pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
+    let names = cluster.node_names();
+    let prepared = async {
+        kubeconfig::write_for_components(layout, cluster, &servers::known(layout))?;
+        containerd::write_configuration(layout, &names[0])?;
+        network::ensure(cluster).await
+    };
+    progress.left(4);
+    progress.step("Preparing the network", prepared).await?;
+    progress.step("Starting the processes", async { start(layout, cluster) }).await?;
+    let client = api::client(layout)?;
+    let logs = layout.logs().display().to_string();
+    progress.step("Reaching the API server", api::wait_until_served(&client, SERVED_LIMIT, &logs)).await?;
+    progress.step("Waiting for the node", api::wait_until_ready(&client, layout, &names, READY_LIMIT, &logs)).await?;
+    println!("\nThis machine is the node {} of the cluster.\n", names[0]);
+    Ok(())
+}
+
 /// How the person at the terminal goes on.
 pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
     match person::give(layout, cluster)? {
@@ -162,10 +185,6 @@ pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
 pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     let facts = machine::facts();
     let address = plan::host_address(cluster, &facts);
-    if address.is_loopback() {
-        return Err(Error::new("this machine has no address by which others could reach it")
-            .hint("connect it to their network, run `keelson up`, and try again"));
-    }
     (cluster.open_store, cluster.address) = (true, Some(address));
     cluster.save(layout)?;
     issue(layout, cluster, &facts)?;
@@ -187,6 +206,8 @@ pub fn binaries(named: Option<&Path>) -> Result<PathBuf> {
 
 /// The cluster that is there, or a new one by the options.
 fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Facts) -> Result<Cluster> {
+    Mark::Joining.refuse(layout)?;
+    Mark::Removed.refuse(layout)?;
     let existing = Cluster::load(layout)?;
     // Held until the cluster's file is written.
     let reserved = slot::reserve(layout.root(), existing.as_ref().map(|cluster| cluster.slot))?;
@@ -208,10 +229,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
         }
     };
     cluster.binaries = binaries;
-    cluster.address = cluster
-        .address
-        .filter(|address| !address.is_loopback() && machine::is_here(*address))
-        .or(Some(facts.host_address));
+    options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;
     for directory in [layout.configuration(), layout.state(), layout.logs(), layout.runtime()] {
         crate::files::directory(&directory, 0o755)?;
@@ -272,14 +290,11 @@ fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
 fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
     pki::ensure(layout, cluster, &[plan::host_address(cluster, facts)])?;
     let ports = cluster.ports();
-    let address = plan::api_address(cluster, facts);
     let local = IpAddr::from([127, 0, 0, 1]);
     kubeconfig::write(layout, "admin", &format!("https://{local}:{}", ports.api), true)?;
-    for component in ["operator", "controllers", "scheduler"] {
-        kubeconfig::write(layout, component, &format!("https://{local}:{}", ports.api_grpc), false)?;
-    }
+    kubeconfig::write(layout, "operator", &format!("https://{local}:{}", ports.api_grpc), false)?;
+    kubeconfig::write_for_components(layout, cluster, &servers::known(layout))?;
     for node in cluster.node_names() {
-        kubeconfig::write(layout, &node, &format!("https://{address}:{}", ports.api_grpc), false)?;
         containerd::write_configuration(layout, &node)?;
     }
     Ok(())

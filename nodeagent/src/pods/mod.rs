@@ -14,6 +14,7 @@ pub mod deadline;
 pub mod dispatcher;
 pub mod dns;
 pub mod execute;
+pub mod farewell;
 #[cfg(test)]
 mod fixtures;
 pub mod hooks;

@@ -1,11 +1,12 @@
 //! The end-to-end tests: a cluster of three nodes and three store members, a registry, and kubectl.
 //!
 //!     end-to-end [WORD ...]     runs the scenarios whose names contain a word; all without one
+//!     end-to-end --long WORD    the same among those that take minutes, or Docker
 
 use std::process::ExitCode;
 
 use keelson_tests::harness::run_all;
-use keelson_tests::scenarios::{World, all};
+use keelson_tests::scenarios::{World, all, long};
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -16,5 +17,6 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    run_all(&mut world, all(), &words, World::report)
+    let scenarios = if words.first().is_some_and(|word| word == "--long") { long() } else { all() };
+    run_all(&mut world, scenarios, &words, World::report)
 }

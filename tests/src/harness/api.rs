@@ -4,6 +4,7 @@
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use keelson_process::identity::TlsFiles;
 use rustls_pki_types::ServerName;
@@ -32,6 +33,7 @@ const PLACES: [(&str, &str, bool); 10] = [
 pub struct Api {
     pub address: String,
     tls: Arc<ClientConfig>,
+    patience: Option<Duration>,
 }
 
 impl Api {
@@ -44,13 +46,25 @@ impl Api {
         Ok(Self {
             address: server.ok_or("a kubeconfig names a server")?.to_owned(),
             tls: Arc::new(files.client_config()?),
+            patience: None,
         })
+    }
+
+    /// Another server of the same cluster, which may hang: it is given up after so long.
+    pub fn at(&self, address: &str, patience: Duration) -> Self {
+        Self { address: address.to_owned(), patience: Some(patience), ..self.clone() }
     }
 
     pub fn connect(&self) -> Result<StreamOwned<ClientConnection, TcpStream>> {
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host).to_owned();
         let tls = ClientConnection::new(self.tls.clone(), ServerName::try_from(host)?)?;
-        Ok(StreamOwned::new(tls, TcpStream::connect(&self.address)?))
+        let stream = match self.patience {
+            Some(patience) => TcpStream::connect_timeout(&self.address.parse()?, patience)?,
+            None => TcpStream::connect(&self.address)?,
+        };
+        stream.set_read_timeout(self.patience)?;
+        stream.set_nodelay(true)?;
+        Ok(StreamOwned::new(tls, stream))
     }
 
     /// What a GET answers, in the words of `kubectl get`: `pod web`, `pods --selector=app=web`.

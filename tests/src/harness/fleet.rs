@@ -150,6 +150,8 @@ impl Fleet {
         let place = Place::new(name)?;
         let pid = place.keeper.pid();
         self.wire.within(|| {
+            // The kernel may not have got round to that of the machine's last life.
+            let _ = ip(&format!("link delete to-{name}"));
             ip(&format!("link add to-{name} type veth peer name eth0 netns {pid}"))?;
             ip(&format!("link set to-{name} master wire up"))
         })?;
@@ -187,6 +189,72 @@ impl Machine {
     pub fn keelson(&self, action: &str, arguments: &[&str]) -> Result<String> {
         let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
         self.within(|| Ok(self.cluster.keelson(action, &arguments)?.stdout))
+    }
+
+    /// Runs a line of shell on the machine and demands success.
+    pub fn shell(&self, line: &str) -> Result<String> {
+        let output = self.within(|| run("sh", &["-ec", line], None))?;
+        if output.succeeded() {
+            Ok(output.stdout)
+        } else {
+            Err(format!("{line}: {}{}", output.stdout, output.stderr).into())
+        }
+    }
+
+    /// With words that are separated by blanks, as the admin of this server.
+    pub fn kubectl(&self, words: &str) -> Result<String> {
+        self.within(|| self.cluster.kubectl()?.run(words))
+    }
+
+    /// The line of shell for `keelson up ...` or `keelson join ...`. The machine asks nobody for names, and minds no full disk.
+    pub fn starting(&self, words: &str) -> Result<String> {
+        let (keelson, root, resolver) =
+            (super::program("keelson")?, self.cluster.root().display(), self.cluster.resolver());
+        Ok(format!(
+            "'{}' {words} --root={root} --flag=nodeagent=--resolv-conf={1} --flag=nodeproxy=--resolv-conf={1} \
+             '--flag=nodeagent=--eviction-hard=nodefs.available<1%' --flag=nodeagent=--image-gc-high-threshold=100",
+            keelson.display(),
+            resolver.display()
+        ))
+    }
+
+    pub fn start(&self, words: &str) -> Result<String> {
+        self.shell(&self.starting(words)?)
+    }
+
+    pub fn up(&self) -> Result<String> {
+        self.start("up")
+    }
+
+    /// The command that this server prints for the next machine, from `join` on.
+    pub fn invitation(&self, role: &str) -> Result<String> {
+        let printed = self.keelson("token", &["create", "--role", role])?;
+        let command = printed.lines().find_map(|line| line.trim().strip_prefix("sudo keelson "));
+        Ok(command.ok_or("the command is printed")?.to_owned())
+    }
+
+    pub fn join(&self, through: &Machine, role: &str) -> Result<String> {
+        self.start(&through.invitation(role)?)
+    }
+
+    /// Sends a signal to the supervised processes whose names begin so.
+    pub fn signal(&self, beginning: &str, signal: Signal) -> Result<()> {
+        for process in self.cluster.processes()?.iter().filter(|process| process.starts_with(beginning)) {
+            // 0 is written down for one that is just being started.
+            if let pid @ 1.. = self.cluster.pid_of(process)? {
+                kill(Pid::from_raw(pid), signal)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// As a DHCP server would do it.
+    pub fn move_to(&mut self, address: &str) -> Result<()> {
+        address.clone_into(&mut self.address);
+        self.shell(&format!(
+            "ip -4 addr flush eth0; ip addr add {address}/24 dev eth0; ip route add default via {WIRE}"
+        ))
+        .map(drop)
     }
 
     /// Its files stay, but for those that no start of a machine outlives.

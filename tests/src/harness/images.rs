@@ -20,6 +20,16 @@ const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 pub const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 impl Image {
+    /// The archive that `docker save NAME` writes.
+    pub fn as_docker_saves_it(&self, name: &str) -> Result<Vec<u8>> {
+        let manifest = json!([{ "Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"] }]);
+        let mut archive = Root::new();
+        archive.file("config.json", &self.configuration, 0o644)?;
+        archive.file("layer.tar", &self.layer, 0o644)?;
+        archive.file("manifest.json", manifest.to_string().as_bytes(), 0o644)?;
+        archive.finish()
+    }
+
     /// `process` holds the image configuration's `config`: Cmd, Entrypoint, Env, ExposedPorts, ...
     fn new(layer: Vec<u8>, process: Value) -> Result<Self> {
         let configuration = serde_json::to_vec(&json!({

@@ -49,7 +49,7 @@ pub fn down_and_up_again(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("survivor")?;
     kubectl.run(&format!("create deployment web --image={} --replicas=2", world.image("nginx:1")?))?;
     kubectl.run("rollout status deployment/web --timeout=180s")?;
-    world.cluster.keelson("down", &[])?;
+    world.cluster.keelson("down", &["--grace-period=3".to_owned()])?;
     assert!(kubectl.refused("get pods", None)?.contains("refused"));
     world.cluster.up(world.shape, &world.flags())?;
     eventually("both replicas are ready again", || {

@@ -15,7 +15,7 @@ fn lost_quorum(world: &mut World) -> Result<()> {
     let early = world.cluster.keelson("store", &recover);
     assert!(early.is_err(), "a cluster that runs is not recovered");
 
-    world.cluster.keelson("down", &[])?;
+    world.cluster.keelson("down", &["--grace-period=3".to_owned()])?;
     let store = world.cluster.root().join("var/lib/keelson/store");
     for member in 2..=world.shape.members {
         std::fs::remove_dir_all(store.join(format!("member-{member}")))?;

@@ -65,3 +65,8 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(servers::SCENARIOS);
     scenarios
 }
+
+/// Those that `deploy/test` leaves out.
+pub fn long() -> Vec<Scenario<World>> {
+    Vec::from(servers::LONG)
+}

@@ -89,7 +89,7 @@ pub async fn renew(layout: &Layout, cluster: &Cluster, all: bool) -> Result<()> 
         }
         return Ok(());
     }
-    let mut servers = doors(cluster);
+    let mut servers = doors(layout);
     servers.shuffle(&mut rand::rng());
     let mut outcome = Err(Error::new("this machine knows no server").hint("run `keelson up`"));
     for server in servers {
@@ -101,13 +101,11 @@ pub async fn renew(layout: &Layout, cluster: &Cluster, all: bool) -> Result<()> 
     outcome
 }
 
-fn doors(cluster: &Cluster) -> Vec<SocketAddr> {
-    let apis = cluster.joined.iter().filter_map(|joined| joined.api.strip_prefix("https://")?.parse().ok());
-    let door = |api: SocketAddr| {
-        let mut all = (0..64).map(|slot| Cluster { slot, ..cluster.clone() }.ports());
-        Some(SocketAddr::new(api.ip(), all.find(|ports| ports.api_grpc == api.port())?.certificates))
-    };
-    apis.filter_map(door).collect()
+fn doors(layout: &Layout) -> Vec<SocketAddr> {
+    crate::servers::known(layout)
+        .iter()
+        .map(|server| SocketAddr::new(server.address, server.ports().certificates))
+        .collect()
 }
 
 fn sign(layout: &Layout, all: bool) -> Result<()> {

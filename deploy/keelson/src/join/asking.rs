@@ -5,15 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_process::VERSION;
+use rustls::CertificateError;
 use rustls::pki_types::ServerName;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::token::{Token, fingerprint};
-use super::{Answer, PATIENCE, PROTOCOL, Request, Welcome, pinned, receive, send};
+use super::pinned::fingerprint;
+use super::token::Token;
+use super::{Answer, PATIENCE, PROTOCOL, Request, Welcome, pinned, reach, receive, send};
 use crate::error::{Error, Result};
 use crate::pki::SigningRequest;
+use crate::servers::Server;
 
 const REACHABLE: Duration = Duration::from_secs(10);
 
@@ -26,9 +29,15 @@ pub struct Asked {
     pub welcome: Welcome,
 }
 
-pub async fn ask(server: &str, token: &Token, name: &str) -> Result<Asked> {
-    let stream = connect(server).await?;
+/// `from` is this machine's address, if the user named one.
+pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, slot: u8) -> Result<Asked> {
+    let stream = connect(server, from).await?;
     let address = stream.local_addr().map_err(|error| Error::tried("read this machine's address", error))?.ip();
+    let mut listeners = Vec::new();
+    for port in reach::ports(Server { address, slot }, true) {
+        // One that is taken has a listener already.
+        listeners.extend(TcpListener::bind((address, port)).await);
+    }
     let request = SigningRequest::new(name)?;
     let question = Request {
         protocol: PROTOCOL,
@@ -39,13 +48,12 @@ pub async fn ask(server: &str, token: &Token, name: &str) -> Result<Asked> {
         address,
         now: jiff::Timestamp::now().as_second(),
         signing_request: request.pem,
+        slot: Some(slot),
     };
     let connector = TlsConnector::from(Arc::new(pinned::client(&token.authority)));
     let server_name = ServerName::try_from(pinned::SERVER).expect("a name");
-    let mut stream = connector.connect(server_name, stream).await.map_err(|error| {
-        Error::new(format!("{server} is not the cluster that the token is for: {error}"))
-            .hint("take address and token of one `keelson token create`")
-    })?;
+    let secured = timeout(PATIENCE, connector.connect(server_name, stream)).await;
+    let mut stream = secured.unwrap_or_else(|late| Err(late.into())).map_err(|error| distrusted(server, &error))?;
     let spoken = async {
         send(&mut stream, &question).await?;
         receive::<Answer>(&mut stream).await
@@ -58,23 +66,63 @@ pub async fn ask(server: &str, token: &Token, name: &str) -> Result<Asked> {
             if fingerprint(&authority) != token.authority {
                 return Err(Error::new(format!("{server} sent the certificate of another cluster")));
             }
-            Ok(Asked { key: request.key, address, welcome })
+            reach_server(&welcome).await?;
+            Ok(Asked { key: request.key, address, welcome: *welcome })
         }
     }
 }
 
-async fn connect(server: &str) -> Result<TcpStream> {
-    let hint = "check the address, and that no firewall between the machines closes the port; the door is open while there is a \
-                token: `keelson token list` there";
-    let places: Vec<SocketAddr> = match lookup_host(server).await {
-        Ok(places) => places.collect(),
-        Err(error) => {
-            return Err(
-                Error::tried(format!("find {server}"), error).hint("write HOST:PORT, as `keelson token create` did")
-            );
+async fn reach_server(welcome: &Welcome) -> Result<()> {
+    let Some(&server) = welcome.servers.first() else { return Ok(()) };
+    let mut ports = vec![server.ports().api, server.ports().api_grpc];
+    if welcome.server.is_some() {
+        ports.extend([server.ports().store_client, server.ports().store_peer]);
+    }
+    match reach::closed(server, ports).await {
+        Some(closed) => Err(Error::new(format!("this machine cannot reach the server {closed}"))
+            .hint("open that in the server's firewall, and type the command again")),
+        None => Ok(()),
+    }
+}
+
+fn distrusted(server: &str, error: &std::io::Error) -> Error {
+    use CertificateError::{ExpiredContext, NotValidYetContext};
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })) => {
+            let now = jiff::Timestamp::now();
+            Error::new(format!("the certificate of {server} is not valid by this machine's clock, which says {now:.0}"))
+                .hint("let both machines follow a time server")
         }
-    };
-    let connected = timeout(REACHABLE, TcpStream::connect(&places[..])).await;
-    let connected = connected.unwrap_or_else(|late| Err(late.into()));
-    connected.map_err(|error| Error::tried(format!("reach {server}"), error).hint(hint))
+        Some(_) => Error::new(format!("{server} is not the cluster that the token is for: {error}"))
+            .hint("take address, port and token of one `keelson token create`"),
+        None => Error::tried(format!("speak with {server}"), error).hint("see `keelson status` there, and try again"),
+    }
+}
+
+async fn connect(server: &str, from: Option<IpAddr>) -> Result<TcpStream> {
+    let places = lookup_host(server).await.map_err(|error| {
+        Error::tried(format!("find {server}"), error).hint("write HOST:PORT, as `keelson token create` did")
+    })?;
+    let mut why = Error::new(format!("{server} has no IPv4 address, and nodes speak IPv4 with each other"))
+        .hint("connect the machines by a private IPv4 network or a tunnel");
+    for place in places.filter(SocketAddr::is_ipv4) {
+        let connected = async {
+            let socket = TcpSocket::new_v4()?;
+            from.map(|from| socket.bind(SocketAddr::new(from, 0))).transpose()?;
+            timeout(REACHABLE, socket.connect(place)).await?
+        };
+        why = match connected.await {
+            Ok(stream) => return Ok(stream),
+            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => Error::new(format!(
+                "the port of {server} is closed"
+            ))
+            .hint(
+                "it is open while a token of that server is good: if yours has expired or was revoked, make a new one \
+                     there (sudo keelson token create); else open the port in its firewall",
+            ),
+            Err(error) => Error::tried(format!("reach {server}"), error)
+                .hint("check the address, and that no firewall between the machines closes the port"),
+        };
+    }
+    Err(why)
 }

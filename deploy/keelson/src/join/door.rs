@@ -12,18 +12,21 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::token::Role;
-use super::{Answer, ForServer, PATIENCE, PROTOCOL, Request, Welcome, joiner, pinned, receive, send, shared, token};
-use crate::cluster::{Cluster, Member, url};
+use super::{
+    Answer, ForServer, PATIENCE, PROTOCOL, Request, Welcome, joiner, pinned, reach, receive, send, shared, token,
+};
+use crate::cluster::{Cluster, Member, is_founders_name, url};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::pki::{Authority, Subject, api_names};
+use crate::servers::{self, Server};
 use crate::{api, plan, store};
 
 /// Machines that are spoken with at once.
 const AT_ONCE: usize = 8;
 const AFTER_ERROR: Duration = Duration::from_secs(1);
 /// Clocks that differ by more make certificates and tokens end at odd times.
-const CLOCKS: i64 = 300;
+const CLOCKS: u64 = 300;
 
 /// Why a machine is sent away, and what its administrator can do.
 type Refusal = (String, String);
@@ -62,7 +65,7 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
         tokio::spawn(async move {
             match timeout(PATIENCE, converse(&acceptor, stream, &shared)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%peer, %error, "a machine went away"),
+                Ok(Err(error)) => tracing::info!(%peer, %error, "a machine went away"),
                 Err(_) => tracing::warn!(%peer, "a machine said nothing"),
             }
             drop(place);
@@ -81,7 +84,7 @@ async fn converse(
     let answer = match judge(layout, cluster, &request, peer).await {
         Err((why, what_to_do)) => Answer::Refused { why, what_to_do },
         Ok(server) => match welcome(layout, cluster, facts, &request, server) {
-            Ok(welcome) => Answer::Welcome(welcome),
+            Ok(welcome) => Answer::Welcome(Box::new(welcome)),
             Err(error) => Answer::Refused { why: error.to_string(), what_to_do: "try again".to_owned() },
         },
     };
@@ -111,11 +114,11 @@ async fn judge(
         );
     };
     may_be_called(&request.node, request.address, peer, &api_names(cluster))?;
-    if request.protocol != PROTOCOL {
+    if request.protocol != PROTOCOL || !are_neighbours(&request.version, VERSION) {
         let why = format!("this machine has keelson {}, and the cluster {VERSION}", request.version);
-        return refuse(why, "install the cluster's version here");
+        return refuse(why, "install the cluster's version here: only versions next to each other work together");
     }
-    let apart = (Timestamp::now().as_second() - request.now).abs();
+    let apart = Timestamp::now().as_second().abs_diff(request.now);
     if apart > CLOCKS {
         return refuse(format!("the clocks of the two machines differ by {apart} s"), "let both follow a time server");
     }
@@ -128,32 +131,46 @@ async fn judge(
         Err(error) => return refuse(format!("the cluster is not well: {error}"), "see `keelson status` there"),
     };
     let same = nodes.iter().find(|node| node.metadata.name.as_deref() == Some(&request.node));
-    if same.is_some_and(|node| api::is_ready(node) && api::address(node) != Some(request.address)) {
+    if same.is_some_and(|node| api::address(node) != Some(request.address)) {
         let why = format!("the cluster has a node {} already, on another machine", request.node);
-        return refuse(why, "give this one a name of its own: --name");
-    }
-    if role == Role::Worker {
-        return Ok(None);
+        let remove = format!("keelson node remove {}", request.node);
+        return refuse(why, &format!("give this one a name of its own with --name; if the other is gone: {remove}"));
     }
     let not_well =
         |error: Error| (format!("the cluster's store is not well: {error}"), "see `keelson status` there".to_owned());
     let members = store::members(layout).await.map_err(not_well)?;
-    if let Some(why) = taken(&members, &request.node, request.address) {
-        return refuse(
-            why,
-            "give this one another name with --name; or remove the old one: keelson store member remove NAME",
+    if let Some(before) = member_before(&members, &request.node, request.address) {
+        let why = format!(
+            "a machine of this name or address was the server {before}, and the store still counts on its data"
         );
+        return refuse(why, &format!("first type on a server: keelson node remove {before}"));
     }
-    Ok(Some(ForServer { keys: shared::keys(layout).map_err(not_well)?, members }))
+    if let Some(machine) = request.slot.map(|slot| Server { address: peer, slot })
+        && let Some(closed) = reach::closed(machine, reach::ports(machine, role == Role::Server)).await
+    {
+        let what_to_do = "open that in this machine's firewall, or name another of its addresses with --node-ip";
+        return refuse(format!("the cluster cannot reach this machine, {closed}"), what_to_do);
+    }
+    if role == Role::Worker {
+        return Ok(None);
+    }
+    Ok(Some(ForServer { keys: shared::keys(layout).map_err(not_well)?, members, tls_sans: cluster.tls_sans.clone() }))
 }
 
-/// Whether another machine has a member of the store by this name.
-fn taken(members: &[Member], name: &str, address: IpAddr) -> Option<String> {
-    let same = members.iter().find(|member| member.name == name)?;
-    // The same machine goes on where its first attempt was cut short.
-    let is_here =
-        same.peer_url.rsplit_once(':').is_some_and(|(host, _)| url(address, 1).starts_with(&format!("{host}:")));
-    (!is_here).then(|| format!("the cluster's store has a member {name} already, at {}", same.peer_url))
+/// The node whose member of the store has this name or address. Who asks has no data: a server that has does not ask.
+fn member_before<'a>(members: &'a [Member], name: &str, address: IpAddr) -> Option<&'a str> {
+    let is_here = |member: &Member| member.peer_url.starts_with(&format!("https://{address}:"));
+    let same = members.iter().find(|member| member.name == name || is_here(member))?;
+    Some(if is_founders_name(&same.name) { "node-1" } else { &same.name })
+}
+
+/// The same major version, and minor ones that differ by one at most.
+fn are_neighbours(one: &str, other: &str) -> bool {
+    let numbers = |version: &str| {
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+        numbers.next()?.zip(numbers.next()?)
+    };
+    numbers(one).zip(numbers(other)).is_some_and(|(one, other)| one.0 == other.0 && one.1.abs_diff(other.1) <= 1)
 }
 
 /// A machine gets a certificate for its own name and address, or it could pass for another one.
@@ -164,6 +181,12 @@ fn may_be_called(node: &str, address: IpAddr, peer: IpAddr, api_names: &[String]
     }
     if api_names.iter().any(|name| name == node) {
         return Err((format!("{node} is a name of the API server"), other_name));
+    }
+    if is_founders_name(node)
+        || ["admin", "operator", "apiserver", "front-proxy", "controllers", "scheduler", "raftstore", "ca", "sa"]
+            .contains(&node)
+    {
+        return Err((format!("{node} is the name of a part of the cluster"), other_name));
     }
     if address != peer {
         let why = format!("the machine calls itself {address}, and the cluster sees it as {peer}");
@@ -190,7 +213,8 @@ fn welcome(
     let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
     let api = url(plan::api_address(cluster, facts), cluster.ports().api_grpc);
     let (cluster_dns, cluster_domain) = (cluster.dns_address(), cluster.cluster_domain.clone());
-    Ok(Welcome { certificate, authority, api, cluster_dns, cluster_domain, server })
+    let servers = Server::own(cluster).into_iter().chain(servers::known(layout)).collect();
+    Ok(Welcome { certificate, authority, api, servers, cluster_dns, cluster_domain, server })
 }
 
 #[cfg(test)]
@@ -205,9 +229,19 @@ mod tests {
             client_url: "https://192.0.2.1:2379".to_owned(),
         };
         let [own, other] = [1, 11].map(|last| IpAddr::from([192, 0, 2, last]));
-        assert_eq!(taken(std::slice::from_ref(&member), "blue", own), None);
-        assert!(taken(std::slice::from_ref(&member), "blue", other).is_some());
-        assert_eq!(taken(&[member], "green", other), None);
+        let members = [member];
+        assert_eq!(member_before(&members, "green", own), Some("blue"));
+        assert_eq!(member_before(&members, "blue", other), Some("blue"));
+        assert_eq!(member_before(&members, "green", other), None);
+    }
+
+    #[test]
+    fn only_versions_next_to_each_other_join() {
+        for (version, fits) in
+            [("1.4.9", true), ("1.3.0", true), ("1.5.0-rc.1", true), ("1.6.0", false), ("2.4.0", false), ("", false)]
+        {
+            assert_eq!(are_neighbours(version, "1.4.0"), fits, "{version}");
+        }
     }
 
     #[test]
@@ -215,9 +249,15 @@ mod tests {
         let [own, others] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
         let api = ["kubernetes.default.svc".to_owned()];
         assert_eq!(may_be_called("blue.example", own, own, &api), Ok(()));
-        for (node, address) in
-            [("kubernetes.default.svc", own), ("Blue", own), ("a\nb", own), ("", own), ("blue", others)]
-        {
+        for (node, address) in [
+            ("kubernetes.default.svc", own),
+            ("ca", own),
+            ("member-1", own),
+            ("Blue", own),
+            ("a\nb", own),
+            ("", own),
+            ("blue", others),
+        ] {
             assert!(may_be_called(node, address, own, &api).is_err(), "{node} {address}");
         }
     }

@@ -6,15 +6,17 @@ use clap::Args;
 use keelson_objects::names;
 
 use super::asking::{Asked, ask};
-use super::shared;
 use super::token::Token;
+use super::{pinned, shared};
 use crate::cluster::{Cluster, Joined, Network};
 use crate::error::{Error, Result};
 use crate::flags::ComponentFlags;
 use crate::layout::Layout;
 use crate::plan::Facts;
 use crate::progress::Progress;
-use crate::{api, containerd, kubeconfig, machine, network, slot, store, up};
+use crate::servers::{self, Server};
+use crate::standing::Mark;
+use crate::{machine, slot, store, up};
 
 #[derive(Args)]
 pub struct Options {
@@ -29,6 +31,9 @@ pub struct Options {
     /// The node's name [default: the machine's host name]
     #[arg(long, value_parser = node_name)]
     name: Option<String>,
+
+    #[command(flatten)]
+    addresses: machine::Addresses,
 
     #[command(flatten)]
     flags: ComponentFlags,
@@ -50,35 +55,62 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     let binaries = up::binaries(options.binaries.as_deref())?;
     let mut progress = Progress::new(8);
     let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
-    let existing = Cluster::load(layout)?;
-    // Who joins a second time gets a new certificate.
-    if existing.as_ref().is_some_and(|cluster| cluster.joined.is_none()) {
-        return Err(Error::new(format!("there is a cluster of this machine's own below {}", layout.root().display()))
-            .hint("remove it first, with all that is in it: keelson down --purge"));
-    }
-    let name = match (&existing, options.name) {
-        (_, Some(name)) => name,
-        (Some(Cluster { joined: Some(joined), .. }), None) => joined.node.clone(),
-        _ => own_name()?,
-    };
-    let asked = progress.step("Asking the cluster", ask(&options.server, &options.token, &name)).await?;
-    if asked.welcome.server.is_none() && existing.as_ref().is_some_and(Cluster::is_server) {
-        return Err(Error::new("this machine is a server of its cluster, and the token is one for a worker")
-            .hint("nothing has to be done: `keelson up` takes the server up"));
-    }
-
     let _alone = crate::files::lock(&layout.configuration())?;
+    let existing = Cluster::load(layout)?;
+    let name = match (&existing, &options.name) {
+        (Some(cluster), _) => name_from_before(layout, cluster, &options)?,
+        (None, Some(name)) => name.clone(),
+        (None, None) => own_name()?,
+    };
+    // A server has all that it needs, and the cluster may be waiting for its vote. A worker gets a new certificate.
+    let goes_on = existing.as_ref().is_some_and(Cluster::is_server);
     let reserved = slot::reserve(layout.root(), existing.as_ref().map(|cluster| cluster.slot))?;
     let mut cluster = existing.unwrap_or_else(|| Cluster::new(reserved.slot, Network::Host, 1, 0, binaries.clone()));
     cluster.binaries = binaries;
-    take_over(layout, &mut cluster, name, asked)?;
+    if !goes_on {
+        let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given));
+        let asked = ask(&options.server, &options.token, &name, from, cluster.slot);
+        let asked = progress.step("Asking the cluster", asked).await?;
+        Mark::Joining.set(layout)?;
+        take_over(layout, &mut cluster, name, asked)?;
+    }
+    options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, &facts)?;
+    for directory in [layout.state(), layout.logs(), layout.runtime()] {
+        crate::files::directory(&directory, 0o755)?;
+    }
     cluster.save(layout)?;
+    Mark::Joining.clear(layout)?;
     drop(reserved);
     if cluster.is_server() {
-        return become_server(layout, &cluster, &facts, &mut progress).await;
+        become_server(layout, &cluster, &facts, &mut progress).await?;
+    } else {
+        up::work(layout, &cluster, &mut progress).await?;
     }
-    start(layout, &cluster, &mut progress).await
+    crate::upgrade::remember(layout, &cluster)
+}
+
+/// A machine may join the same cluster again, as the same node.
+fn name_from_before(layout: &Layout, cluster: &Cluster, options: &Options) -> Result<String> {
+    Mark::Removed.refuse(layout)?;
+    let Some(Joined { node, .. }) = &cluster.joined else {
+        return Err(Error::new(format!("there is a cluster of this machine's own below {}", layout.root().display()))
+            .hint("remove it first, with all that is in it: keelson down --purge"));
+    };
+    let leave =
+        format!("take it out first: `keelson node remove {node}` on a server there, then `keelson down --purge` here");
+    // A worker that was away while the CA changed knows its cluster by the servers alone.
+    let is_known = |server: &Server| options.server == format!("{}:{}", server.address, server.ports().join);
+    let returns = !cluster.is_server() && servers::known(layout).iter().any(is_known);
+    if !returns && !pinned::is_trusted(layout, &options.token.authority) {
+        return Err(Error::new(format!("this machine is the node {node} of another cluster")).hint(leave));
+    }
+    if options.name.as_ref().is_some_and(|name| name != node) {
+        return Err(
+            Error::new(format!("this machine is the node {node} of the cluster, and keeps its name")).hint(leave)
+        );
+    }
+    Ok(node.clone())
 }
 
 /// Keeps what the cluster said.
@@ -87,9 +119,7 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
     cluster.address = Some(address);
     cluster.cluster_dns = Some(welcome.cluster_dns);
     cluster.cluster_domain = welcome.cluster_domain;
-    for directory in [layout.configuration(), layout.state(), layout.logs(), layout.runtime()] {
-        crate::files::directory(&directory, 0o755)?;
-    }
+    servers::remember(layout, &welcome.servers)?;
     crate::files::directory(&layout.pki(), 0o700)?;
     crate::files::write(&layout.pki_file("ca", "crt"), welcome.authority.as_bytes(), 0o644)?;
     crate::files::write(&layout.pki_file(&node, "key"), key.as_bytes(), 0o600)?;
@@ -98,13 +128,15 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
     if let Some(server) = welcome.server {
         shared::take_over(layout, &server.keys)?;
         (cluster.members, cluster.founders, cluster.open_store) = (1, Some(0), true);
-        members = Some(server.members.into_iter().filter(|member| member.name != node).collect());
+        cluster.tls_sans = server.tls_sans;
+        members = Some(server.members);
     }
     cluster.joined = Some(Joined { node, api: welcome.api, members });
     Ok(())
 }
 
 async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
+    progress.left(6);
     up::serve(layout, cluster, facts, progress).await?;
     println!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));
     if let Some(advice) = store::advice(store::voters(layout).await?) {
@@ -112,30 +144,6 @@ async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progre
     }
     println!("Next:\n");
     up::next_commands(layout, cluster)
-}
-
-/// What `keelson up` does on a worker: everything runs again.
-pub async fn take_up(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    start(layout, cluster, &mut Progress::new(4)).await
-}
-
-async fn start(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
-    let Some(joined) = &cluster.joined else { return Err(Error::new("this machine has joined no cluster")) };
-    let prepared = async {
-        kubeconfig::write(layout, &joined.node, &joined.api, false)?;
-        containerd::write_configuration(layout, &joined.node)?;
-        network::ensure(cluster).await
-    };
-    progress.step("Preparing the network", prepared).await?;
-    progress.step("Starting the processes", async { up::start(layout, cluster) }).await?;
-    let client = api::client(layout)?;
-    let logs = layout.logs().display().to_string();
-    progress.step("Reaching the API server", api::wait_until_served(&client, up::SERVED_LIMIT, &logs)).await?;
-    let names = cluster.node_names();
-    let ready = api::wait_until_ready(&client, layout, &names, up::READY_LIMIT, &logs);
-    progress.step("Waiting for the node", ready).await?;
-    println!("\nThis machine is the node {} of the cluster at {}.\n", joined.node, joined.api);
-    Ok(())
 }
 
 fn own_name() -> Result<String> {

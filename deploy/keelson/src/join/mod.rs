@@ -8,6 +8,7 @@ mod asking;
 mod door;
 mod joiner;
 mod pinned;
+mod reach;
 mod shared;
 mod token;
 
@@ -18,13 +19,14 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use crate::cluster::Member;
+use crate::servers::Server;
 
 pub use door::serve;
-pub use joiner::{Options, join, take_up};
+pub use joiner::{Options, join};
 pub use token::{TokenAction, act};
 
 /// The version of the two messages.
-const PROTOCOL: u32 = 2;
+const PROTOCOL: u32 = 3;
 /// Longer than any message is.
 const LONGEST: u64 = 64 << 10;
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -42,12 +44,15 @@ struct Request {
     now: i64,
     /// In PEM.
     signing_request: String,
+    /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
+    #[serde(default)]
+    slot: Option<u8>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Answer {
-    Welcome(Welcome),
+    Welcome(Box<Welcome>),
     Refused { why: String, what_to_do: String },
 }
 
@@ -63,6 +68,9 @@ struct Welcome {
     /// None: the usual one.
     #[serde(default)]
     cluster_domain: Option<String>,
+    /// The one that answers first.
+    #[serde(default)]
+    servers: Vec<Server>,
     /// For the token of a server alone.
     server: Option<ForServer>,
 }
@@ -72,6 +80,8 @@ struct ForServer {
     keys: shared::Keys,
     /// Of the store, as it is now.
     members: Vec<Member>,
+    #[serde(default)]
+    tls_sans: Vec<String>,
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> std::io::Result<()> {

@@ -9,13 +9,26 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use sha2::{Digest, Sha256};
 
-use super::token::fingerprint;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 
 /// A name that only the API server's certificate has, whatever address it is reached at.
 pub const SERVER: &str = "kubernetes.default.svc";
+
+/// Bytes of the CA's hash in a token: so many that nobody can make another CA with the same.
+pub const AUTHORITY: usize = 16;
+
+pub fn fingerprint(certificate: &[u8]) -> String {
+    hex::encode(&Sha256::digest(certificate)[..AUTHORITY])
+}
+
+/// Whether this machine trusts the CA of that hash.
+pub fn is_trusted(layout: &Layout, authority: &str) -> bool {
+    let all = CertificateDer::pem_file_iter(layout.pki_file("ca", "crt"));
+    all.is_ok_and(|all| all.map_while(std::result::Result::ok).any(|known| fingerprint(&known) == authority))
+}
 
 pub fn certificate(pem: &str) -> Result<CertificateDer<'static>> {
     CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| Error::tried("read a certificate", error))

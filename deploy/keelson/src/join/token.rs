@@ -9,6 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::pinned::{AUTHORITY, fingerprint};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
@@ -16,8 +17,6 @@ use crate::{machine, output, plan, supervisor, up};
 
 const ID: usize = 4;
 const SECRET: usize = 16;
-/// Of the CA's hash, so much that nobody can make another CA with the same.
-const AUTHORITY: usize = 16;
 const LONGEST: SignedDuration = SignedDuration::from_hours(24 * 365);
 
 #[derive(Subcommand)]
@@ -107,10 +106,6 @@ struct Kept {
     role: Role,
 }
 
-pub fn fingerprint(certificate: &[u8]) -> String {
-    hex::encode(&Sha256::digest(certificate)[..AUTHORITY])
-}
-
 fn hash(secret: &str) -> String {
     hex::encode(Sha256::digest(secret))
 }
@@ -187,6 +182,10 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
         )
         .hint("make a cluster of one node with `keelson up --network=host`, and let machines join that"));
     }
+    if plan::host_address(&cluster, &machine::facts()).is_loopback() {
+        return Err(Error::new("this machine has no address by which others could reach it")
+            .hint("connect it to their network, and name its address there: keelson up --node-ip ADDRESS"));
+    }
     if role == Role::Server {
         up::open_store(layout, &mut cluster).await?;
     }
@@ -202,7 +201,16 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     crate::files::write(&directory(layout).join(&token.id), &text, 0o600)?;
     // It opens the door for as long as there are tokens.
     supervisor::start(layout)?;
-    let address = std::net::SocketAddr::new(plan::host_address(&cluster, &machine::facts()), cluster.ports().join);
+    let address = std::net::SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
+    // The command may be typed the moment it is printed.
+    let open = async {
+        while tokio::net::TcpStream::connect(("127.0.0.1", address.port())).await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    if tokio::time::timeout(super::PATIENCE.min(ttl.unsigned_abs()), open).await.is_err() {
+        eprintln!("Port {} is not open yet: look into {}", address.port(), layout.log(supervisor::NAME).display());
+    }
     let secrecy = match role {
         Role::Worker => "",
         Role::Server => {

@@ -20,6 +20,22 @@ pub fn is_here(address: IpAddr) -> bool {
     addresses().iter().any(|(_, _, known)| *known == address)
 }
 
+/// Addresses at which other machines might reach this one, with their interfaces.
+pub(super) fn candidates() -> Vec<(String, IpAddr)> {
+    // Of containers and virtual machines, which are behind this one.
+    const INNER: [&str; 7] = ["cni", "keelson", "docker", "br-", "podman", "virbr", "veth"];
+    let is_candidate = |(name, flags, ip): &(String, InterfaceFlags, IpAddr)| {
+        let is_of_the_link = match ip {
+            IpAddr::V4(ip) => ip.is_link_local(),
+            IpAddr::V6(ip) => ip.is_unicast_link_local(),
+        };
+        let is_inner =
+            flags.contains(InterfaceFlags::IFF_LOOPBACK) || INNER.iter().any(|start| name.starts_with(start));
+        flags.contains(InterfaceFlags::IFF_UP) && !is_of_the_link && !is_inner
+    };
+    addresses().into_iter().filter(is_candidate).map(|(name, _, ip)| (name, ip)).collect()
+}
+
 fn addresses() -> Vec<(String, InterfaceFlags, IpAddr)> {
     let all = getifaddrs().into_iter().flatten();
     all.filter_map(|entry| {

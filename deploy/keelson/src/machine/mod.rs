@@ -1,6 +1,7 @@
 //! What the machine has, and what it lacks.
 
 mod address;
+mod choosing;
 mod firewall;
 
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::layout::{COMPONENTS, program};
 use crate::plan::Facts;
 
-pub use address::is_here;
+pub use choosing::{Addresses, choose_address};
 pub use firewall::advice as firewall_advice;
 
 /// Programs without which there are no containers, by the Debian package that brings each.

@@ -8,11 +8,12 @@ use crate::error::{Error, Result};
 use crate::layout::Layout;
 
 /// By which everybody knows the API server: nobody else may have a certificate for one of them.
-pub fn api_names(cluster: &Cluster) -> [String; 5] {
+pub fn api_names(cluster: &Cluster) -> Vec<String> {
     let whole = format!("kubernetes.default.svc.{}", cluster.domain());
     let [local, name, of_namespace, of_services] =
         ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(str::to_owned);
-    [local, name, of_namespace, of_services, whole]
+    let given = cluster.tls_sans.iter().filter(|name| name.parse::<IpAddr>().is_err()).cloned();
+    [local, name, of_namespace, of_services, whole].into_iter().chain(given).collect()
 }
 
 /// Makes what is missing: the CA, every component's certificate and the key that signs service-account tokens.
@@ -47,7 +48,8 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         ..subject
     };
     let mut api_addresses = vec![local[0], IpAddr::from(Ipv4Addr::new(10, 96, 0, 1)), IpAddr::from(cluster.gateway())];
-    for address in host_addresses {
+    let given: Vec<IpAddr> = cluster.tls_sans.iter().filter_map(|name| name.parse().ok()).collect();
+    for address in host_addresses.iter().chain(&cluster.advertise_address).chain(&given) {
         if !api_addresses.contains(address) {
             api_addresses.push(*address);
         }
@@ -55,7 +57,7 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
     let here = ["localhost".to_owned()];
     let mut store_addresses = local.to_vec();
     if cluster.open_store {
-        store_addresses.extend_from_slice(host_addresses);
+        store_addresses.extend(host_addresses.iter().chain(&cluster.advertise_address));
     }
     let mut table = vec![
         ("admin".to_owned(), client("kubernetes-admin", Some("system:masters"))),

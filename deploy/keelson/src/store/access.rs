@@ -3,22 +3,46 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 
 use super::Endpoints;
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
+use crate::cluster::{Cluster, url};
+use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
+use crate::servers;
 
-const CONNECT: Duration = Duration::from_secs(2);
+/// Each endpoint is asked so much later than the one before it: the nearest is taken if it is well.
+const STAGGER: Duration = Duration::from_millis(50);
+const CONNECT: Duration = Duration::from_secs(3);
 const ANSWER: Duration = Duration::from_secs(5);
 
 pub struct Access {
     endpoints: Vec<String>,
     tls: Option<ClientTlsConfig>,
+    /// The user named the endpoints, and means no others.
+    is_given: bool,
+}
+
+/// A member of the store, and what it says of itself.
+pub struct Report {
+    pub member: Member,
+    pub status: Result<StatusResponse>,
+}
+
+impl Report {
+    pub fn url(&self) -> &str {
+        self.member.client_ur_ls.first().map_or("", String::as_str)
+    }
+
+    pub fn leads(&self) -> bool {
+        self.status.as_ref().is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader))
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
@@ -34,64 +58,98 @@ impl Access {
                 _ => return Err(Error::new("--cacert, --cert and --key belong together").hint("give all three")),
             };
             let whole = |url: String| if url.contains("://") { url } else { format!("http://{url}") };
-            return Ok(Self { endpoints: given.endpoints.into_iter().map(whole).collect(), tls });
+            return Ok(Self { endpoints: given.endpoints.into_iter().map(whole).collect(), tls, is_given: true });
         }
         let Some(cluster) = Cluster::load(layout)? else {
             return Err(Error::new(format!("there is no cluster below {}", layout.root().display()))
                 .hint("name its directory with --root, or the members of a store with --endpoints"));
         };
-        let others = cluster.joined.iter().flat_map(|joined| joined.members.iter().flatten());
-        let others = others.map(|member| member.client_url.clone());
+        let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
         let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
         let (certificate, key) = (layout.pki_file("operator", "crt"), layout.pki_file("operator", "key"));
-        Ok(Self { endpoints, tls: Some(tls(&layout.pki_file("ca", "crt"), &certificate, &key)?) })
-    }
-
-    pub fn endpoints(&self) -> &[String] {
-        &self.endpoints
+        Ok(Self { endpoints, tls: Some(tls(&layout.pki_file("ca", "crt"), &certificate, &key)?), is_given: false })
     }
 
     pub async fn connect(&self, url: &str) -> Result<Channel> {
         let failed = |error: &dyn std::fmt::Display| Error::tried(format!("reach {url}"), error);
-        let endpoint = Channel::from_shared(url.to_owned()).map_err(|error| failed(&error))?.connect_timeout(CONNECT);
+        let endpoint = Channel::from_shared(url.to_owned()).map_err(|error| failed(&error))?;
+        // So that no call waits for ever at a member that stops on the way.
+        let endpoint = endpoint.http2_keep_alive_interval(ANSWER);
         let endpoint = match &self.tls {
             Some(tls) if url.starts_with("https://") => {
                 endpoint.tls_config(tls.clone()).map_err(|error| failed(&error))?
             }
             _ => endpoint,
         };
-        endpoint.connect().await.map_err(|error| failed(&error))
+        in_time(&format!("reach {url}"), CONNECT, endpoint.connect()).await
     }
 
-    /// The first member that answers.
+    /// The first member that answers, if possible one that is in touch with a leader.
     pub async fn any(&self) -> Result<Channel> {
-        let mut last = None;
-        for url in &self.endpoints {
-            match self.connect(url).await {
-                Ok(channel) => return Ok(channel),
-                Err(error) => last = Some(error),
-            }
-        }
-        let why = last.map_or_else(String::new, |error| format!(": {error}"));
-        Err(Error::new(format!("no member answers{why}")).hint(
-            "start the members (`keelson up`); if most of them are lost for good, see `keelson store recover --help`",
-        ))
+        Ok(self.best().await?.0)
     }
 
     /// As the member that answers knows them, also without a quorum.
     pub async fn members(&self) -> Result<Vec<Member>> {
-        self.list(false).await
+        Ok(self.best().await?.1)
     }
 
     /// As the store has agreed on them.
     pub async fn members_now(&self) -> Result<Vec<Member>> {
-        self.list(true).await
+        Ok(self.first(true).await?.1)
     }
 
-    async fn list(&self, linearizable: bool) -> Result<Vec<Member>> {
-        let mut client = ClusterClient::new(self.any().await?);
-        let listed = client.member_list(MemberListRequest { linearizable }).await;
-        listed.map(|listed| listed.into_inner().members).map_err(|status| refused("list the members", &status))
+    async fn best(&self) -> Result<(Channel, Vec<Member>)> {
+        match tokio::time::timeout(CONNECT, self.first(true)).await {
+            Ok(Ok(found)) => Ok(found),
+            _ => self.first(false).await,
+        }
+    }
+
+    async fn first(&self, linearizable: bool) -> Result<(Channel, Vec<Member>)> {
+        let mut answers = FuturesUnordered::new();
+        for (place, url) in (0..).zip(&self.endpoints) {
+            answers.push(async move {
+                tokio::time::sleep(STAGGER * place).await;
+                let channel = self.connect(url).await?;
+                let mut client = ClusterClient::new(channel.clone());
+                let listed = async {
+                    let listed = client.member_list(MemberListRequest { linearizable }).await;
+                    listed.map_err(|status| status.message().to_owned())
+                };
+                Result::Ok((channel, in_time(&format!("ask {url}"), ANSWER, listed).await?.into_inner().members))
+            });
+        }
+        let mut reasons = Vec::new();
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(found) => return Ok(found),
+                Err(error) => reasons.push(error.to_string()),
+            }
+        }
+        Err(Error::new(format!("no member answers: {}", reasons.join("; "))).hint(
+            "start the members (`keelson up`); if most of them are lost for good, see `keelson store recover --help`",
+        ))
+    }
+
+    /// Of all members; of the endpoints, where they were given or nobody tells of members.
+    pub async fn reports(&self) -> Vec<Report> {
+        let members = if self.is_given { None } else { self.members().await.ok() };
+        let at = |url: &String| Member { client_ur_ls: vec![url.clone()], ..Member::default() };
+        self.reports_of(members.unwrap_or_else(|| self.endpoints.iter().map(at).collect())).await
+    }
+
+    /// All are asked at once.
+    pub async fn reports_of(&self, mut members: Vec<Member>) -> Vec<Report> {
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        let report = |member: Member| async move {
+            let status = match member.client_ur_ls.first() {
+                Some(url) => self.status(url).await,
+                None => Err(Error::new("it has not started yet")),
+            };
+            Report { member, status }
+        };
+        join_all(members.into_iter().map(report)).await
     }
 
     /// A member by its name or by its id.
@@ -116,12 +174,8 @@ impl Access {
 
     /// The endpoint that leads.
     pub async fn leader(&self) -> Result<String> {
-        for url in &self.endpoints {
-            if let Ok(status) = self.status(url).await
-                && status.header.is_some_and(|header| header.member_id == status.leader)
-            {
-                return Ok(url.clone());
-            }
+        if let Some(leader) = self.reports().await.iter().find(|report| report.leads()) {
+            return Ok(leader.url().to_owned());
         }
         Err(Error::new("none of the endpoints leads")
             .hint("name all members in --endpoints; without a quorum there is no leader: start the other members"))

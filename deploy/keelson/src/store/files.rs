@@ -213,6 +213,8 @@ pub fn recover(layout: &Layout, options: &Recover) -> Result<()> {
             moved(&layout.store(&options.member), &layout.store(&names[0]))?;
         }
     }
+    // Servers of the old cluster that come back are not to be followed.
+    crate::servers::remember(layout, &[])?;
     (cluster.members, cluster.founders, cluster.recovering) = (1, Some(1), None);
     cluster.save(layout)?;
     println!("\nThe cluster's store has one member now. Next: keelson up");

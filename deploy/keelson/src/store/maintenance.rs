@@ -35,21 +35,20 @@ pub async fn status(access: &Access) -> Result<()> {
         "{:<28} {:<16} {:<9} {:>9} {:>11} {:>11} {:>10} {:>10}  ALARMS",
         "ENDPOINT", "ID", "ROLE", "RAFT TERM", "RAFT INDEX", "REVISION", "SIZE", "IN USE"
     );
-    let mut answered = 0;
-    for url in access.endpoints() {
-        match access.status(url).await {
-            Ok(status) => {
-                answered += 1;
-                println!("{}", line(url, &status));
-            }
-            Err(error) => println!("{url:<28} unreachable: {error}"),
+    let mut reports = access.reports().await;
+    for report in &reports {
+        match &report.status {
+            Ok(status) => println!("{}", line(report.url(), status)),
+            Err(error) => println!("{:<28} unreachable: {error}", report.url()),
         }
     }
-    let quorum = access.endpoints().len() / 2 + 1;
+    reports.retain(|report| !report.member.is_learner);
+    let answered = reports.iter().filter(|report| report.status.is_ok()).count();
+    let quorum = reports.len() / 2 + 1;
     if answered >= quorum {
         return Ok(());
     }
-    Err(Error::new(format!("{answered} of {} members answer, {quorum} are needed", access.endpoints().len()))
+    Err(Error::new(format!("{answered} of {} members answer, {quorum} are needed", reports.len()))
         .hint("start the others (`keelson up`); if they are lost for good, see `keelson store recover --help`"))
 }
 
@@ -66,7 +65,8 @@ pub async fn compact(access: &Access, revision: Option<i64>) -> Result<()> {
 }
 
 pub async fn defragment(access: &Access) -> Result<()> {
-    for url in access.endpoints() {
+    for report in access.reports().await {
+        let url = report.url();
         let before = access.status(url).await?.db_size;
         let mut client = MaintenanceClient::new(access.connect(url).await?);
         client.defragment(DefragmentRequest {}).await.map_err(|status| refused("defragment", &status))?;

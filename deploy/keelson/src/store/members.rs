@@ -52,8 +52,8 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
     match action {
         Action::List => {
             println!("{:<16}  {:<20} {:<8} {:<32} CLIENT URLS", "ID", "NAME", "ROLE", "PEER URLS");
-            for member in access.members().await? {
-                println!("{}", line(&member));
+            for report in access.reports_of(access.members().await?).await {
+                println!("{}{}", line(&report.member), if report.status.is_ok() { "" } else { "  (unreachable)" });
             }
         }
         Action::Add { name, peer_urls } => add(access, &name, peer_urls).await?,
@@ -64,9 +64,7 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
         }
         Action::Remove { member } => {
             let id = access.member(&member).await?.id;
-            let mut client = ClusterClient::new(access.any().await?);
-            let removed = client.member_remove(MemberRemoveRequest { id }).await;
-            removed.map_err(|status| refused("remove the member", &status))?;
+            remove(access, id).await?;
             println!(
                 "{member} ({id:x}) is no member any more. Stop it; to have it back, empty its data directory and\n\
                  announce it anew: keelson store member add {member} --peer-urls=..."
@@ -74,13 +72,21 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
         }
         Action::Update { member, peer_urls } => {
             let id = access.member(&member).await?.id;
-            let mut client = ClusterClient::new(access.any().await?);
-            let updated = client.member_update(MemberUpdateRequest { id, peer_ur_ls: peer_urls }).await;
-            updated.map_err(|status| refused("update the member", &status))?;
+            update(access, id, peer_urls).await?;
             println!("{member} ({id:x}) is updated.");
         }
     }
     Ok(())
+}
+
+pub async fn remove(access: &Access, id: u64) -> Result<()> {
+    let removed = ClusterClient::new(access.any().await?).member_remove(MemberRemoveRequest { id }).await;
+    removed.map(drop).map_err(|status| refused("remove the member", &status))
+}
+
+pub(super) async fn update(access: &Access, id: u64, peer_ur_ls: Vec<String>) -> Result<()> {
+    let updated = ClusterClient::new(access.any().await?).member_update(MemberUpdateRequest { id, peer_ur_ls }).await;
+    updated.map(drop).map_err(|status| refused("update the member", &status))
 }
 
 pub(super) async fn promote(access: &Access, id: u64) -> Result<()> {

@@ -17,8 +17,10 @@ use clap::{Args, Subcommand};
 use crate::error::Result;
 use crate::layout::Layout;
 
-pub use access::Access;
+pub use access::{Access, Report};
 pub use files::{download, restore_alone};
+pub use maintenance::move_leader;
+pub use members::remove;
 pub use own::{advice, members, settle, voters};
 
 /// How the store is reached when it is not the one of the cluster below --root.

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
-use keelson_wire::etcdserverpb::{Member, MemberUpdateRequest};
+use keelson_wire::etcdserverpb::Member;
 
 use super::Endpoints;
-use super::access::{Access, refused};
-use super::members::{announce, promote};
+use super::access::Access;
+use super::members::{announce, promote, update};
 use crate::cluster::{self, Cluster};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::standing::Mark;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -21,84 +21,69 @@ enum Step {
     Announce,
     /// A learner votes when it has caught up.
     Promote(u64),
+    /// The others know it at another place: the first server's was on loopback as long as it was alone, and a machine's address
+    /// may change.
+    Move(u64),
+    /// It has yet to say its name and where its clients go.
+    Wait,
     /// The store knows it no more, and it has data: it was removed.
     GiveUp,
 }
 
-fn next(members: &[Member], url: &str, has_data: bool) -> Step {
-    match members.iter().find(|member| member.peer_ur_ls.iter().any(|own| own == url)) {
+/// `id` is that of its data, if it has any. Its name and its address may be another machine's by now.
+fn next(members: &[Member], url: &str, id: Option<u64>) -> Step {
+    let is_there = |member: &Member| member.peer_ur_ls.iter().any(|own| own == url);
+    match members.iter().find(|member| id.map_or_else(|| is_there(member), |id| member.id == id)) {
+        Some(member) if !is_there(member) => Step::Move(member.id),
         Some(member) if member.is_learner => Step::Promote(member.id),
+        Some(member) if member.client_ur_ls.is_empty() => Step::Wait,
         Some(_) => Step::Nothing,
-        None if has_data => Step::GiveUp,
+        None if id.is_some() => Step::GiveUp,
         None => Step::Announce,
     }
 }
 
-/// Returns when all members of this machine vote and can be reached by the others. What an earlier call left undone is taken up.
-pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
-    all_vote(layout, cluster, limit).await?;
-    if cluster.open_store { tell_places(layout, cluster, limit).await } else { Ok(()) }
+fn id_of_data(layout: &Layout, name: &str) -> Option<u64> {
+    let text = std::fs::read(layout.store(name).join("member.json")).ok()?;
+    serde_json::from_slice::<serde_json::Value>(&text).ok()?["member_id"].as_u64()
 }
 
-/// Adds those that the store does not know.
-async fn all_vote(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
-    let later = cluster.founding_members()..cluster.members;
-    if later.is_empty() {
-        return Ok(());
-    }
+/// Returns when all members of this machine vote and can be reached by the others. What an earlier call left undone is taken up.
+pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
     let access = Access::new(layout, Endpoints::default())?;
     let started = Instant::now();
-    for index in later {
+    // Founders that nobody else reaches are as they should be.
+    let first = if cluster.open_store { 0 } else { cluster.founding_members() };
+    for index in first..cluster.members {
         let (name, url) = (&cluster.member_names()[usize::from(index)], cluster.peer_url(index));
         loop {
             let taken = async {
-                let members = access.members_now().await?;
-                let step = next(&members, &url, layout.store(name).exists());
+                let id = id_of_data(layout, name);
+                let step = next(&access.members_now().await?, &url, id);
                 match step {
                     Step::Promote(id) => promote(&access, id).await?,
                     Step::Announce => announce(&access, vec![url.clone()]).await.map(drop)?,
-                    Step::Nothing | Step::GiveUp => {}
+                    Step::Move(id) => update(&access, id, vec![url.clone()]).await?,
+                    Step::Nothing => access.status(&cluster.advertised_client_url(index)).await.map(drop)?,
+                    Step::Wait | Step::GiveUp => {}
                 }
                 Ok(step)
             };
-            match taken.await {
-                Ok(Step::Nothing | Step::Promote(_)) => break,
-                Ok(Step::GiveUp) => return Err(removed(name)),
-                Err(error) if started.elapsed() >= limit => return Err(error),
-                Ok(Step::Announce) | Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    }
-    Ok(())
-}
-
-fn removed(name: &str) -> Error {
-    Error::new(format!("the cluster's store has no member {name} any more: it was removed while this machine was away"))
-        .hint("to have the machine back, remove what it has (keelson down --purge), and join again with a new token")
-}
-
-/// Tells the other members where those of this machine are, if they know another place: the first server's were on loopback as long
-/// as it was alone, and a machine's address may have changed.
-async fn tell_places(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
-    let access = Access::new(layout, Endpoints::default())?;
-    let started = Instant::now();
-    for (index, name) in (0..).zip(cluster.member_names()) {
-        let (url, place) = (cluster.peer_url(index), cluster.advertised_client_url(index));
-        loop {
-            let told = async {
-                access.status(&place).await?;
-                let members = access.members_now().await?;
-                let elsewhere = |member: &&Member| member.name == name && member.peer_ur_ls != [url.as_str()];
-                let Some(id) = members.iter().find(elsewhere).map(|member| member.id) else { return Ok(()) };
-                let mut client = ClusterClient::new(access.any().await?);
-                let updated = client.member_update(MemberUpdateRequest { id, peer_ur_ls: vec![url.clone()] }).await;
-                updated.map(drop).map_err(|status| refused("tell the members a new address", &status))
+            let why = match tokio::time::timeout(limit, taken).await {
+                Ok(Ok(Step::Nothing)) => break,
+                Ok(Ok(Step::GiveUp)) if cluster.members == 1 => return Err(Mark::Removed.refusal()),
+                Ok(Ok(Step::GiveUp)) => {
+                    return Err(Error::new(format!("the store's member {name} was removed"))
+                        .hint(format!("to have it back, empty {}", layout.store(name).display())));
+                }
+                Ok(Err(error)) => error,
+                Ok(Ok(_)) | Err(_) => Error::new(format!("the store's member {name} does not take part"))
+                    .hint(format!("look into {}", layout.log(&format!("raftstore-{name}")).display())),
             };
-            match told.await {
-                Ok(()) => break,
-                Err(error) if started.elapsed() >= limit => return Err(error),
-                Err(_) => tokio::time::sleep(PAUSE).await,
+            if started.elapsed() >= limit {
+                return Err(why);
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
     Ok(())
@@ -134,17 +119,20 @@ mod tests {
 
     #[test]
     fn a_member_is_announced_promoted_and_not_taken_back_by_itself() {
-        let member =
-            |url: &str, is_learner| Member { id: 7, peer_ur_ls: vec![url.to_owned()], is_learner, ..Member::default() };
+        let member = |url: &str, is_learner| {
+            let urls = vec![url.to_owned()];
+            Member { id: 7, peer_ur_ls: urls.clone(), client_ur_ls: urls, is_learner, ..Member::default() }
+        };
         let table = [
-            (vec![member("a", false)], false, Step::Announce),
-            (vec![member("a", false), member("b", true)], false, Step::Promote(7)),
-            (vec![member("b", true)], true, Step::Promote(7)),
-            (vec![member("b", false)], true, Step::Nothing),
-            (vec![member("a", false)], true, Step::GiveUp),
+            (member("a", false), None, Step::Announce),
+            (member("b", true), None, Step::Promote(7)),
+            (member("b", true), Some(7), Step::Promote(7)),
+            (member("b", false), Some(7), Step::Nothing),
+            (member("a", false), Some(7), Step::Move(7)),
+            (member("b", false), Some(8), Step::GiveUp),
         ];
-        for (members, has_data, expected) in table {
-            assert_eq!(next(&members, "b", has_data), expected, "{members:?} {has_data}");
+        for (member, id, expected) in table {
+            assert_eq!(next(std::slice::from_ref(&member), "b", id), expected, "{member:?} {id:?}");
         }
     }
 

@@ -13,8 +13,8 @@ use super::{NAME, Record};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::firewall;
-use crate::join;
 use crate::layout::Layout;
+use crate::lookout;
 use crate::plan::{self, ProcessSpec, Stage};
 use crate::{backup, certs, images};
 
@@ -36,7 +36,7 @@ pub async fn end_if_outdated(layout: &Layout, process: &ProcessSpec) {
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     end(layout).await;
-    for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.stage == Stage::Agent) {
+    for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
         if let Some((child, _)) = Child::adopt(layout, process) {
             child.stop(GRACE).await;
         }
@@ -57,7 +57,12 @@ pub async fn stop(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Re
 }
 
 /// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
-pub async fn run(layout: Layout, facts: plan::Facts) -> Result<()> {
+/// `door` lets other machines join.
+pub async fn run<Door: Future<Output = ()> + Send + 'static>(
+    layout: Layout,
+    facts: plan::Facts,
+    door: fn(Layout, Cluster, plan::Facts) -> Door,
+) -> Result<()> {
     let Some(_lock) = lock(&layout)? else {
         return Err(Error::new("a supervisor runs for this cluster already"));
     };
@@ -76,12 +81,13 @@ pub async fn run(layout: Layout, facts: plan::Facts) -> Result<()> {
             .into_iter()
             .map(|spec| (spec.stage, tokio::spawn(keep(layout.clone(), spec, stages.clone()))))
             .collect();
-        let door = tokio::spawn(join::serve(layout.clone(), cluster.clone(), facts.clone()));
+        let door = tokio::spawn(door(layout.clone(), cluster.clone(), facts.clone()));
         let stop = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
             () = certs::keep(&layout, &cluster) => false,
             _ = reload.recv() => false,
+            () = lookout::keep(&layout, &cluster) => false,
             () = firewall::keep(&cluster) => false,
         };
         door.abort();

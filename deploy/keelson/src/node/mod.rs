@@ -1,0 +1,154 @@
+//! `keelson node remove`: a machine leaves the cluster, whether it still runs or is lost.
+//!
+//! All that speaks against it is said before anything changes. The Node goes last, so a removal that was cut short can be typed again.
+
+mod drain;
+mod quorum;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use k8s_openapi::api::core::v1::Node;
+use keelson_client::{Client, DeleteOptions, Patch};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result, in_time};
+use crate::layout::Layout;
+use crate::progress::Progress;
+use crate::standing::REMOVED;
+use crate::store::{self, Access, Report};
+use crate::{api, machine};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const REACH: Duration = Duration::from_secs(3);
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Subcommand)]
+pub enum Action {
+    /// Drain a node, stop its machine, and delete its member of the store and its Node. Type it on a server that stays
+    Remove(Removal),
+}
+
+#[derive(Args)]
+pub struct Removal {
+    /// As `kubectl get nodes` shows it
+    name: String,
+    /// Give up pods that no controller would make anew, and volumes on the node; ignore disruption budgets
+    #[arg(long)]
+    force: bool,
+    /// How long pods may take to leave
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u32,
+}
+
+pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()> {
+    machine::need_root()?;
+    let (cluster, name) = (Cluster::demand(layout)?, &removal.name);
+    if !cluster.is_server() {
+        return Err(Error::new("this machine is a worker").hint("type the command on a server"));
+    }
+    let access = Access::new(layout, store::Endpoints::default())?;
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        access.reports().await.into_iter().partition(|report| is_of(report, name));
+    quorum::judge(name, &leaving, &staying)?;
+    if cluster.node_names().contains(name) {
+        return Err(Error::new(format!("{name} is on this machine")).hint("type the command on a server that stays"));
+    }
+    let client = api::client(layout)?;
+    let node = in_time("read the node", PATIENCE, client.all::<Node>().find(name)).await?;
+    if node.is_none() && leaving.is_empty() {
+        return Err(
+            Error::new(format!("the cluster has no node {name}")).hint("`keelson status` shows those that it has")
+        );
+    }
+    if !removal.force {
+        drain::refuse_losses(&client, name).await?;
+    }
+    let voters = staying.iter().filter(|report| !report.member.is_learner).count();
+    if let Some(advice) = store::advice(voters).filter(|_| !leaving.is_empty()) {
+        println!("Without {name}: {advice}");
+    }
+    let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(agent_door);
+    let runs = is_open(agent).await;
+    if !runs {
+        println!("{name} does not answer, so its pods are deleted without waiting for their end.");
+    }
+
+    let mut progress = Progress::new(if leaving.is_empty() { 2 } else { 3 });
+    let drained = async {
+        change(&client, name, json!({ "spec": { "unschedulable": true } })).await?;
+        if runs { drain::drain(&client, name, removal.force, removal.timeout).await } else { Ok(()) }
+    };
+    progress.step("Draining the node", drained).await?;
+    if !leaving.is_empty() {
+        progress.step("Removing its member of the store", remove_members(&access, name)).await?;
+    }
+    progress.step("Deleting the node", delete(&client, name, agent.filter(|_| runs))).await?;
+    println!("\n{name} has left the cluster. If the machine still exists, type there: sudo keelson down --purge");
+    Ok(())
+}
+
+/// A machine that joined has a member of its own name. The first machine is `node-1`, with `member-1` and so on.
+fn is_of(report: &Report, node: &str) -> bool {
+    report.member.name == node || (node == "node-1" && crate::cluster::is_founders_name(&report.member.name))
+}
+
+fn agent_door(node: &Node) -> Option<SocketAddr> {
+    let port = node.status.as_ref()?.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
+    Some(SocketAddr::new(api::address(node)?, u16::try_from(port).ok()?))
+}
+
+async fn is_open(door: Option<SocketAddr>) -> bool {
+    let Some(door) = door else { return false };
+    matches!(timeout(REACH, TcpStream::connect(door)).await, Ok(Ok(_)))
+}
+
+async fn change(client: &Client, name: &str, patch: Value) -> Result<()> {
+    drain::unless_gone("change the node", client.all::<Node>().patch(name, &Patch::Merge(patch)).await.map(drop))
+}
+
+async fn remove_members(access: &Access, name: &str) -> Result<()> {
+    // Anew: a drain takes minutes.
+    let (mut leaving, staying): (Vec<_>, Vec<_>) =
+        access.reports().await.into_iter().partition(|report| is_of(report, name));
+    quorum::judge(name, &leaving, &staying)?;
+    let heir = staying.iter().find(|report| report.status.is_ok() && !report.member.is_learner);
+    if let Some(heir) = heir.filter(|_| leaving.iter().any(Report::leads)) {
+        // That spares the others an election, which they hold if it fails.
+        let _ = store::move_leader(access, &heir.member.name).await;
+    }
+    leaving.sort_by_key(|report| report.status.is_ok());
+    for report in leaving {
+        let started = std::time::Instant::now();
+        // During an election a change is refused, or its answer is lost.
+        while let Err(error) = in_time("change the store", PATIENCE, store::remove(access, report.member.id)).await {
+            if access.members_now().await.is_ok_and(|all| all.iter().all(|member| member.id != report.member.id)) {
+                break;
+            }
+            if started.elapsed() > PATIENCE {
+                return Err(error);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+/// An agent that runs would register its node again, so its machine is told to stop first.
+async fn delete(client: &Client, name: &str, agent: Option<SocketAddr>) -> Result<()> {
+    change(client, name, json!({ "metadata": { "annotations": { REMOVED: "true" } } })).await?;
+    let stopped = async {
+        while is_open(agent).await {
+            sleep(PAUSE).await;
+        }
+    };
+    timeout(2 * PATIENCE, stopped).await.map_err(|_| {
+        Error::new(format!("{name} does not stop")).hint("type `keelson down --purge` there, and this command again")
+    })?;
+    drain::delete_all(client, name).await?;
+    drain::unless_gone("delete the node", client.all::<Node>().delete(name, &DeleteOptions::default()).await)
+}

@@ -1,0 +1,68 @@
+//! Whether the store lives through the removal of a machine's members.
+
+use crate::error::{Error, Result};
+use crate::store::Report;
+
+pub fn judge(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
+    let votes = |report: &&Report| !report.member.is_learner;
+    let after: Vec<&Report> = staying.iter().filter(votes).collect();
+    let now: Vec<&Report> = staying.iter().chain(leaving).filter(votes).collect();
+    if after.is_empty() {
+        return Err(Error::new(format!("{node} has the last voter of the store: the cluster would end with it"))
+            .hint("let another server join first; or end the cluster with `keelson down --purge`"));
+    }
+    if let Some(silent) = without_quorum(&now) {
+        return Err(Error::new(format!(
+            "the store has lost its quorum and can change nothing: no answer from {silent}"
+        ))
+        .hint("start the servers that are away; if they are lost for good, see `keelson store recover --help`"));
+    }
+    match without_quorum(&after) {
+        Some(silent) => {
+            Err(Error::new(format!("without {node} the store would lose its quorum: no answer from {silent}"))
+                .hint("first start or remove the servers that are away"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Those that do not answer, if the others are no majority.
+fn without_quorum(voters: &[&Report]) -> Option<String> {
+    let silent = voters.iter().filter(|report| report.status.is_err());
+    let silent: Vec<String> = silent.map(|report| format!("{} ({})", report.member.name, report.url())).collect();
+    (2 * silent.len() >= voters.len()).then(|| silent.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use keelson_wire::etcdserverpb::{Member, StatusResponse};
+
+    use super::*;
+
+    /// `+` answers, `-` does not, `l` is a learner.
+    fn reports(signs: &str) -> Vec<Report> {
+        let report = |sign| Report {
+            member: Member { is_learner: sign == 'l', ..Member::default() },
+            status: if sign == '-' { Err(Error::new("silent")) } else { Ok(StatusResponse::default()) },
+        };
+        signs.chars().map(report).collect()
+    }
+
+    #[test]
+    fn no_removal_costs_the_quorum() {
+        let table = [
+            ("+", "++", "safe"),
+            ("-", "++", "safe"),
+            ("+", "+", "safe"),
+            ("", "++-", "safe"),
+            ("+", "l", "last voter"),
+            ("+", "+-l", "would lose"),
+            ("-", "+", "has lost"),
+        ];
+        for (leaving, staying, expected) in table {
+            let verdict = judge("blue", &reports(leaving), &reports(staying));
+            let said = verdict.map_or_else(|error| error.to_string(), |()| "safe".to_owned());
+            assert!(said.contains(expected), "{leaving} of {staying}: {said}");
+        }
+    }
+}

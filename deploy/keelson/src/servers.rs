@@ -1,0 +1,47 @@
+//! The cluster's other servers, as this machine last heard of them. With them it finds the cluster again after a restart, even if
+//! the one that it joined through is long gone.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Cluster, Network, Ports};
+use crate::error::Result;
+use crate::layout::Layout;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Server {
+    pub address: IpAddr,
+    pub slot: u8,
+}
+
+impl Server {
+    /// By the REST door of its API server. None: `keelson` gives no server that port.
+    pub fn at(door: SocketAddr) -> Option<Server> {
+        (0..=u8::MAX).map(|slot| Server { address: door.ip(), slot }).find(|server| server.ports().api == door.port())
+    }
+
+    /// This machine, if it is a server.
+    pub fn own(cluster: &Cluster) -> Option<Server> {
+        let address = cluster.advertise_address.or(cluster.address).filter(|_| cluster.is_server())?;
+        Some(Server { address, slot: cluster.slot })
+    }
+
+    pub fn ports(&self) -> Ports {
+        Cluster::new(self.slot, Network::Host, 1, 1, PathBuf::new()).ports()
+    }
+}
+
+fn file(layout: &Layout) -> PathBuf {
+    layout.configuration().join("servers.json")
+}
+
+/// None if the file is missing or damaged: the supervisor writes it anew.
+pub fn known(layout: &Layout) -> Vec<Server> {
+    std::fs::read(file(layout)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+}
+
+pub fn remember(layout: &Layout, servers: &[Server]) -> Result<()> {
+    crate::files::write(&file(layout), &serde_json::to_vec(servers).expect("servers are always JSON"), 0o644)
+}
