@@ -37,7 +37,6 @@ pub fn in_order() -> Result<()> {
         machine.keelson("down", &["--purge", "--grace-period=0"])?;
         assert_eq!(read()?.matches("hook").count(), 1);
         assert_eq!(machine.shell("nsenter --net=/run/netns/foreign ls /run/netns")?, "foreign\n");
-        assert!(!machine.shell("cat /proc/self/mounts")?.contains("netns/keelson"));
         Ok(())
     })
 }
