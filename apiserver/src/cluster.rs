@@ -201,7 +201,7 @@ impl Cluster {
         self.0.clone().call(request).await
     }
 
-    /// Lets the admission plugins see a body that is not stored, or a connection, whose body is null. Answers warnings.
+    /// Lets the admission plugins see a body that is not stored, or the options of a connection. Answers warnings.
     pub async fn admit(&self, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
         self.0.clone().admit(request, body).await
     }

@@ -3,6 +3,7 @@
 use std::{
     net::{IpAddr, Ipv4Addr},
     path::PathBuf,
+    time::Duration,
 };
 
 use clap::{ArgAction, Parser};
@@ -82,6 +83,18 @@ pub struct Options {
     /// Audiences of tokens for this API; by default the issuer
     #[arg(long, value_delimiter = ',')]
     pub api_audiences: Vec<String>,
+
+    /// CA that signs approved CertificateSigningRequests; without one they are left to other signers
+    #[arg(long, value_name = "FILE", requires = "cluster_signing_key_file")]
+    pub cluster_signing_cert_file: Option<PathBuf>,
+
+    /// Key of that CA
+    #[arg(long, value_name = "FILE", requires = "cluster_signing_cert_file")]
+    pub cluster_signing_key_file: Option<PathBuf>,
+
+    /// The longest time for which such a certificate holds
+    #[arg(long, default_value = "8760h", value_parser = keelson_objects::durations::parse)]
+    pub cluster_signing_duration: Duration,
 
     /// Range of Service cluster IPs
     #[arg(long, default_value = "10.96.0.0/16")]

@@ -19,4 +19,14 @@ pub struct Options {
     pub grace_period_seconds: Option<i64>,
     pub propagation_policy: Option<String>,
     pub orphan_dependents: Option<bool>,
+    /// The caller is one of the cluster's components, which continue the trace that an object carries.
+    pub with_trace: bool,
+}
+
+impl Options {
+    /// A DELETE that has a body says there how it is meant.
+    pub(crate) fn forget_delete_options(&mut self) {
+        (self.grace_period_seconds, self.propagation_policy, self.orphan_dependents) = (None, None, None);
+        self.dry_run = false;
+    }
 }

@@ -14,6 +14,7 @@ use crate::{
     basics, bootstrap,
     cache::{self, Cache},
     cluster::Ground,
+    credentials,
     custom::Custom,
     doors, kinds,
     metrics::Metrics,
@@ -118,6 +119,7 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
         () = bootstrap::keep(&pipeline, || objects_check.set_ok()) => {}
         () = crate::fellows::keep(&pipeline) => {}
         () = basics::keep(&cluster) => {}
+        () = credentials::keep(&cluster, &options) => {}
         () = repair::keep(&cluster) => {}
         () = aggregation::keep(&cluster) => {}
         () = roles::keep(&cluster, || roles_check.set_ok()) => {}

@@ -1,5 +1,6 @@
 //! What is measured, group by group.
 
+mod access;
 mod api;
 mod custom;
 mod network;
@@ -68,6 +69,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     // These leave much behind, so they run only if named.
     for group in only {
         match group.as_str() {
+            "access" => access::measure(&server, &mut table).await?,
             "rules" => custom::rules(&server, seconds, &mut table).await?,
             "objects" => custom::objects(cluster, &server, seconds, &mut table).await?,
             "definitions" => custom::definitions(cluster, &server, seconds, &mut table).await?,

@@ -3,6 +3,9 @@
 //! Each is a small rule about one thing; what they share of the cluster they read from the watch cache.
 
 mod asked;
+mod certificate_approval;
+mod certificate_signing;
+mod certificate_subject_restriction;
 mod default_storage_class;
 mod default_toleration_seconds;
 mod limit_ranger;

@@ -5,6 +5,7 @@
 //! does not hold does it ask the store.
 
 mod issuer;
+mod legacy;
 mod service_account;
 mod token_file;
 
@@ -13,6 +14,7 @@ use std::{collections::HashMap, path::PathBuf, sync::Arc};
 use keelson_process::identity::Identity;
 
 pub use issuer::Issuer;
+pub use legacy::LegacyClaims;
 pub use service_account::Verifier;
 
 pub use crate::user::User;

@@ -22,7 +22,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::{Error, User};
+use super::{
+    Error, User,
+    legacy::{self, LegacyClaims},
+};
 use crate::{cache::Cache, registry::Registry, storage::Store};
 
 /// Verified tokens that are remembered.
@@ -58,6 +61,9 @@ struct Claims {
     exp: u64,
     #[serde(rename = "kubernetes.io")]
     private: Private,
+    /// The Secret in which a legacy token lives.
+    #[serde(skip)]
+    home: Option<String>,
 }
 
 /// One may stand alone (RFC 7519, section 4.1.3).
@@ -165,10 +171,12 @@ impl Verifier {
     ) -> Option<Arc<Verified>> {
         let verified = self.verified(token)?;
         let private = &verified.claims.private;
+        let is_held = |secret: &String| legacy::is_held(token, &private.namespace, secret, registry, cache);
+        let stands =
+            || bound_objects_exist(private, registry, cache) && verified.claims.home.as_ref().is_none_or(is_held);
         let valid = verified.claims.exp > now()
             && audiences.iter().any(|audience| verified.claims.aud.contains(audience))
-            && (bound_objects_exist(private, registry, cache)
-                || (cache.caught_up(store).await.is_ok() && bound_objects_exist(private, registry, cache)));
+            && (stands() || (cache.caught_up(store).await.is_ok() && stands()));
         valid.then_some(verified)
     }
 
@@ -197,8 +205,8 @@ impl Verifier {
             // Who asks may be another audience each time.
             validation.validate_aud = false;
             validation.validate_nbf = true;
-            let Ok(data) = jsonwebtoken::decode::<Claims>(token, &key.key, &validation) else { continue };
-            let claims = data.claims;
+            let bound = jsonwebtoken::decode::<Claims>(token, &key.key, &validation).ok().map(|data| data.claims);
+            let Some(claims) = bound.or_else(|| self.legacy(token, key, validation)) else { continue };
             let private = &claims.private;
             if claims.sub != format!("{PREFIX}{}:{}", private.namespace, private.serviceaccount.name) {
                 return None;
@@ -206,6 +214,22 @@ impl Verifier {
             return Some(Verified { user: Arc::new(user_of(&claims)), claims });
         }
         None
+    }
+
+    /// What a legacy token says, in today's words.
+    fn legacy(&self, token: &str, key: &Key, mut validation: Validation) -> Option<Claims> {
+        validation.set_issuer(&[legacy::ISSUER]);
+        validation.set_required_spec_claims(&["iss"]);
+        let said = jsonwebtoken::decode::<LegacyClaims>(token, &key.key, &validation).ok()?.claims;
+        let serviceaccount = Reference { name: said.account, uid: said.account_uid };
+        Some(Claims {
+            sub: said.sub,
+            aud: Audiences::Several(self.audiences.clone()),
+            jti: None,
+            exp: u64::MAX,
+            private: Private { namespace: said.namespace, serviceaccount, pod: None, secret: None, node: None },
+            home: Some(said.secret),
+        })
     }
 }
 
@@ -241,6 +265,8 @@ fn bound_objects_exist(private: &Private, registry: &Registry, cache: &Cache) ->
     exists("serviceaccounts", &private.serviceaccount)
         && private.pod.as_ref().is_none_or(|pod| exists("pods", pod))
         && private.secret.as_ref().is_none_or(|secret| exists("secrets", secret))
+        // A pod's token only tells of its node.
+        && private.node.as_ref().is_none_or(|node| private.pod.is_some() || exists("nodes", node))
 }
 
 fn now() -> u64 {

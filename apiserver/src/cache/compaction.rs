@@ -1,7 +1,10 @@
 //! History is kept for a while and then given up: every interval, the store is compacted to where it was one
 //! interval ago. Several API servers may do so side by side; the first one's request counts.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use keelson_wire::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 
@@ -15,6 +18,7 @@ pub async fn run(store: Store, cache: Arc<Cache>, interval: Duration) {
         tokio::time::sleep(interval).await;
         let now = cache.revision();
         if before > 0 && before < now {
+            cache.compacted.store(before, Ordering::Relaxed);
             match compact(&store, before).await {
                 Ok(()) => tracing::debug!(revision = before, "the store is compacted"),
                 Err(error) if error.is_compacted() => {}

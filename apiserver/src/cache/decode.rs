@@ -12,7 +12,7 @@ use serde::{
 };
 use serde_json::{Map, Value, value::RawValue};
 
-use super::{Entry, entry::Foreign};
+use super::{Entry, entry::Foreign, trace};
 use crate::registry::Kind;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -116,13 +116,23 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
     // The raw value borrows from `stored`, so its place there is where to splice, behind the brace.
     let brace = raw.as_ptr() as usize - stored.as_ptr() as usize + 1;
     let (json, version_at) = splice(stored, brace, revision);
+    let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
     let fields = if kind.selectable_fields.is_empty() {
         Box::default()
     } else {
         let object: Value = serde_json::from_slice(stored)?;
         kind.selectable_fields.iter().map(|field| field.read(&object).into_boxed_str()).collect()
     };
-    Ok(Entry { key: key.into(), revision, json, version_at, labels: metadata.labels.into(), fields, foreign: None })
+    Ok(Entry {
+        key: key.into(),
+        revision,
+        json,
+        version_at,
+        trace,
+        labels: metadata.labels.into(),
+        fields,
+        foreign: None,
+    })
 }
 
 /// Puts `"resourceVersion":"<revision>"` behind the brace that opens metadata.

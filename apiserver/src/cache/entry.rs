@@ -19,6 +19,7 @@ pub struct Entry {
     pub(super) json: Bytes,
     /// Where the digits of the resourceVersion lie in `json`.
     pub(super) version_at: (u32, u32),
+    pub(super) trace: Option<Box<Cut>>,
     pub(super) labels: Box<[(Box<str>, Box<str>)]>,
     /// Values of the kind's selectable fields, in the kind's order.
     pub(super) fields: Box<[Box<str>]>,
@@ -33,6 +34,13 @@ pub(super) struct Foreign {
     pub converted: OnceLock<Arc<Entry>>,
     /// Held by who has it converted.
     pub turn: tokio::sync::Mutex<()>,
+}
+
+/// What was cut out of an object's JSON, and where.
+#[derive(Debug)]
+pub(super) struct Cut {
+    pub at: usize,
+    pub text: String,
 }
 
 impl Entry {

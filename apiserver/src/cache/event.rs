@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
 
 use super::Entry;
 
@@ -34,11 +35,26 @@ pub struct Event {
     /// The last state under the revision of the change.
     deleted: OnceLock<Bytes>,
     chunks: [OnceLock<Bytes>; 3],
+    views: Mutex<Vec<View>>,
+}
+
+#[derive(Debug)]
+struct View {
+    key: (Change, u8),
+    made_at: i64,
+    bytes: Bytes,
 }
 
 impl Event {
     pub fn new(revision: i64, current: Option<Arc<Entry>>, previous: Option<Arc<Entry>>) -> Event {
-        Event { revision, current, previous, deleted: OnceLock::new(), chunks: Default::default() }
+        Event {
+            revision,
+            current,
+            previous,
+            deleted: OnceLock::new(),
+            chunks: Default::default(),
+            views: Mutex::default(),
+        }
     }
 
     /// What to show to a watcher whose selection holds for the previous and the current state as said.
@@ -73,6 +89,19 @@ impl Event {
     /// The same as a chunk of an HTTP/1.1 message (RFC 9112, section 7.1).
     pub fn chunk(&self, change: Change) -> Bytes {
         self.chunks[change as usize].get_or_init(|| chunk(&frame(change.name(), &self.object(change)))).clone()
+    }
+
+    /// The change in another form than plain JSON, made by the first watcher that wants it. `form` numbers the forms; one that
+    /// tells ages is made again when `now` is another.
+    pub fn view(&self, change: Change, form: u8, now: i64, make: impl FnOnce() -> Bytes) -> Bytes {
+        let (key, mut views) = ((change, form), self.views.lock());
+        if let Some(view) = views.iter().find(|view| view.key == key && view.made_at == now) {
+            return view.bytes.clone();
+        }
+        let bytes = make();
+        views.retain(|view| view.key != key);
+        views.push(View { key, made_at: now, bytes: bytes.clone() });
+        bytes
     }
 
     /// What the ring accounts for this event: what nothing else keeps alive.

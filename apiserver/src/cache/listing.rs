@@ -1,6 +1,6 @@
 //! Lists: which snapshot answers, which entries are in the page, and what the page says about itself.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use keelson_objects::status::StatusError;
 
@@ -155,6 +155,10 @@ impl Cache {
 
     /// The state at an exact revision: the present one, a kept one, or the store's history.
     async fn exact(&self, store: &Store, kind: &Arc<Kind>, revision: i64) -> Result<Arc<Snapshot>, Error> {
+        // A token expires with the store's history, whichever server is asked and whatever that still holds.
+        if revision < self.compacted.load(Ordering::Relaxed) {
+            return historic(store, kind, revision).await.map(Arc::new);
+        }
         let (present, present_revision) = self.newest(kind);
         if present_revision == revision || present.revision <= revision && revision <= present_revision {
             return Ok(present);

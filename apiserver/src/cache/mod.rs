@@ -30,10 +30,14 @@ mod read_index;
 mod selection;
 mod snapshot;
 mod token;
+mod trace;
 mod translated;
 mod watch;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicI64},
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use keelson_objects::status::StatusError;
@@ -49,6 +53,7 @@ pub use listeners::{Listener, Listening};
 pub use listing::Listing;
 pub use selection::Selection;
 pub use snapshot::Snapshot;
+pub use trace::without_trace;
 pub use watch::{Step, Timer, WatchItem, WatchStream};
 
 use crate::{
@@ -71,6 +76,8 @@ pub struct Cache {
     revision: channel::Sender<i64>,
     /// Held by whoever makes changes visible.
     feed: Mutex<Feed>,
+    /// The store has given up what was before this revision, as far as this server knows.
+    compacted: AtomicI64,
     own_writes: OwnWrites,
     read_index: ReadIndex,
     /// Places for watches.
@@ -117,6 +124,7 @@ impl Cache {
             places: ArcSwap::from_pointee(places),
             revision,
             feed: Mutex::default(),
+            compacted: AtomicI64::new(0),
             own_writes: OwnWrites::default(),
             read_index,
             watches,
@@ -134,11 +142,11 @@ impl Cache {
     }
 
     pub fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Entry>> {
-        self.of(kind).current().get(&kind.relative_key(namespace, name))
+        self.snapshot(kind).get(&kind.relative_key(namespace, name))
     }
 
     pub fn snapshot(&self, kind: &Kind) -> Arc<Snapshot> {
-        self.of(kind).current()
+        self.places.load().of(kind).expect("a kind is there for as long as somebody has it").current()
     }
 
     /// Changes whenever an object of the kind has.

@@ -205,7 +205,7 @@ impl Cache {
             let snapshot = self.snapshot(kind);
             let revision = revision.max(snapshot.revision);
             stream.after = revision;
-            let end_bookmark = options.send_initial_events == Some(true) && options.allow_watch_bookmarks;
+            let end_bookmark = options.allow_watch_bookmarks;
             stream.initial = Some(Initial { snapshot, revision, at: None, end_bookmark });
         } else if asked == 0 {
             // sendInitialEvents=false without a version: from now on.

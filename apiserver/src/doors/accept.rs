@@ -50,6 +50,12 @@ pub(super) fn negotiate(accept: &str) -> Result<Accepted, StatusError> {
     clauses.iter().find_map(|(_, clause)| accepted(clause)).ok_or_else(|| StatusError::not_acceptable(OFFERED))
 }
 
+/// The same for a kind of which there are no tables.
+pub(super) fn without_tables(accept: &str) -> Result<Accepted, StatusError> {
+    let others: Vec<&str> = accept.split(',').filter(|clause| !clause.contains("as=Table")).collect();
+    if others.is_empty() { Err(StatusError::not_acceptable(OFFERED)) } else { negotiate(&others.join(",")) }
+}
+
 fn quality(clause: &str) -> f32 {
     let weight = parameters(clause).find(|(name, _)| *name == "q").and_then(|(_, value)| value.parse().ok());
     weight.unwrap_or(1.0)

@@ -3,6 +3,8 @@
 //! The HTTP server looks at requests, timers and buffers each time it has something to write, which for an event of a watch
 //! is more work than all the rest. An answer that goes on for hours may write its chunks itself, by a [`Line`], while the
 //! server has nothing to write: bytes of the two never mix.
+//!
+//! The server hands over what follows a request only for a WebSocket. For SPDY a line takes the reading side from it.
 
 use std::{
     cell::{Cell, RefCell},
@@ -12,9 +14,14 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
-use actix_web::{HttpRequest, http::Version, rt::net::TcpStream};
+use actix_web::{FromRequest, HttpRequest, dev, error::PayloadError, http::Version, rt::net::TcpStream, web};
 use bytes::{Buf, Bytes};
+use futures::{StreamExt, TryStreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::io::ReaderStream;
+
+/// What is read at once of a connection that was taken over.
+const READ: usize = 32 * 1024;
 
 pub type TlsStream = actix_tls::accept::rustls_0_23::TlsStream<TcpStream>;
 
@@ -30,11 +37,58 @@ struct Shared<Stream> {
     is_clear: Cell<bool>,
     /// What the stream had no room for when a line wrote it. It goes before anything else.
     rest: RefCell<Bytes>,
+    /// The HTTP server reads nothing.
+    is_taken: Cell<bool>,
+    /// The HTTP server, if it has wanted to since.
+    waiting: Cell<Option<Waker>>,
+    /// Who reads in its place, and must hear of the connection's end.
+    reader: Cell<Option<Waker>>,
+}
+
+/// The reading side of a connection. It goes back to the HTTP server only if nobody has used it: the upgrade was refused.
+struct Input {
+    line: Line,
+    is_used: bool,
+}
+
+impl AsyncRead for Input {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.is_used = true;
+        let Some(shared) = self.line.0.upgrade() else { return Poll::Ready(Ok(())) };
+        shared.reader.set(Some(context.waker().clone()));
+        Pin::new(&mut *shared.stream.borrow_mut()).poll_read(context, buffer)
+    }
+}
+
+impl Drop for Input {
+    fn drop(&mut self) {
+        if let Some(shared) = self.line.0.upgrade().filter(|_| !self.is_used) {
+            shared.is_taken.set(false);
+            shared.waiting.take().into_iter().for_each(Waker::wake);
+        }
+    }
+}
+
+impl<Stream> Drop for Shared<Stream> {
+    fn drop(&mut self) {
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
 }
 
 impl<Stream: AsyncWrite + Unpin> Connection<Stream> {
     pub fn new(stream: Stream) -> Self {
-        Self(Rc::new(Shared { stream: RefCell::new(stream), is_clear: Cell::new(true), rest: RefCell::default() }))
+        Self(Rc::new(Shared {
+            stream: RefCell::new(stream),
+            is_clear: Cell::new(true),
+            rest: RefCell::default(),
+            is_taken: Cell::new(false),
+            waiting: Cell::new(None),
+            reader: Cell::new(None),
+        }))
     }
 
     pub fn line(&self) -> Line<Stream> {
@@ -52,6 +106,16 @@ impl Line {
     pub fn of(request: &HttpRequest) -> Option<Self> {
         let line = request.conn_data::<Self>().filter(|_| request.version() == Version::HTTP_11)?;
         Some(Self(line.0.clone()))
+    }
+
+    /// All that the client sends from now on, as the body of its request.
+    pub fn take_input(self, request: &HttpRequest) -> actix_web::Result<web::Payload> {
+        if let Some(shared) = self.0.upgrade() {
+            shared.is_taken.set(true);
+        }
+        let input = ReaderStream::with_capacity(Input { line: self, is_used: false }, READ);
+        let payload = input.map_err(PayloadError::Io).boxed_local();
+        web::Payload::from_request(request, &mut dev::Payload::Stream { payload }).into_inner()
     }
 }
 
@@ -99,6 +163,10 @@ impl<Stream: AsyncWrite + Unpin> Shared<Stream> {
 
 impl<Stream: AsyncRead + Unpin> AsyncRead for Connection<Stream> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.0.is_taken.get() {
+            self.0.waiting.set(Some(context.waker().clone()));
+            return Poll::Pending;
+        }
         Pin::new(&mut *self.0.stream.borrow_mut()).poll_read(context, buffer)
     }
 }

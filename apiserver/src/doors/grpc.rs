@@ -159,6 +159,7 @@ impl Door {
             field_manager: wire.field_manager,
             force: wire.force,
             field_validation: wire.field_validation,
+            with_trace: true,
             ..Options::default()
         };
         Ok(Request {
@@ -239,7 +240,10 @@ impl Api for Door {
             Ok(answer) => {
                 let body = match answer.content {
                     Content::Object(json) => json,
-                    Content::List(listing) => body::whole_list(&listing),
+                    Content::List(mut listing) => {
+                        listing.entries.iter_mut().for_each(|entry| *entry = entry.traced());
+                        body::whole_list(&listing)
+                    }
                     Content::Watch(_) => Bytes::new(),
                 };
                 CallResponse { code: i32::from(answer.code), body, warnings: answer.warnings }
@@ -301,7 +305,7 @@ fn event(item: &WatchItem) -> WatchEvent {
         "BOOKMARK" => watch_event::Type::Bookmark,
         _ => watch_event::Type::Error,
     };
-    WatchEvent { r#type: kind.into(), object: item.object() }
+    WatchEvent { r#type: kind.into(), object: item.traced_object() }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod connection;
 mod discovery;
 mod encode;
 pub mod grpc;
+mod health;
 mod impersonation;
 mod openapi;
 mod openid;

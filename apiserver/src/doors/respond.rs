@@ -20,6 +20,7 @@ use crate::{
     pipeline::{Answer, Content},
     presence::Client,
     registry::{IncludeObject, Kind},
+    streams::websocket,
 };
 
 /// Upstream compresses answers from this size on.
@@ -52,7 +53,7 @@ pub(super) fn answer(
     answer: Answer,
     mut form: Form,
     request: &HttpRequest,
-    body: Option<Payload>,
+    mut body: Option<Payload>,
 ) -> HttpResponse {
     // Custom objects have no protobuf form, and clients that prefer it read JSON too.
     if kind.form.is_some() && form.accepted.encoding == Encoding::Protobuf && form.accepted.view == View::Plain {
@@ -73,6 +74,10 @@ pub(super) fn answer(
             .and_then(|list| encode::value_document(&list, form.accepted.encoding, form.pretty))
             .map(|bytes| send(&mut builder, bytes, form)),
         Content::Watch(watch) => {
+            if let Some(body) = body.take_if(|_| websocket::is_wanted(request)) {
+                let upgraded = watching::over_websocket(watch, form.accepted, form.include, request, body);
+                return upgraded.unwrap_or_else(|failure| error(&failure, form));
+            }
             let media_type = match form.accepted.encoding {
                 Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
                 _ => "application/json",

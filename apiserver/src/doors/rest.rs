@@ -22,9 +22,9 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::{
     accept, aggregated, body,
-    connection::{Connection, TlsStream},
+    connection::{Connection, Line, TlsStream},
     discovery::{Discovery, header_text},
-    impersonation, openapi, openid, path, query,
+    health, impersonation, openapi, openid, path, query,
     respond::{self, Form},
     views,
 };
@@ -34,7 +34,7 @@ use crate::{
     cluster::Cluster,
     pipeline::{Body, Pipeline, Request},
     registry::{Action, Derived, Verb},
-    streams::websocket,
+    streams::{self, websocket},
 };
 
 /// As TLS names it (RFC 9113, section 3.2).
@@ -237,24 +237,32 @@ async fn try_resource(
     payload: &mut Option<web::Payload>,
     door: &Door,
     query: query::Query,
-    form: Form,
+    mut form: Form,
 ) -> Result<HttpResponse, StatusError> {
     let user = authenticate(&http, door).await?;
     let pipeline = &door.pipeline;
     let Some(target) = path::parse(http.path()) else { return Ok(not_found()) };
     let Some(kind) = pipeline.find_kind(&target.group, &target.version, &target.resource).await else {
-        pipeline.authorize_path(&user, &http.method().as_str().to_ascii_lowercase(), http.path())?;
-        return Ok(not_found());
+        aggregated::authorize(pipeline, &user, &http)?;
+        let kinds = pipeline.registry.present();
+        let mut built_in = kinds.iter().filter(|kind| kind.form.is_none());
+        let is_served = built_in.any(|kind| kind.group == target.group && kind.version == target.version);
+        return if is_served { Err(StatusError::no_such_resource()) } else { Ok(not_found()) };
     };
     if !kind.namespaced() && !target.namespace.is_empty() {
         return Ok(not_found());
     }
     let verb = verb_of(http.method(), &target, &query)?;
-    if kind.namespaced()
-        && target.namespace.is_empty()
-        && !(target.name.is_empty() && matches!(verb, Verb::List | Verb::Watch))
-    {
-        return Err(StatusError::method_not_allowed());
+    if kind.namespaced() && target.namespace.is_empty() {
+        if !target.name.is_empty() {
+            return Err(StatusError::no_such_resource());
+        }
+        if !matches!(verb, Verb::List | Verb::Watch) {
+            return Err(StatusError::method_not_allowed());
+        }
+    }
+    if kind.answered_by.is_some() && verb == Verb::Create {
+        form.accepted = accept::without_tables(header_text(&http, header::ACCEPT))?;
     }
     let connect = match kind.find_subresource(&target.subresource).map(|subresource| &subresource.action) {
         Some(Action::Connect(connect)) => Some(connect.clone()),
@@ -275,9 +283,16 @@ async fn try_resource(
         user_agent: header_text(&http, header::USER_AGENT).to_owned(),
     };
     if let Some(connect) = connect
-        && let Some(payload) = payload.take()
+        && let Some(mut payload) = payload.take()
     {
         pipeline.authorize(&request).await?;
+        if streams::SESSIONS.contains(&request.subresource.as_str()) {
+            // A WebSocket is opened by a GET, but who may only read may not run commands.
+            pipeline.authorize_verb(&request, Verb::Create).await?;
+            if let Some(line) = Line::of(&http).filter(|_| streams::wants_spdy(&http)) {
+                payload = line.take_input(&http).map_err(StatusError::internal)?;
+            }
+        }
         return connect.connect(&pipeline.cluster(), request, http, payload).await;
     }
     if matches!(http.method(), &Method::POST | &Method::PUT | &Method::PATCH | &Method::DELETE) {
@@ -288,6 +303,9 @@ async fn try_resource(
         let content_type = header_text(&http, header::CONTENT_TYPE);
         request.body.content_type = content_type.split(';').next().unwrap_or_default().trim().to_owned();
     }
+    if http.method() == Method::DELETE && !request.body.bytes.is_empty() {
+        request.options.forget_delete_options();
+    }
     let answer = pipeline.handle(request).await?;
     Ok(respond::answer(&kind, answer, form, &http, payload.take()))
 }
@@ -296,7 +314,7 @@ fn verb_of(method: &Method, target: &path::ResourcePath<'_>, query: &query::Quer
     let named = !target.name.is_empty();
     Ok(match *method {
         Method::HEAD | Method::OPTIONS if target.subresource == PROXY => Verb::Get,
-        Method::GET if target.subresource.is_empty() && (query.watch || target.watch) => Verb::Watch,
+        Method::GET if target.subresource.is_empty() && ((query.watch && !named) || target.watch) => Verb::Watch,
         Method::GET if named => Verb::Get,
         Method::GET => Verb::List,
         Method::POST if !named || !target.subresource.is_empty() => Verb::Create,
@@ -334,8 +352,7 @@ async fn other(http: &HttpRequest, door: &Door) -> HttpResponse {
         "/metrics" => HttpResponse::Ok()
             .content_type("application/openmetrics-text; version=1.0.0; charset=utf-8")
             .body(door.process.metrics.text()),
-        "/healthz" | "/livez" | "/readyz" => health(http, door),
-        path if let Some(name) = check_name(path) => health_of(name, door),
+        _ if let Some(response) = health::respond(http, &door.process.health) => response,
         path if let Some(response) = openid::respond(path, &door.pipeline) => response,
         _ => {
             door.pipeline.kinds_settled().await;
@@ -348,28 +365,6 @@ async fn other(http: &HttpRequest, door: &Door) -> HttpResponse {
             }
         }
     }
-}
-
-fn health(http: &HttpRequest, door: &Door) -> HttpResponse {
-    let verbose = query::pairs(http.query_string()).any(|(name, _)| name == "verbose");
-    let endpoint = http.path().trim_matches('/');
-    health_response(door.process.health.report(endpoint, verbose))
-}
-
-/// `readyz/store` asks for one check.
-fn check_name(path: &str) -> Option<&str> {
-    let (endpoint, name) = path.strip_prefix('/')?.split_once('/')?;
-    matches!(endpoint, "healthz" | "livez" | "readyz").then_some(name)
-}
-
-fn health_of(name: &str, door: &Door) -> HttpResponse {
-    door.process.health.report_one(name).map_or_else(not_found, health_response)
-}
-
-fn health_response((code, text): (http::StatusCode, String)) -> HttpResponse {
-    let code = actix_web::http::StatusCode::from_u16(code.as_u16())
-        .unwrap_or(actix_web::http::StatusCode::INTERNAL_SERVER_ERROR);
-    HttpResponse::build(code).content_type("text/plain; charset=utf-8").body(text)
 }
 
 fn paths(door: &Door) -> HttpResponse {

@@ -1,14 +1,25 @@
 //! Other views of objects: server-side tables and metadata alone.
 
+use std::sync::LazyLock;
+
 use keelson_objects::{status::StatusError, time};
 use serde_json::{Value, json};
 
 use super::accept::View;
 use crate::{
     cache::Listing,
-    registry::{IncludeObject, Kind},
-    tables,
+    registry::{Cell, Column, IncludeObject, Kind},
+    tables::{self, cells},
 };
+
+/// For its columns, which are the same whatever is scaled.
+static SCALE: LazyLock<Kind> = LazyLock::new(|| {
+    Kind::new("autoscaling", "v1", "Scale", "scales").columns(vec![
+        Column::new("Desired", "integer", "The replicas that are wanted.", Cell::Path(&["spec", "replicas"])),
+        Column::new("Available", "integer", "The replicas that there are.", Cell::Path(&["status", "replicas"])),
+        cells::age_column(),
+    ])
+});
 
 pub(super) fn include_object(text: &str) -> Result<IncludeObject, StatusError> {
     match text {
@@ -32,6 +43,8 @@ pub(super) fn of_object(kind: &Kind, object: Value, view: View, include: Include
                 resource_version: keelson_objects::meta::resource_version(&object).to_owned(),
                 ..tables::Meta::default()
             };
+            let is_scale = object["kind"] == "Scale" && object["apiVersion"] == "autoscaling/v1";
+            let kind = if is_scale { &*SCALE } else { kind };
             tables::render(kind, [&object], include, &meta, version, with_columns, time::now().as_second())
         }
     }

@@ -2,8 +2,10 @@
 
 use std::{cell::RefCell, rc::Rc};
 
+use actix_web::{HttpRequest, HttpResponse, web::Payload};
 use bytes::{Bytes, BytesMut};
-use futures::{Stream, future::Either, stream};
+use futures::{Stream, StreamExt, future::Either, stream};
+use keelson_objects::{status::StatusError, time};
 use serde_json::Value;
 use tokio::sync::Notify;
 
@@ -15,6 +17,7 @@ use super::{
 use crate::{
     cache::{Listener, Listening, Step, Timer, WatchItem, WatchStream},
     registry::IncludeObject,
+    streams::websocket,
 };
 
 /// Steps that a watch makes while others wait to be told. Mostly the second finds nothing.
@@ -27,40 +30,65 @@ pub(super) fn frames(
     include: IncludeObject,
     line: Option<Line>,
 ) -> impl Stream<Item = Bytes> {
-    let is_plain = accepted.encoding != Encoding::Protobuf && accepted.view == View::Plain;
-    if let Some(line) = line.filter(|_| is_plain) {
+    if let Some(line) = line.filter(|_| is_plain(accepted)) {
         let quiet = Rc::new(Quiet { line, watch: RefCell::default(), taken_back: Notify::new() });
         if let Some(listening) = watch.listen(quiet.clone()) {
             let told = Told { quiet, _listening: listening, watch: Some(watch), timer: Timer::default() };
             return Either::Left(stream::unfold(told, Told::next));
         }
     }
-    Either::Right(woken(watch, accepted, include, is_plain))
+    Either::Right(woken(watch, accepted, include).map(|frames| joined(&frames, Bytes::clone)))
 }
 
-/// The frames for which a task is woken.
-fn woken(
+/// The same watch as the messages of a WebSocket, one an event: text for JSON, binary for protobuf.
+pub(super) fn over_websocket(
     watch: Box<WatchStream>,
     accepted: Accepted,
     include: IncludeObject,
-    is_plain: bool,
-) -> impl Stream<Item = Bytes> {
-    stream::unfold((watch, false), move |(mut watch, mut columns_sent)| async move {
+    request: &HttpRequest,
+    body: Payload,
+) -> Result<HttpResponse, StatusError> {
+    let (response, link) = websocket::accept_any(request, body)?;
+    let is_text = accepted.encoding != Encoding::Protobuf;
+    // A message knows its length.
+    let message = move |frame: Bytes| if is_text { frame } else { frame.slice(frame.len().min(size_of::<u32>())..) };
+    let messages = woken(watch, accepted, include).flat_map(stream::iter).map(message).map(Ok);
+    actix_web::rt::spawn(link.pour(messages.boxed_local(), is_text));
+    Ok(response)
+}
+
+fn is_plain(accepted: Accepted) -> bool {
+    accepted.encoding != Encoding::Protobuf && accepted.view == View::Plain
+}
+
+/// The frames for which a task is woken.
+fn woken(watch: Box<WatchStream>, accepted: Accepted, include: IncludeObject) -> impl Stream<Item = Vec<Bytes>> {
+    stream::unfold((watch, true), move |(mut watch, mut is_first)| async move {
         let items = watch.next().await?;
-        if is_plain {
-            return Some((joined(&items, WatchItem::frame), (watch, columns_sent)));
-        }
-        let mut chunk = BytesMut::new();
-        for item in &items {
-            chunk.extend_from_slice(&converted(&watch, item, accepted, include, !columns_sent));
-            columns_sent = true;
-        }
-        Some((chunk.freeze(), (watch, columns_sent)))
+        let frames = items.iter().map(|item| frame(&watch, item, accepted, include, std::mem::take(&mut is_first)));
+        Some((frames.collect(), (watch, is_first)))
     })
 }
 
+/// Watchers that ask for the same form share the bytes of a change.
+fn frame(watch: &WatchStream, item: &WatchItem, accepted: Accepted, include: IncludeObject, is_first: bool) -> Bytes {
+    if is_plain(accepted) {
+        return item.frame();
+    }
+    let make = || converted(watch, item, accepted, include, is_first);
+    let WatchItem::Change(event, change) = item else { return make() };
+    let (view, now) = match accepted.view {
+        View::Plain => (0, 0),
+        View::Metadata => (1, 0),
+        // Only that one has the columns.
+        View::Table(_) if is_first => return make(),
+        View::Table(version) => (2 + 2 * include as u8 + u8::from(version == "v1"), time::now().as_second()),
+    };
+    event.view(*change, 2 * view + u8::from(accepted.encoding == Encoding::Protobuf), now, make)
+}
+
 /// One piece of bytes; of a single item, those that all its watchers share.
-fn joined(items: &[WatchItem], bytes: impl Fn(&WatchItem) -> Bytes) -> Bytes {
+fn joined<Item>(items: &[Item], bytes: impl Fn(&Item) -> Bytes) -> Bytes {
     if let [only] = items {
         return bytes(only);
     }

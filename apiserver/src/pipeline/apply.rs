@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use keelson_objects::{
-    field::{FieldError, Path},
     managed_fields::{self, Conflicts, Entries, Malformed, Operation, Refusal},
     meta,
     schema::{self, Limits},
@@ -34,8 +33,10 @@ impl Pipeline {
         loop {
             attempts += 1;
             let is_last = attempts == ATTEMPTS;
-            if request.subresource.is_empty() && self.current(&kind, &request.namespace, &request.name).await?.is_none()
-            {
+            let (namespace, name) = (&request.namespace, &request.name);
+            // What the cache had at an earlier attempt may be gone.
+            let is_known = attempts == 1 && self.cache.get(&kind, namespace, name).is_some();
+            if request.subresource.is_empty() && !is_known && self.exact(&kind, namespace, name).await?.is_none() {
                 let uid = meta::uid(&config);
                 if !uid.is_empty() {
                     let why = format!(
@@ -43,7 +44,14 @@ impl Pipeline {
                     );
                     return Err(StatusError::conflict(&kind.as_group_resource(), &request.name, why));
                 }
-                let object = merged(&json!({}))?;
+                if meta::name(&config).is_empty() {
+                    return Err(StatusError::bad_request(format!(
+                        "the name of the object ({} based on URL) was undeterminable: name must be provided",
+                        request.name
+                    )));
+                }
+                let mut object = merged(&json!({}))?;
+                codec::check(&mut object, Vec::new(), Expected::of(&kind), "Ignore")?;
                 match self.create_object(request, object, warnings.clone()).await {
                     Err(error) if error.is_already_exists() && !is_last => continue,
                     answer => return answer,
@@ -68,29 +76,36 @@ impl Pipeline {
 }
 
 /// The configuration, with warnings about it.
-fn decode(request: &Request) -> Result<(Value, Vec<String>), StatusError> {
-    if request.options.field_manager.is_empty() {
-        let error = FieldError::required(&Path::new("fieldManager"), "is required for apply patch");
-        return Err(StatusError::invalid("meta.k8s.io", "PatchOptions", "", &[error]));
-    }
+pub(super) fn decode(request: &Request) -> Result<(Value, Vec<String>), StatusError> {
     let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
-    let parsed = schema::parse_yaml(&request.body.bytes, &limits)
+    // Nearly all clients send JSON, which is read many times faster as such.
+    let as_json = schema::parse_json(&request.body.bytes, &limits).ok().filter(|parsed| parsed.duplicates.is_empty());
+    let parsed = as_json
+        .map_or_else(|| schema::parse_yaml(&request.body.bytes, &limits), Ok)
         .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
     let mut config = parsed.value;
     if !config.is_object() {
         return Err(StatusError::bad_request("error decoding YAML: the patch must be an object"));
     }
     let strict = request.options.field_validation == "Strict";
-    if strict && let Some(duplicate) = parsed.duplicates.first() {
-        return Err(StatusError::bad_request(format!("error strict decoding YAML: {duplicate}")));
+    if strict && !parsed.duplicates.is_empty() {
+        return Err(StatusError::bad_request(format!(
+            "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  {}",
+            parsed.duplicates.join("\n  ")
+        )));
     }
     let kind = &request.kind;
     let given = meta::api_version(&config);
-    if given != kind.api_version() {
+    let expected = Expected::at(kind, &request.subresource);
+    if given != expected.api_version() {
         return Err(StatusError::bad_request(format!(
             "Incorrect version specified in apply patch. Specified patch version: {given}, expected: {}",
-            kind.api_version()
+            expected.api_version()
         )));
+    }
+    if meta::kind(&config) != expected.kind {
+        let (group, version, given) = (expected.group, expected.version, meta::kind(&config));
+        return Err(StatusError::bad_request(format!("invalid object type: {group}/{version}, Kind={given}")));
     }
     if !ownership::take(&mut config).is_null() {
         return Err(StatusError::bad_request("metadata.managedFields must be nil"));
@@ -110,7 +125,7 @@ fn decode(request: &Request) -> Result<(Value, Vec<String>), StatusError> {
 }
 
 /// The object with what the configuration says, and who owns what then.
-fn merge(request: &Request, live: &Value, config: &Value, now: &str) -> Result<Value, StatusError> {
+pub(super) fn merge(request: &Request, live: &Value, config: &Value, now: &str) -> Result<Value, StatusError> {
     let mut live = live.clone();
     let entries = Entries::decode(&ownership::take(&mut live))
         .map_err(|error| StatusError::internal(format!("failed to decode managed fields: {error}")))?;
@@ -142,7 +157,7 @@ fn conflict(conflicts: &Conflicts) -> StatusError {
 
 /// Upstream gives it no reason, so clients show the text alone.
 fn unusable(request: &Request, malformed: &Malformed) -> StatusError {
-    let (kind, version) = (&request.kind, request.kind.api_version());
+    let (kind, version) = (&request.kind, format!("{}/{}", request.kind.group, request.kind.version));
     let mut status = StatusError::internal("").into_status();
     status.reason = Reason::Unknown;
     status.details = None;

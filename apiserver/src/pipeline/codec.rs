@@ -20,7 +20,7 @@ const BODY_TYPES: &[&str] = &["application/json", "application/yaml", "applicati
 pub const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/strategic-merge-patch+json", APPLY];
 /// Warnings that one answer carries.
-const WARNINGS: usize = 100;
+pub(super) const WARNINGS: usize = 100;
 
 /// A body after syntax and before schema.
 pub(super) struct Syntax {
@@ -89,7 +89,7 @@ impl<'a> Expected<'a> {
         }
     }
 
-    fn api_version(&self) -> String {
+    pub fn api_version(&self) -> String {
         meta::join_api_version(self.group, self.version)
     }
 
@@ -111,47 +111,55 @@ pub(super) fn check(
     expected: Expected<'_>,
     field_validation: &str,
 ) -> Result<Vec<String>, StatusError> {
-    let mode = match field_validation {
-        "" | "Warn" => FieldValidation::Warn,
-        "Strict" => FieldValidation::Strict,
-        "Ignore" => FieldValidation::Ignore,
-        other => {
-            return Err(StatusError::bad_request(format!(
-                "fieldValidation parameter unsupported: {other:?}, supported values: \"Ignore\", \"Warn\", \"Strict\""
-            )));
-        }
-    };
+    let mode = mode(field_validation)?;
     set_kind(value, expected)?;
-    let cannot = |error: &dyn std::fmt::Display| {
+    fit(value, duplicates, expected.form.is_some(), expected, mode).map_err(|error| {
         StatusError::bad_request(format!(
             "{kind} in version \"{version}\" cannot be handled as a {kind}: {error}",
             kind = expected.kind,
             version = expected.version
         ))
-    };
+    })
+}
+
+pub(super) fn mode(field_validation: &str) -> Result<FieldValidation, StatusError> {
+    match field_validation {
+        "" | "Warn" => Ok(FieldValidation::Warn),
+        "Strict" => Ok(FieldValidation::Strict),
+        "Ignore" => Ok(FieldValidation::Ignore),
+        other => Err(StatusError::bad_request(format!(
+            "fieldValidation parameter unsupported: {other:?}, supported values: \"Ignore\", \"Warn\", \"Strict\""
+        ))),
+    }
+}
+
+/// The schema's part of [`check`]. Upstream names duplicates before or after unknown fields, as its decoders meet them.
+pub(super) fn fit(
+    value: &mut Value,
+    duplicates: Vec<String>,
+    duplicates_first: bool,
+    expected: Expected<'_>,
+    mode: FieldValidation,
+) -> Result<Vec<String>, String> {
     let lenient = if matches!(mode, FieldValidation::Ignore) { FieldValidation::Ignore } else { FieldValidation::Warn };
     let found = match (expected.form, expected.schema()) {
         (Some(form), _) => form.decode(value),
         (None, Some(schema)) => schema::decode(value, schema, lenient),
         (None, None) => return Ok(Vec::new()),
     };
-    let found = found.map_err(|error| cannot(&error))?;
+    let found = found.map_err(|error| error.to_string())?;
     if matches!(mode, FieldValidation::Ignore) {
         return Ok(Vec::new());
     }
-    let mut warnings: Vec<String> = if expected.form.is_some() {
-        duplicates.into_iter().chain(found).collect()
-    } else {
-        found.into_iter().chain(duplicates).collect()
-    };
+    let mut warnings = if duplicates_first { [duplicates, found] } else { [found, duplicates] }.concat();
     warnings.truncate(WARNINGS);
     if matches!(mode, FieldValidation::Strict) && !warnings.is_empty() {
-        return Err(cannot(&format!("strict decoding error: {}", warnings.join(", "))));
+        return Err(format!("strict decoding error: {}", warnings.join(", ")));
     }
     Ok(warnings)
 }
 
-fn set_kind(value: &mut Value, expected: Expected<'_>) -> Result<(), StatusError> {
+pub(super) fn set_kind(value: &mut Value, expected: Expected<'_>) -> Result<(), StatusError> {
     let Some(object) = value.as_object_mut() else {
         return Err(StatusError::bad_request(format!(
             "the object provided is unrecognized (must be of type {}): couldn't get version/kind; json parse error: \

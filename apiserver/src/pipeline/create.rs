@@ -8,12 +8,13 @@ use serde_json::Value;
 use super::{
     Answer, Attributes, Pipeline, Request,
     admission::{Company, Subject, Warnings},
-    codec, metadata, ownership, trace, validation,
+    codec, metadata, ownership, validation,
     write::Written,
 };
 use crate::{
     cache::{encode, with_version},
     cluster::Cluster,
+    fields::FieldsMut,
     registry::{Context, Verb},
     storage::Companion,
 };
@@ -56,19 +57,24 @@ impl Pipeline {
             )));
         }
         codec::default(kind, &mut object);
+        warnings.extend(metadata::tidy(&mut object, request));
+        // Admission sees a status that will not be stored, but nobody owns it.
+        let drops_status = kind.has_status() && !kind.strategy.keeps_status_on_create();
+        let status = drops_status.then(|| object.remove_field("status")).flatten();
         ownership::record(request, None, owners, &mut object, &now);
+        if let Some(status) = status {
+            object.put("status", status);
+        }
         self.admit(request, Subject::created(&name, &mut object), &cluster, &mut warnings, &now).await?;
+        warnings.extend(metadata::tidy(&mut object, request));
         let generated = metadata::generate_name(&mut object);
         if generated {
             // Some defaults follow from the name.
             codec::default(kind, &mut object);
         }
         metadata::fill_new(&mut object, request, &now);
-        if kind.has_status()
-            && !kind.strategy.keeps_status_on_create()
-            && let Some(members) = object.as_object_mut()
-        {
-            members.shift_remove("status");
+        if drops_status {
+            object.remove_field("status");
         }
         let context = self.context(request, &cluster, &now);
         kind.strategy.prepare_for_create(&context, &mut object);
@@ -76,7 +82,6 @@ impl Pipeline {
         let name = meta::name(&object).to_owned();
         self.admit_final(request, Subject::created(&name, &mut object), &cluster, &mut warnings, &now).await?;
         warnings.extend(kind.strategy.warnings(&context, &object, None));
-        trace::stamp(request, &mut object, None);
         let json = self.store_new(request, &context, object, generated).await?;
         Ok(Answer { warnings, ..Answer::bytes(201, json) })
     }
@@ -107,7 +112,7 @@ impl Pipeline {
                 return Ok(encode(&object));
             }
             let place = (request.namespace.as_str(), name.as_str());
-            match self.commit(request, kind, place, 0, Some(&object), companions).await? {
+            match self.commit(request, kind, place, None, Some(&object), companions).await? {
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(_)) => {
                     names -= 1;

@@ -1,6 +1,6 @@
 //! delete: preconditions, grace, finalizers, and the removal itself.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use keelson_objects::{
     meta,
@@ -19,6 +19,26 @@ use super::{
     write::{Current, Written},
 };
 use crate::registry::{DeleteOptions, Kind, Termination};
+
+/// Upstream answers a delete of these with their last state, and of the rest with a Status.
+const SHOWN_WHEN_GONE: &[&str] = &[
+    "CSIDriver",
+    "CSINode",
+    "DeviceClass",
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "Pod",
+    "PodTemplate",
+    "ResourceClaim",
+    "ResourceClaimTemplate",
+    "ResourceQuota",
+    "ResourceSlice",
+    "Service",
+    "ServiceAccount",
+    "StorageClass",
+    "VolumeAttachment",
+    "VolumeAttributesClass",
+];
 
 /// What a delete comes to.
 #[derive(Debug, PartialEq)]
@@ -43,6 +63,12 @@ impl Pipeline {
         name: &str,
         options: &DeleteOptions,
     ) -> Result<Answer, StatusError> {
+        // Webhooks learn of a dry run that only the body asks for.
+        let mut request = Cow::Borrowed(request);
+        if options.dry_run {
+            request.to_mut().options.dry_run = true;
+        }
+        let request = &*request;
         let kind = &request.kind;
         let namespace = request.namespace.as_str();
         let resource = kind.as_group_resource();
@@ -82,7 +108,11 @@ impl Pipeline {
             }
             let planned = plan(kind, &current.value, options, &now);
             if options.dry_run {
-                return Ok(Answer::bytes(200, current.json));
+                return Ok(match planned {
+                    Plan::Remove => removed(kind, name, &current),
+                    Plan::Mark(object) => Answer::value(200, &object),
+                    Plan::Leave => Answer::bytes(200, current.json),
+                });
             }
             let (value, companions) = match &planned {
                 Plan::Leave if current.exact => return Ok(Answer::bytes(200, current.json)),
@@ -93,7 +123,7 @@ impl Pipeline {
                 Plan::Mark(object) => (Some(object), Vec::new()),
                 Plan::Remove => (None, kind.strategy.companions_of_delete(&current.value)),
             };
-            match self.commit(request, kind, (namespace, name), current.revision, value, companions).await? {
+            match self.commit(request, kind, (namespace, name), Some(&current), value, companions).await? {
                 Written::Done { json } if value.is_some() => {
                     return Ok(Answer::bytes(200, json));
                 }
@@ -118,8 +148,7 @@ impl Pipeline {
 }
 
 fn removed(kind: &Kind, name: &str, current: &Current) -> Answer {
-    // Upstream answers the last state of pods and services, and a Status for the rest.
-    if kind.group.is_empty() && matches!(&*kind.resource, "pods" | "services" | "serviceaccounts") {
+    if kind.form.is_none() && SHOWN_WHEN_GONE.contains(&&*kind.kind) {
         return Answer::bytes(200, with_old_version(&current.value, current.revision));
     }
     let status = Status::deleted(&kind.as_group_resource(), name, meta::uid(&current.value));

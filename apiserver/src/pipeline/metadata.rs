@@ -1,5 +1,7 @@
 //! What the server itself says in an object's metadata.
 
+use std::collections::HashSet;
+
 use keelson_objects::{
     meta, names,
     status::{GroupResource, StatusError},
@@ -18,6 +20,8 @@ const SERVER_FIELDS: &[&str] = &[
     "deletionGracePeriodSeconds",
     "selfLink",
 ];
+/// Owners that one warning names.
+const NAMED_OWNERS: usize = 10;
 /// What survives an update from the stored object.
 const KEPT_FIELDS: &[&str] =
     &["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
@@ -29,18 +33,14 @@ pub(super) fn clear_new(object: &mut Value, request: &Request) -> Result<(), Sta
     }
     fill_namespace(object, request)?;
     let metadata = meta::metadata_mut(object);
-    for field in SERVER_FIELDS {
-        metadata.shift_remove(*field);
-    }
+    metadata.retain(|field, _| !SERVER_FIELDS.contains(&field.as_str()));
     Ok(())
 }
 
 /// What the server says of a new object, whatever webhooks have said.
 pub(super) fn fill_new(object: &mut Value, request: &Request, now: &str) {
     let metadata = meta::metadata_mut(object);
-    for field in SERVER_FIELDS {
-        metadata.shift_remove(*field);
-    }
+    metadata.retain(|field, _| !SERVER_FIELDS.contains(&field.as_str()));
     metadata.insert("uid".to_owned(), uuid::Uuid::new_v4().to_string().into());
     metadata.insert("creationTimestamp".to_owned(), now.into());
     if request.kind.generation {
@@ -48,9 +48,10 @@ pub(super) fn fill_new(object: &mut Value, request: &Request, now: &str) {
     }
 }
 
-/// Sets or checks the namespace against the path's.
+/// Sets or checks the namespace against the path's. An object of the cluster's scope loses the one that it names.
 pub(super) fn fill_namespace(object: &mut Value, request: &Request) -> Result<(), StatusError> {
     if !request.kind.namespaced() {
+        meta::metadata_mut(object).shift_remove("namespace");
         return Ok(());
     }
     match meta::namespace(object) {
@@ -63,6 +64,29 @@ pub(super) fn fill_namespace(object: &mut Value, request: &Request) -> Result<()
             "the namespace of the provided object does not match the namespace sent on the request",
         )),
     }
+}
+
+/// Takes out the trace context, which is the server's to set, and owner references that stand twice. Answers a warning of those.
+pub(super) fn tidy(object: &mut Value, request: &Request) -> Option<String> {
+    if request.kind.traced {
+        meta::remove_annotation(object, meta::TRACEPARENT);
+    }
+    let owners = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut().filter(|all| all.len() > 1)?;
+    let (mut seen, mut twice) = (HashSet::new(), Vec::new());
+    owners.retain(|owner| {
+        let is_new = seen.insert(owner.clone());
+        if !is_new && twice.len() < NAMED_OWNERS {
+            twice.push(owner["uid"].as_str().unwrap_or_default().to_owned());
+        }
+        is_new
+    });
+    (!twice.is_empty()).then(|| {
+        format!(
+            ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, and may \
+             reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}",
+            twice.join(", ")
+        )
+    })
 }
 
 /// Makes a name of generateName where there is none. True if it did.
@@ -90,20 +114,13 @@ pub(super) fn keep_from_old(object: &mut Value, old: &Value) {
 
 /// Counts a change outside metadata, and outside a status that has an endpoint of its own.
 pub(super) fn count_generation(object: &mut Value, old: &Value, has_status: bool) {
-    let relevant = |value: &Value| -> Vec<(String, Value)> {
-        let members = value.as_object().into_iter().flatten();
-        let mut members: Vec<_> = members
-            .filter(|(name, value)| match name.as_str() {
-                "metadata" | "kind" | "apiVersion" => false,
-                "status" if has_status => false,
-                _ => !value.is_null(),
-            })
-            .map(|(name, value)| (name.clone(), value.clone()))
-            .collect();
-        members.sort_by(|left, right| left.0.cmp(&right.0));
-        members
+    let counts = |name: &str| match name {
+        "metadata" | "kind" | "apiVersion" => false,
+        "status" => !has_status,
+        _ => true,
     };
-    if object.get("spec") == old.get("spec") && relevant(object) == relevant(old) {
+    let names = [&*object, old].into_iter().filter_map(Value::as_object).flat_map(|members| members.keys());
+    if names.filter(|name| counts(name)).all(|name| object[name] == old[name]) {
         return;
     }
     meta::set_generation(object, meta::generation(old) + 1);

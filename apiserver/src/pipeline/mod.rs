@@ -82,6 +82,7 @@ impl Pipeline {
 
     async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         self.authorize(request).await?;
+        ownership::check_options(request)?;
         let _slot = self.limits.enter(request.verb).await?;
         let mut answer = match trace::span(request) {
             Some(span) => tracing::Instrument::instrument(self.dispatch(request), span).await,
@@ -97,7 +98,7 @@ impl Pipeline {
     }
 
     /// The same for another verb, where a request comes to more than it says.
-    async fn authorize_verb(&self, request: &Request, verb: Verb) -> Result<(), StatusError> {
+    pub(crate) async fn authorize_verb(&self, request: &Request, verb: Verb) -> Result<(), StatusError> {
         // Who selects one object by its name asks for that object only.
         let selected = match verb {
             Verb::List | Verb::Watch | Verb::DeleteCollection if request.name.is_empty() => {
@@ -105,13 +106,15 @@ impl Pipeline {
             }
             _ => None,
         };
+        // A namespace is in itself: a Role there may allow it.
+        let is_namespace = request.kind.group.is_empty() && request.kind.resource == "namespaces";
         let attributes = authorization::Attributes {
             user: &request.user,
             verb: verb.name(),
             group: &request.kind.group,
             resource: &request.kind.resource,
             subresource: &request.subresource,
-            namespace: &request.namespace,
+            namespace: if is_namespace && verb != Verb::Create { &request.name } else { &request.namespace },
             name: selected.as_deref().unwrap_or(&request.name),
             path: "",
         };
@@ -148,12 +151,13 @@ impl Pipeline {
         }
     }
 
+    /// Writes are boxed: a future is as large as its largest branch, and is copied at every level on its way to the door.
     async fn dispatch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         if let Some(translation) = &request.kind.translation {
-            return self.translate(request, translation).await;
+            return Box::pin(self.translate(request, translation)).await;
         }
         if !request.subresource.is_empty() {
-            return self.dispatch_subresource(request).await;
+            return Box::pin(self.dispatch_subresource(request)).await;
         }
         if !request.kind.allows(request.verb) {
             return Err(not_supported(&request.kind, request.verb));
@@ -170,11 +174,11 @@ impl Pipeline {
             Verb::Get => self.get(request).await,
             Verb::List => self.list(request).await,
             Verb::Watch => self.watch(request).await,
-            Verb::Create => self.create(request).await,
-            Verb::Update => self.update(request).await,
-            Verb::Patch => self.patch(request).await,
-            Verb::Delete => self.delete(request).await,
-            Verb::DeleteCollection => self.delete_collection(request).await,
+            Verb::Create => Box::pin(self.create(request)).await,
+            Verb::Update => Box::pin(self.update(request)).await,
+            Verb::Patch => Box::pin(self.patch(request)).await,
+            Verb::Delete => Box::pin(self.delete(request)).await,
+            Verb::DeleteCollection => Box::pin(self.delete_collection(request)).await,
         }
     }
 

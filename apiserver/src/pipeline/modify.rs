@@ -54,7 +54,7 @@ impl Pipeline {
                 true => (None, kind.strategy.companions_of_delete(&current.value)),
                 false => (Some(&object), Vec::new()),
             };
-            match self.commit(request, kind, (namespace, name), current.revision, stored, companions).await? {
+            match self.commit(request, kind, (namespace, name), Some(&current), stored, companions).await? {
                 Written::Done { json } if json.is_empty() => return Ok(with_old_version(&object, current.revision)),
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(newer)) => current = newer,

@@ -3,10 +3,16 @@
 use keelson_objects::{
     managed_fields::{self, Entries, Identity, Operation},
     meta,
+    status::StatusError,
 };
 use serde_json::{Value, json};
 
 use super::{Request, codec::Expected};
+use crate::{
+    registry::Verb,
+    user::User,
+    validation::{Errors, Path},
+};
 
 /// The longest name of a manager; that of a program, which is ASCII in a header, is cut.
 const MANAGER: usize = 128;
@@ -15,11 +21,45 @@ const MANAGER: usize = 128;
 pub(super) fn identity(request: &Request, operation: Operation) -> Identity {
     let program = request.user_agent.split('/').next().unwrap_or_default();
     let manager = match request.options.field_manager.as_str() {
-        "" if program.is_empty() => "unknown".to_owned(),
+        "" if program.is_empty() => component(&request.user).to_owned(),
         "" => program.chars().filter(|letter| !letter.is_control()).take(MANAGER).collect(),
         named => named.to_owned(),
     };
     Identity { manager, operation, api_version: request.kind.api_version(), subresource: request.subresource.clone() }
+}
+
+/// The cluster's own components name no program. Tools know them by upstream's names.
+fn component(user: &User) -> &'static str {
+    match user.name.as_str() {
+        "system:kube-controller-manager" => "kube-controller-manager",
+        "system:kube-scheduler" => "kube-scheduler",
+        _ if user.node().is_some() => "kubelet",
+        _ => "unknown",
+    }
+}
+
+/// Judges `fieldManager` and `force`.
+pub(super) fn check_options(request: &Request) -> Result<(), StatusError> {
+    let kind = match request.verb {
+        Verb::Create => "CreateOptions",
+        Verb::Update => "UpdateOptions",
+        Verb::Patch => "PatchOptions",
+        _ => return Ok(()),
+    };
+    let (manager, path) = (request.options.field_manager.as_str(), Path::root("fieldManager"));
+    let mut errors = Errors::new();
+    if request.is_apply() && manager.is_empty() {
+        errors.required(&path, "is required for apply patch");
+    }
+    if request.verb == Verb::Patch && request.options.force && !request.is_apply() {
+        errors.forbidden(&Path::root("force"), "may not be specified for non-apply patch");
+    }
+    if manager.len() > MANAGER {
+        errors.too_long(&path, MANAGER);
+    } else if let Some((at, letter)) = manager.char_indices().find(|(_, letter)| letter.is_control()) {
+        errors.invalid(&path, manager, format!("invalid character U+{:04X} (at position {at})", u32::from(letter)));
+    }
+    if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid("meta.k8s.io", kind, "", &errors.into_vec())) }
 }
 
 /// Takes the list out of an object, which is then compared without it.
@@ -43,9 +83,9 @@ pub(super) fn record(request: &Request, live: Option<&Value>, given: Value, obje
     }
     let kept = live.map_or(&Value::Null, |live| &live["metadata"]["managedFields"]);
     let counts = request.subresource.is_empty();
-    let mut entries = match Entries::decode(&given) {
-        _ if counts && managed_fields::is_reset(&given) => Entries::default(),
-        Ok(entries) if counts && !entries.is_empty() => entries,
+    let mut entries = match counts.then(|| Entries::decode(&given)) {
+        Some(_) if managed_fields::is_reset(&given) => Entries::default(),
+        Some(Ok(entries)) if !entries.is_empty() => entries,
         _ => Entries::decode(kept).unwrap_or_default(),
     };
     let (none, who) = (json!({}), identity(request, Operation::Update));
@@ -59,6 +99,9 @@ pub(super) fn record(request: &Request, live: Option<&Value>, given: Value, obje
 
 /// An apply that changes nothing but when it was made changes nothing.
 pub(super) fn settle(object: &mut Value, old: &Value) {
+    if object.get("spec") != old.get("spec") {
+        return;
+    }
     let untimed = |object: &Value| {
         let mut entries = object["metadata"]["managedFields"].clone();
         for entry in entries.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {

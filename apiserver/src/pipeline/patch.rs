@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use keelson_objects::{
+    field::{FieldError, Path},
     patch::{self, json_patch, merge_patch, strategic_merge},
     schema::{self, Limits},
     status::{Details, StatusError},
@@ -20,44 +21,71 @@ use crate::request::APPLY;
 /// Only a built-in schema says how a strategic merge patch is applied.
 const PATCH_TYPES_WITHOUT_SCHEMA: &[&str] = &["application/json-patch+json", "application/merge-patch+json", APPLY];
 
-/// A decoded patch.
-pub(super) enum Patch {
-    Json(Value),
-    Merge(Value),
-    Strategic(Value),
+/// How much of a patch its refusal repeats.
+const SHOWN: usize = 1024;
+
+enum Type {
+    Json,
+    Merge,
+    Strategic,
 }
 
-impl Patch {
-    pub fn decode(request: &Request) -> Result<Patch, StatusError> {
+/// A decoded patch.
+pub(super) struct Patch<'r> {
+    request: &'r Request,
+    of: Type,
+    document: Value,
+    /// About the patch itself: keys that stand twice, or mean nothing.
+    warnings: Vec<String>,
+}
+
+impl Patch<'_> {
+    pub fn decode(request: &Request) -> Result<Patch<'_>, StatusError> {
+        let of = match request.body.content_type.as_str() {
+            "application/json-patch+json" => Type::Json,
+            "application/merge-patch+json" => Type::Merge,
+            "application/strategic-merge-patch+json" => Type::Strategic,
+            _ => return Err(StatusError::unsupported_media_type(PATCH_TYPES)),
+        };
         let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
-        let parse = || {
-            schema::parse_json(&request.body.bytes, &limits)
-                .map(|parsed| parsed.value)
-                .map_err(|error| StatusError::bad_request(format!("error decoding patch: {error}")))
+        let parsed = schema::parse_json(&request.body.bytes, &limits)
+            .map_err(|error| StatusError::bad_request(format!("error decoding patch: {error}")))?;
+        let warnings = match of {
+            Type::Json => {
+                let all = parsed.duplicates.into_iter().chain(unknown_members(&parsed.value));
+                all.take(codec::WARNINGS).map(|warning| format!("json patch {warning}")).collect()
+            }
+            _ if parsed.value.is_object() => parsed.duplicates,
+            _ => return Err(StatusError::bad_request("error decoding patch: the patch must be a JSON object")),
         };
-        let object = || match parse()? {
-            patch @ Value::Object(_) => Ok(patch),
-            _ => Err(StatusError::bad_request("error decoding patch: the patch must be a JSON object")),
-        };
-        match request.body.content_type.as_str() {
-            "application/json-patch+json" => Ok(Patch::Json(parse()?)),
-            "application/merge-patch+json" => Ok(Patch::Merge(object()?)),
-            "application/strategic-merge-patch+json" => Ok(Patch::Strategic(object()?)),
-            _ => Err(StatusError::unsupported_media_type(PATCH_TYPES)),
-        }
+        Ok(Patch { request, of, document: parsed.value, warnings })
     }
 
-    /// The patched object, not yet checked.
-    pub fn apply(&self, object: &Value, expected: Expected<'_>) -> Result<Value, StatusError> {
+    /// The patched object, which is one of its kind, and warnings.
+    pub fn apply(&self, object: &Value, expected: Expected<'_>) -> Result<(Value, Vec<String>), StatusError> {
+        let mode = codec::mode(&self.request.options.field_validation)?;
+        let mut object = self.patched(object, expected)?;
+        let refuse = |why: String| {
+            let patch = &self.request.body.bytes;
+            let shown = String::from_utf8_lossy(&patch[..patch.len().min(SHOWN)]);
+            StatusError::invalid("", "", "", &[FieldError::invalid(&Path::new("patch"), shown, why)])
+        };
+        codec::set_kind(&mut object, expected).map_err(|error| refuse(error.to_string()))?;
+        let warnings = codec::fit(&mut object, self.warnings.clone(), true, expected, mode).map_err(refuse)?;
+        check_name(&object, &self.request.name)?;
+        Ok((object, warnings))
+    }
+
+    fn patched(&self, object: &Value, expected: Expected<'_>) -> Result<Value, StatusError> {
         let mut object = object.clone();
-        let applied = match self {
-            Patch::Json(operations) => json_patch(&mut object, operations),
-            Patch::Merge(patch) => {
-                merge_patch(&mut object, patch);
+        let applied = match self.of {
+            Type::Json => json_patch(&mut object, &self.document),
+            Type::Merge => {
+                merge_patch(&mut object, &self.document);
                 Ok(())
             }
-            Patch::Strategic(patch) => match expected.schema() {
-                Some(schema) => strategic_merge(&mut object, patch, &schema),
+            Type::Strategic => match expected.schema() {
+                Some(schema) => strategic_merge(&mut object, &self.document, &schema),
                 None => Err(patch::Error::Unsupported),
             },
         };
@@ -78,20 +106,23 @@ impl Patch {
     }
 }
 
+fn unknown_members(operations: &Value) -> impl Iterator<Item = String> {
+    operations.as_array().into_iter().flatten().enumerate().flat_map(|(index, operation)| {
+        let names = operation.as_object().into_iter().flat_map(|members| members.keys());
+        let unknown = names.filter(|name| !matches!(name.as_str(), "op" | "path" | "from" | "value"));
+        unknown.map(move |name| format!("unknown field \"[{index}].{name}\""))
+    })
+}
+
 impl Pipeline {
     pub(super) async fn patch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         if request.is_apply() {
-            return self.apply(request).await;
+            return Box::pin(self.apply(request)).await;
         }
         let kind = request.kind.clone();
         let patch = Patch::decode(request)?;
         let expected = Expected::of(&kind);
-        let mut make = |current: &Current| {
-            let mut object = patch.apply(&current.value, expected)?;
-            check_name(&object, &request.name)?;
-            let warnings = codec::check(&mut object, Vec::new(), expected, &request.options.field_validation)?;
-            Ok((object, warnings))
-        };
+        let mut make = |current: &Current| patch.apply(&current.value, expected);
         let (json, warnings) = self.rewrite(request, style_of(&kind, &request.subresource)?, &mut make).await?;
         Ok(Answer { warnings, ..Answer::bytes(200, json) })
     }

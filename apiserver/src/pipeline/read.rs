@@ -20,6 +20,9 @@ impl Pipeline {
             }
         }
         match self.cache.get(&request.kind, &request.namespace, &request.name) {
+            Some(entry) if request.kind.traced && request.options.with_trace => {
+                Ok(Answer::bytes(200, entry.traced_json()))
+            }
             Some(entry) => Ok(Answer::bytes(200, converted::one(&request.kind, entry).await?.json().clone())),
             None => Err(StatusError::not_found(&request.kind.as_group_resource(), &request.name)),
         }

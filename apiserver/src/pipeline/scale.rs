@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use keelson_objects::status::StatusError;
-use serde_json::Value;
+use keelson_objects::{status::StatusError, time};
+use serde_json::{Value, json};
 
 use super::{
-    Answer, Pipeline, Request,
+    Answer, Pipeline, Request, apply,
     codec::{self, Expected},
     patch::Patch,
     replicas::{scaled, view},
@@ -31,28 +31,42 @@ impl Pipeline {
             let entry = crate::cache::converted::one(&request.kind, entry).await?;
             return Ok(Answer::value(200, &view(&entry.value()?, paths)));
         }
-        let asked = match request.verb {
-            Verb::Patch => Asked::Patch(Patch::decode(request)?),
-            _ => Asked::Whole(codec::decode_as(request, SCALE)?.0),
+        let (asked, mut warnings) = match request.verb {
+            Verb::Patch if request.is_apply() => {
+                let (scale, warnings) = apply::decode(request)?;
+                (Asked::Apply(configuration(request, scale, paths)?), warnings)
+            }
+            Verb::Patch => (Asked::Patch(Patch::decode(request)?), Vec::new()),
+            _ => codec::decode_as(request, SCALE).map(|(scale, warnings)| (Asked::Whole(scale), warnings))?,
         };
-        let mut make = |current: &Current| {
-            let scale = match &asked {
-                Asked::Whole(scale) => scale.clone(),
-                Asked::Patch(patch) => {
-                    let mut scale = patch.apply(&view(&current.value, paths), SCALE)?;
-                    codec::check(&mut scale, Vec::new(), SCALE, &request.options.field_validation)?;
-                    scale
-                }
-            };
-            Ok((scaled(&current.value, &scale, paths)?, Vec::new()))
+        let mut make = |current: &Current| match &asked {
+            Asked::Whole(scale) => Ok((scaled(&current.value, scale, paths)?, Vec::new())),
+            Asked::Patch(patch) => {
+                let (scale, warnings) = patch.apply(&view(&current.value, paths), SCALE)?;
+                Ok((scaled(&current.value, &scale, paths)?, warnings))
+            }
+            Asked::Apply(config) => {
+                Ok((apply::merge(request, &current.value, config, &time::now_seconds())?, Vec::new()))
+            }
         };
-        let (json, warnings) = self.rewrite(request, Style::Scale(paths), &mut make).await?;
+        let (json, more) = self.rewrite(request, Style::Scale(paths), &mut make).await?;
+        warnings.extend(more);
         let object: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
         Ok(Answer { warnings, ..Answer::value(200, &view(&object, paths)) })
     }
 }
 
-enum Asked {
+enum Asked<'r> {
     Whole(Value),
-    Patch(Patch),
+    Patch(Patch<'r>),
+    /// In the words of the scaled kind, whose field it is that is owned.
+    Apply(Value),
+}
+
+/// What an applied Scale says of its object.
+fn configuration(request: &Request, mut scale: Value, paths: &ScalePaths) -> Result<Value, StatusError> {
+    let names_replicas = !scale["spec"]["replicas"].is_null();
+    codec::check(&mut scale, Vec::new(), SCALE, "Strict")?;
+    let nothing = json!({ "metadata": { "name": request.name } });
+    if names_replicas { scaled(&nothing, &scale, paths) } else { Ok(nothing) }
 }

@@ -30,16 +30,15 @@ pub(super) fn span(request: &Request) -> Option<Span> {
     Some(span)
 }
 
-/// Stamps an object of a traced kind that is new or whose spec changed.
-pub(super) fn stamp(request: &Request, object: &mut Value, old: Option<&Value>) {
-    if !request.kind.traced {
-        return;
+/// The object as it is stored: with this request's trace if it is new or its spec was changed, else with the one that it had.
+pub(super) fn stamped(request: &Request, object: &Value, old: Option<&Value>, old_trace: Option<&str>) -> Value {
+    let may_ask = matches!(request.subresource.as_str(), "" | "scale");
+    let begins = old.is_none_or(|old| may_ask && old.get("spec") != object.get("spec"));
+    let own = begins.then(keelson_process::telemetry::current_traceparent).flatten();
+    let mut object = object.clone();
+    meta::set_resource_version(&mut object, "");
+    if let Some(traceparent) = own.as_deref().or(old_trace) {
+        meta::set_annotation(&mut object, meta::TRACEPARENT, traceparent);
     }
-    let changed = old.is_none_or(|old| old.get("spec") != object.get("spec"));
-    if !changed {
-        return;
-    }
-    if let Some(traceparent) = keelson_process::telemetry::current_traceparent() {
-        meta::set_annotation(object, meta::TRACEPARENT, &traceparent);
-    }
+    object
 }

@@ -5,17 +5,15 @@ use std::sync::Arc;
 
 use keelson_objects::{
     meta,
-    schema::{self, Limits},
     status::{Reason, StatusError},
     time,
 };
 use serde_json::Value;
 
 use super::{
-    Answer, Body, Content, Pipeline, Request,
-    codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
+    Answer, Body, Content, Pipeline, Request, apply,
+    codec::{self, Expected},
     patch::Patch,
-    update::check_name,
     validation,
 };
 use crate::registry::{Kind, Translation, Verb};
@@ -43,14 +41,12 @@ impl Pipeline {
                 (Box::pin(self.dispatch(&inner)).await?, warnings)
             }
             Verb::Patch if request.is_apply() => {
-                let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
-                let parsed = schema::parse_yaml(&request.body.bytes, &limits)
-                    .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
+                let (config, warnings) = apply::decode(request)?;
                 let content_type = request.body.content_type.clone();
-                let mut config = (translation.to_stored)(parsed.value);
+                let mut config = (translation.to_stored)(config);
                 config["apiVersion"] = inner.kind.api_version().into();
                 inner.body = Body { bytes: config.to_string().into(), content_type };
-                (Box::pin(self.dispatch(&inner)).await?, Vec::new())
+                (Box::pin(self.dispatch(&inner)).await?, warnings)
             }
             Verb::Patch | Verb::Update => self.change(request, inner, translation).await?,
             _ => (Box::pin(self.dispatch(&inner)).await?, Vec::new()),
@@ -76,12 +72,7 @@ impl Pipeline {
             let (mut object, warnings) = match (&patch, &old) {
                 (None, _) => self.decode_object(request)?,
                 (Some(_), None) => return Err(StatusError::not_found(&kind.as_group_resource(), name)),
-                (Some(patch), Some(old)) => {
-                    let mut object = patch.apply(old, expected)?;
-                    check_name(&object, name)?;
-                    let warnings = codec::check(&mut object, Vec::new(), expected, &request.options.field_validation)?;
-                    (object, warnings)
-                }
+                (Some(patch), Some(old)) => patch.apply(old, expected)?,
             };
             codec::default(kind, &mut object);
             self.judge_in_own_words(request, &object, old.as_ref())?;

@@ -14,7 +14,7 @@ use super::{
     create::with_old_version,
     metadata, ownership,
     replicas::{scaled, view},
-    trace, validation,
+    validation,
     write::{Current, Written},
 };
 use crate::{
@@ -127,9 +127,6 @@ impl Pipeline {
                 }
                 company => company?,
             };
-            if matches!(style, Style::Main | Style::Scale(_)) {
-                trace::stamp(request, &mut object, Some(&current.value));
-            }
             if request.options.dry_run {
                 return Ok((with_old_version(&object, current.revision), warnings));
             }
@@ -165,6 +162,7 @@ impl Pipeline {
         let kind = &request.kind;
         let old = &current.value;
         metadata::fill_namespace(object, request)?;
+        warnings.extend(metadata::tidy(object, request));
         let owners = ownership::take(object);
         metadata::keep_from_old(object, old);
         meta::set_resource_version(object, meta::resource_version(old));
@@ -185,6 +183,7 @@ impl Pipeline {
         } else {
             self.admit(request, Subject::updated(name, object, old), cluster, warnings, now).await?;
         }
+        warnings.extend(metadata::tidy(object, request));
         // Webhooks cannot change it either.
         metadata::keep_from_old(object, old);
         match style {
@@ -228,12 +227,12 @@ impl Pipeline {
         let place = (request.namespace.as_str(), request.name.as_str());
         if is_released(kind, object, &current.value) {
             companions.extend(kind.strategy.companions_of_delete(&current.value));
-            return self.commit(request, kind, place, current.revision, None, companions).await;
+            return self.commit(request, kind, place, Some(current), None, companions).await;
         }
         if matches!(style, Style::Main | Style::Scale(_)) {
             companions.extend(self.companions(context, object, Some(&current.value)).await?);
         }
-        self.commit(request, kind, place, current.revision, Some(object), companions).await
+        self.commit(request, kind, place, Some(current), Some(object), companions).await
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{Pipeline, Request};
+use super::{Pipeline, Request, trace};
 use crate::{
     cache::{self, Entry, converted},
     registry::Kind,
@@ -22,6 +22,7 @@ pub(super) struct Current {
     pub value: Value,
     pub revision: i64,
     pub json: Bytes,
+    trace: Option<String>,
     /// Read from the store just now; the cache's may be some milliseconds old.
     pub exact: bool,
     /// Stored in a version that objects are stored in no more: writing it unchanged moves it to the present one.
@@ -63,17 +64,20 @@ impl Pipeline {
         Current::stored(kind, namespace, name, stored).await
     }
 
-    /// Writes `value` (None deletes) if the object is still at `expected`.
+    /// Writes `value` (None deletes) if the object is still as it was `before` (None: absent).
     pub(super) async fn commit(
         &self,
         request: &Request,
         kind: &Arc<Kind>,
         (namespace, name): (&str, &str),
-        expected: i64,
+        before: Option<&Current>,
         value: Option<&Value>,
         companions: Vec<Companion>,
     ) -> Result<Written, StatusError> {
-        let (shown, stored) = match value {
+        let expected = before.map_or(0, |before| before.revision);
+        let (old, old_trace) = (before.map(|before| &before.value), before.and_then(|before| before.trace.as_deref()));
+        let stamped = value.filter(|_| kind.traced).map(|value| trace::stamped(request, value, old, old_trace));
+        let (shown, stored) = match stamped.as_ref().or(value) {
             Some(value) => Some(converted::written(kind, value).await?).unzip(),
             None => (None, None),
         };
@@ -96,7 +100,8 @@ impl Pipeline {
                             .ok_or_else(|| StatusError::internal("a written object has no metadata"))?,
                         None => Bytes::new(),
                     };
-                    return Ok(Written::Done { json });
+                    let hides_trace = kind.traced && !request.options.with_trace;
+                    return Ok(Written::Done { json: if hides_trace { cache::without_trace(json) } else { json } });
                 }
                 Outcome::Refused { current, guard_failed, companion_failed } => {
                     let present = current.as_ref().map_or(0, |stored| stored.revision);
@@ -133,6 +138,7 @@ impl Current {
             value: entry.value()?,
             revision: entry.revision(),
             json: entry.json().clone(),
+            trace: entry.traceparent().map(str::to_owned),
             exact: false,
             is_outdated: false,
         })

@@ -64,7 +64,7 @@ pub struct Kind {
     pub opening: Text,
     /// Ends in a slash: `/registry/pods/`. Keys below it are `<namespace>/<name>` or `<name>`.
     pub storage_prefix: Text,
-    /// Carries the annotation `keelson.dev/traceparent`, and its requests are sampled.
+    /// Is stored with the annotation `keelson.dev/traceparent`, and its requests are sampled.
     pub traced: bool,
     /// `metadata.generation` starts at 1 and counts changes outside metadata and status.
     pub generation: bool,

@@ -53,7 +53,8 @@ impl Kinds {
 
     /// The kind of a resource in whichever version comes first.
     pub fn find_resource(&self, group: &str, resource: &str) -> Option<&Arc<Kind>> {
-        self.all.iter().find(|kind| kind.group == group && kind.resource == resource)
+        let first = self.by_resource.get(group)?.values().filter_map(|of_version| of_version.get(resource)).min()?;
+        Some(&self.all[*first])
     }
 
     /// The kind by its own name.

@@ -7,12 +7,10 @@ use keelson_wire::node::PortForwardOutput;
 use keelson_wire::node::port_forward_input::{Input, Open};
 use keelson_wire::node::port_forward_output::Output;
 
-use super::spdy::{self, Frame};
+use super::spdy::{self, Frame, PROTOCOL_ERROR, REFUSED};
 
 /// Connections that one port-forward may have at a time.
 const CONNECTIONS: usize = 1024;
-const PROTOCOL_ERROR: u32 = 1;
-const REFUSED: u32 = 3;
 
 /// What to send, to the client or to the agent for one of its connections.
 #[derive(Debug, PartialEq)]

@@ -2,12 +2,11 @@
 
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
-use actix_ws::{CloseCode, CloseReason, Message, MessageStream, Session};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{StreamExt, TryStreamExt};
 use keelson_objects::status::StatusError;
 use keelson_wire::node::{LogChunk, LogsRequest};
 
@@ -61,44 +60,13 @@ impl Connect for Log {
         let body = futures::stream::iter(first.map(Ok)).chain(stream).map(chunk);
         if websocket::is_wanted(&http) {
             let (response, session, messages, protocol) = websocket::accept(&http, payload, PROTOCOLS)?;
-            actix_web::rt::spawn(relay(body, session, messages, protocol.starts_with("base64")));
+            let in_base64 = protocol.starts_with("base64");
+            let body = body.map_ok(move |data| if in_base64 { STANDARD.encode(&data).into() } else { data });
+            actix_web::rt::spawn(websocket::link(session, messages).pour(body.boxed_local(), in_base64));
             return Ok(response);
         }
         let body = Client::new(&http, Some(payload)).while_present(body);
         Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, "text/plain")).streaming(body))
-    }
-}
-
-/// Sends the log as messages until it ends or the client goes. One that breaks off is told by an end without a reason.
-async fn relay(
-    body: impl Stream<Item = Result<Bytes, std::io::Error>>,
-    mut client: Session,
-    mut messages: MessageStream,
-    in_base64: bool,
-) {
-    let mut body = std::pin::pin!(body);
-    loop {
-        tokio::select! {
-            chunk = body.next() => {
-                let sent = match chunk {
-                    Some(Ok(data)) if in_base64 => client.text(STANDARD.encode(&data)).await,
-                    Some(Ok(data)) => client.binary(data).await,
-                    Some(Err(_)) => return drop(client.close(None).await),
-                    None => {
-                        let reason = CloseReason { code: CloseCode::Normal, description: None };
-                        return drop(client.close(Some(reason)).await);
-                    }
-                };
-                if sent.is_err() {
-                    return;
-                }
-            }
-            message = messages.next() => match message {
-                Some(Ok(Message::Ping(data))) if client.pong(&data).await.is_err() => return,
-                Some(Ok(Message::Close(_)) | Err(_)) | None => return,
-                Some(Ok(_)) => {}
-            },
-        }
     }
 }
 

@@ -7,6 +7,7 @@ mod channels;
 mod connect;
 mod container;
 mod forwarder;
+pub mod link;
 mod log;
 mod portforward;
 mod query;
@@ -20,7 +21,11 @@ pub use connect::agent;
 pub use log::Log;
 pub use portforward::PortForward;
 pub use remote::{Attach, Exec};
+pub use spdy::is_wanted as wants_spdy;
 pub use target::{agent_place, node_name};
+
+/// The subresources of a pod that take over their connection.
+pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
 
 /// Messages under way in one direction of one stream.
 const IN_FLIGHT: usize = 16;

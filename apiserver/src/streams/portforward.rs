@@ -1,10 +1,9 @@
 //! pods/portforward: connections to a pod's ports, each a pair of streams, one for data and one for errors.
 //!
-//! The streams are SPDY's within a WebSocket, as kubectl has them, or the channels of the WebSocket itself
+//! The streams are SPDY's, bare or within a WebSocket as kubectl has them, or the channels of a WebSocket itself
 //! ([`Channels`]). [`Forwarder`] and [`Channels`] are the pure parts: messages in, what to send where out.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Session};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::LocalBoxStream;
@@ -12,14 +11,16 @@ use futures::{StreamExt, TryStreamExt};
 use keelson_objects::status::StatusError;
 use keelson_wire::node::port_forward_input::Input;
 use keelson_wire::node::{PortForwardInput, PortForwardOutput, PortForwardStart};
+use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::channels::Channels;
 use super::forwarder::{Action, Forwarder};
+use super::link::Link;
 use super::query::Query;
 use super::spdy;
-use super::{IN_FLIGHT, connect, session, target, websocket};
+use super::{IN_FLIGHT, connect, target, websocket};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::registry::Connect;
@@ -41,6 +42,10 @@ impl Connect for PortForward {
         http: HttpRequest,
         payload: web::Payload,
     ) -> Result<HttpResponse, StatusError> {
+        let is_spdy = spdy::is_wanted(&http) || websocket::offers(&http).contains(&TUNNEL);
+        // Streams of SPDY name their own ports.
+        let ports = if is_spdy { Vec::new() } else { ports(&Query::parse(http.query_string()))? };
+        target::admit(cluster, &request, json!({ "ports": ports })).await?;
         let pod = target::pod(cluster, &request).await?;
         let mut agent = connect::agent(cluster, target::node_name(&pod)?).await?;
         let start = PortForwardStart {
@@ -48,13 +53,17 @@ impl Connect for PortForward {
             pod: request.name.clone(),
             pod_uid: pod.sub("metadata").text("uid").to_owned(),
         };
-        let streams = if websocket::offers(&http).contains(&TUNNEL) {
-            Streams::Tunnel(spdy::Reader::new(), Forwarder::default())
-        } else {
-            Streams::Channels(Channels::new(ports(&Query::parse(http.query_string()))?))
+        let streams = match is_spdy {
+            true => Streams::Tunnel(spdy::Reader::new(), Forwarder::default()),
+            false => Streams::Channels(Channels::new(ports)),
         };
-        let (response, session, messages, _) = websocket::accept(&http, payload, PROTOCOLS)?;
-        let messages = messages.aggregate_continuations();
+        let (response, mut client) = if spdy::is_wanted(&http) {
+            let (response, connection, _) = spdy::accept(&http, payload, &["portforward.k8s.io"])?;
+            (response, Link::from(connection))
+        } else {
+            let (response, session, messages, _) = websocket::accept(&http, payload, PROTOCOLS)?;
+            (response, websocket::link(session, messages))
+        };
         actix_web::rt::spawn(async move {
             let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
             let first = PortForwardInput { connection: 0, input: Some(Input::Start(start)) };
@@ -66,9 +75,11 @@ impl Connect for PortForward {
                 agent.port_forward(ReceiverStream::new(inputs)).await.map(tonic::Response::into_inner)
             });
             let outputs = outputs.try_flatten().boxed_local();
-            if let Err(status) = carry(streams, to_agent, outputs, session, messages).await {
+            let failure = carry(streams, to_agent, outputs, &mut client).await.err();
+            if let Some(status) = &failure {
                 tracing::debug!(%status, "port forward broke off");
             }
+            client.close(failure.as_ref().map(tonic::Status::message)).await;
         });
         Ok(response)
     }
@@ -79,48 +90,27 @@ async fn carry(
     mut streams: Streams,
     to_agent: mpsc::Sender<PortForwardInput>,
     mut outputs: LocalBoxStream<'static, Result<PortForwardOutput, tonic::Status>>,
-    mut client: Session,
-    mut messages: AggregatedMessageStream,
+    client: &mut Link,
 ) -> Result<(), tonic::Status> {
-    if !perform(streams.begin(), &to_agent, &mut client).await {
-        return Ok(());
-    }
-    let ended = loop {
-        let actions = tokio::select! {
+    let mut actions = streams.begin();
+    while perform(actions, &to_agent, client).await && !streams.are_over() {
+        actions = tokio::select! {
             output = outputs.next() => match output {
-                Some(Ok(output)) => streams.output(output),
-                Some(Err(status)) => break Err(status),
-                None => break Ok(()),
+                Some(output) => streams.output(output?),
+                None => break,
             },
-            message = messages.next() => match message {
-                Some(Ok(message @ (AggregatedMessage::Binary(_) | AggregatedMessage::Text(_)))) => {
-                    let message = session::bytes_of(&message).unwrap_or_default();
-                    match streams.message(&message) {
-                        Ok(actions) => actions,
-                        Err(error) => break Err(tonic::Status::invalid_argument(error.to_string())),
-                    }
+            message = client.input.next() => match message {
+                Some(message) => {
+                    streams.message(&message).map_err(|error| tonic::Status::invalid_argument(error.to_string()))?
                 }
-                Some(Ok(AggregatedMessage::Ping(data))) => match client.pong(&data).await {
-                    Ok(()) => continue,
-                    Err(_) => break Ok(()),
-                },
-                Some(Ok(AggregatedMessage::Pong(_))) => continue,
-                Some(Ok(AggregatedMessage::Close(_)) | Err(_)) | None => break Ok(()),
+                None => break,
             },
         };
-        if !perform(actions, &to_agent, &mut client).await || streams.are_over() {
-            break Ok(());
-        }
-    };
-    let (code, description) = match &ended {
-        Ok(()) => (CloseCode::Normal, None),
-        Err(status) => (CloseCode::Error, Some(status.message().to_owned())),
-    };
-    drop(client.close(Some(CloseReason { code, description })).await);
-    ended
+    }
+    Ok(())
 }
 
-/// How the connections lie in the WebSocket.
+/// How the connections lie in the client's.
 enum Streams {
     Tunnel(spdy::Reader, Forwarder),
     Channels(Channels),
@@ -172,10 +162,10 @@ fn ports(query: &Query) -> Result<Vec<u16>, StatusError> {
 }
 
 /// False when one of the two sides is gone.
-async fn perform(actions: Vec<Action>, to_agent: &mpsc::Sender<PortForwardInput>, client: &mut Session) -> bool {
+async fn perform(actions: Vec<Action>, to_agent: &mpsc::Sender<PortForwardInput>, client: &mut Link) -> bool {
     for action in actions {
         let done = match action {
-            Action::Client(frame) => client.binary(frame).await.is_ok(),
+            Action::Client(frame) => client.output.send(frame, false).await.is_ok(),
             Action::Agent(connection, input) => {
                 to_agent.send(PortForwardInput { connection, input: Some(input) }).await.is_ok()
             }

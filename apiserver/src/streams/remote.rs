@@ -1,7 +1,6 @@
-//! pods/exec and pods/attach: a remote command session over a WebSocket.
+//! pods/exec and pods/attach: a remote command session over a WebSocket or SPDY.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Closed, Session};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::LocalBoxStream;
@@ -11,14 +10,15 @@ use keelson_wire::node::exec_input::Input;
 use keelson_wire::node::exec_output::Output;
 use keelson_wire::node::node_client::NodeClient;
 use keelson_wire::node::{ExecInput, ExecOutput, ExecStart};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
+use super::link::{Gone, Link};
 use super::query::Query;
 use super::session::Dialect;
-use super::{IN_FLIGHT, connect, container, session, target, websocket};
+use super::{IN_FLIGHT, connect, container, session, spdy, target, websocket};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::registry::Connect;
@@ -66,17 +66,28 @@ async fn run(
     command: Vec<String>,
 ) -> Result<HttpResponse, StatusError> {
     let query = Query::parse(http.query_string());
+    let mut options = json!({ "container": query.text("container"), "command": command });
+    for flag in ["stdin", "stdout", "stderr", "tty"] {
+        options[flag] = query.flag(flag).into();
+    }
+    target::admit(cluster, request, options).await?;
     let pod = target::pod(cluster, request).await?;
     let start = start(&query, &pod, request, command)?;
     let agent = connect::agent(cluster, target::node_name(&pod)?).await?;
 
-    let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
+    if spdy::is_wanted(http) {
+        let (response, connection, protocol) = spdy::accept(http, payload, spdy::command::PROTOCOLS)?;
+        let wanted = [start.stdin, start.stdout, start.stderr, true, start.tty && !protocol.starts_with("v2.")];
+        actix_web::rt::spawn(async move {
+            if let Some(link) = spdy::command::open(connection, wanted).await {
+                relay(agent, start, Client { link, dialect: Dialect::of(protocol) }).await;
+            }
+        });
+        return Ok(response);
+    }
     let (response, session, messages, protocol) = websocket::accept(http, payload, session::PROTOCOLS)?;
-    let client = Client { session, dialect: Dialect::of(protocol) };
-    let messages = messages.aggregate_continuations();
-    actix_web::rt::spawn(async move {
-        relay(agent, start, to_agent, inputs, client, messages).await;
-    });
+    let client = Client { link: websocket::link(session, messages), dialect: Dialect::of(protocol) };
+    actix_web::rt::spawn(relay(agent, start, client));
     Ok(response)
 }
 
@@ -102,25 +113,19 @@ fn start(query: &Query, pod: &Value, request: &Request, command: Vec<String>) ->
 
 /// The one who asked, in the protocol that was agreed on.
 struct Client {
-    session: Session,
+    link: Link,
     dialect: Dialect,
 }
 
 impl Client {
-    async fn send(&mut self, message: Bytes) -> Result<(), Closed> {
-        self.dialect.send(&mut self.session, message).await
+    async fn send(&mut self, message: Bytes) -> Result<(), Gone> {
+        self.dialect.send(&mut self.link, message).await
     }
 }
 
 /// Carries messages both ways until the command ends, the client goes or the agent breaks off.
-async fn relay(
-    mut agent: NodeClient<Channel>,
-    start: ExecStart,
-    to_agent: mpsc::Sender<ExecInput>,
-    inputs: mpsc::Receiver<ExecInput>,
-    mut client: Client,
-    messages: AggregatedMessageStream,
-) {
+async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Client) {
+    let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
     let is_attach = start.command.is_empty();
     let container = start.container.clone();
     // the start goes first: the agent answers only after it
@@ -138,14 +143,14 @@ async fn relay(
     if client.send(session::framed(session::STDOUT, &[])).await.is_err() {
         return;
     }
-    if let Err(status) = carry(to_agent, outputs, &mut client, messages, is_attach).await {
+    if let Err(status) = carry(to_agent, outputs, &mut client, is_attach).await {
         let what = if is_attach { "attaching to container" } else { "executing command in container" };
         tracing::debug!(%container, %status, "remote command session failed");
         let failure = StatusError::internal(format!("error {what}: {}", status.message()));
         // the client may be gone, which is as good an end as any
-        drop(client.send(client.dialect.failure(&failure)).await);
+        let _ = client.send(client.dialect.failure(&failure)).await;
     }
-    drop(client.session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await);
+    client.link.close(None).await;
 }
 
 /// `Err` when the agent broke off; a client that goes ends the session quietly, and with it the agent's stream.
@@ -153,7 +158,6 @@ async fn carry(
     to_agent: mpsc::Sender<ExecInput>,
     mut outputs: LocalBoxStream<'static, Result<ExecOutput, tonic::Status>>,
     client: &mut Client,
-    mut messages: AggregatedMessageStream,
     is_attach: bool,
 ) -> Result<(), tonic::Status> {
     let mut pending: Option<ExecInput> = None;
@@ -186,17 +190,9 @@ async fn carry(
                 // the agent takes no more input; its output may still come
                 _ => continue,
             },
-            message = messages.next(), if pending.is_none() => match message {
-                Some(Ok(message @ (AggregatedMessage::Binary(_) | AggregatedMessage::Text(_)))) => {
-                    pending = client.dialect.input(&message).map(|input| ExecInput { input: Some(input) });
-                }
-                Some(Ok(AggregatedMessage::Ping(data))) => {
-                    if client.session.pong(&data).await.is_err() {
-                        return Ok(());
-                    }
-                }
-                Some(Ok(AggregatedMessage::Pong(_))) => {}
-                Some(Ok(AggregatedMessage::Close(_)) | Err(_)) | None => return Ok(()),
+            message = client.link.input.next(), if pending.is_none() => match message {
+                Some(message) => pending = client.dialect.input(&message).map(|input| ExecInput { input: Some(input) }),
+                None => return Ok(()),
             },
         }
     }

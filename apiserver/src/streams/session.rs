@@ -4,7 +4,6 @@
 //! first character is the channel's digit and whose rest is in base64; those before v4 tell an error in words, and
 //! success by nothing.
 
-use actix_ws::{AggregatedMessage, Closed, Session};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -12,6 +11,8 @@ use keelson_objects::status::StatusError;
 use keelson_wire::node::TerminalSize;
 use keelson_wire::node::exec_input::Input;
 use serde_json::{Value, json};
+
+use super::link::{Gone, Link};
 
 pub const STDIN: u8 = 0;
 pub const STDOUT: u8 = 1;
@@ -48,22 +49,21 @@ impl Dialect {
     }
 
     /// A client's message as the agent takes it; None for what means nothing.
-    pub fn input(self, message: &AggregatedMessage) -> Option<Input> {
-        let message = bytes_of(message)?;
+    pub fn input(self, message: &Bytes) -> Option<Input> {
         if !self.base64 {
-            return input(&message);
+            return input(message);
         }
         let (digit, rest) = message.split_first()?;
         let data = STANDARD.decode(rest).ok()?;
         input(&framed(digit.checked_sub(b'0')?, &data))
     }
 
-    pub async fn send(self, client: &mut Session, message: Bytes) -> Result<(), Closed> {
+    pub async fn send(self, client: &mut Link, message: Bytes) -> Result<(), Gone> {
         match message.split_first() {
             Some((channel, data)) if self.base64 => {
-                client.text(format!("{}{}", char::from(b'0' + channel), STANDARD.encode(data))).await
+                client.output.send(framed(b'0' + channel, STANDARD.encode(data).as_bytes()), true).await
             }
-            _ => client.binary(message).await,
+            _ => client.output.send(message, false).await,
         }
     }
 
@@ -81,15 +81,6 @@ impl Dialect {
         let status = error.status();
         let text = if self.statuses { status.to_value().to_string() } else { status.message.clone() };
         framed(ERROR, text.as_bytes())
-    }
-}
-
-/// What a client says. Some send everything as text, as upstream lets them.
-pub fn bytes_of(message: &AggregatedMessage) -> Option<Bytes> {
-    match message {
-        AggregatedMessage::Binary(data) => Some(data.clone()),
-        AggregatedMessage::Text(text) => Some(text.as_bytes().clone()),
-        _ => None,
     }
 }
 
@@ -150,8 +141,7 @@ mod tests {
 
     #[test]
     fn older_protocols_have_their_own_ways() {
-        let text = |text: &str| AggregatedMessage::Text(text.to_owned().into());
-        let binary = |data: &'static [u8]| AggregatedMessage::Binary(Bytes::from_static(data));
+        let text = |text: &str| Bytes::from(text.to_owned());
         let stdin = Some(Input::Stdin(Bytes::from_static(b"ls\n")));
         let [newest, v4, v4_base64, first, first_base64, unnamed] =
             PROTOCOLS.iter().map(|protocol| Dialect::of(protocol)).collect::<Vec<_>>()[..]
@@ -159,7 +149,6 @@ mod tests {
             panic!("six protocols")
         };
         for dialect in [newest, v4, first, unnamed] {
-            assert_eq!(dialect.input(&binary(b"\0ls\n")), stdin);
             assert_eq!(dialect.input(&text("\0ls\n")), stdin);
             assert_eq!(dialect.input(&text("0bHMK")), None);
         }

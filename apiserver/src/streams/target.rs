@@ -4,16 +4,25 @@ use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::fields::Fields;
+use crate::fields::{Fields, same};
 use crate::request::Request;
 
-/// The pod as it is now, after admission has let the connection pass.
+/// The pod as it is now.
 pub async fn pod(cluster: &Cluster, request: &Request) -> Result<Value, StatusError> {
     let Some(entry) = cluster.find("", "pods", &request.namespace, &request.name).await? else {
         return Err(StatusError::not_found(&GroupResource::new("", "pods"), &request.name));
     };
-    cluster.admit(request, &mut Value::Null).await?;
     entry.value()
+}
+
+/// Lets admission see the connection, whose object its options are. What is not set is left out, as upstream does.
+pub async fn admit(cluster: &Cluster, request: &Request, mut options: Value) -> Result<(), StatusError> {
+    options["apiVersion"] = "v1".into();
+    options["kind"] = request.kind.shown_at(&request.subresource).2.into();
+    if let Some(members) = options.as_object_mut() {
+        members.retain(|_, value| !same(value, &Value::Null));
+    }
+    cluster.admit(request, &mut options).await.map(drop)
 }
 
 /// The name of the pod's node; an error when there is none yet.

@@ -2,16 +2,23 @@
 
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse, web};
-use actix_ws::{MessageStream, Session};
+use actix_ws::{AggregatedMessage, CloseCode, CloseReason, MessageStream, Session};
+use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use futures::stream::{self, LocalBoxStream, StreamExt};
 use keelson_objects::status::StatusError;
+
+use super::link::{Gone, Link, Output};
 
 const PROTOCOL: HeaderName = HeaderName::from_static("sec-websocket-protocol");
 /// A token takes the place of a subprotocol where a client, such as a browser, can set no headers; it is in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
 /// The longest message that is taken from a client.
 const LONGEST_MESSAGE: usize = 1024 * 1024;
+/// What a closing frame has room for (RFC 6455, section 5.5).
+const LONGEST_REASON: usize = 123;
 
 /// Whether the client asks for a WebSocket where it could have an answer without.
 pub fn is_wanted(http: &HttpRequest) -> bool {
@@ -46,12 +53,64 @@ pub fn accept(
             "unable to upgrade: the client offers the subprotocols {offers:?}, and this server speaks {supported:?}"
         )));
     };
+    let (response, session, messages) = upgrade(http, payload, protocol)?;
+    Ok((response, session, messages, protocol))
+}
+
+/// The same where subprotocols mean nothing. A browser that offers one, as it must beside a token, insists on an answer.
+pub fn accept_any(http: &HttpRequest, payload: web::Payload) -> Result<(HttpResponse, Link), StatusError> {
+    let offer = offers(http).into_iter().find(|offer| !offer.starts_with(BEARER));
+    let (response, session, messages) = upgrade(http, payload, offer.unwrap_or_default())?;
+    Ok((response, link(session, messages)))
+}
+
+fn upgrade(
+    http: &HttpRequest,
+    payload: web::Payload,
+    protocol: &str,
+) -> Result<(HttpResponse, Session, MessageStream), StatusError> {
     let (mut response, session, messages) = actix_ws::handle(http, payload)
         .map_err(|error| StatusError::bad_request(format!("unable to upgrade: {error}")))?;
     if !protocol.is_empty() {
-        response.headers_mut().insert(PROTOCOL, HeaderValue::from_static(protocol));
+        response.headers_mut().insert(PROTOCOL, HeaderValue::from_str(protocol).map_err(StatusError::internal)?);
     }
-    Ok((response, session, messages.max_frame_size(LONGEST_MESSAGE), protocol))
+    Ok((response, session, messages.max_frame_size(LONGEST_MESSAGE)))
+}
+
+pub(super) fn link(session: Session, messages: MessageStream) -> Link {
+    let both = (session.clone(), messages.aggregate_continuations());
+    let input = stream::unfold(both, |(mut session, mut messages)| async move {
+        let message = loop {
+            match messages.next().await?.ok()? {
+                AggregatedMessage::Binary(data) => break data,
+                // Some send everything as text, as upstream lets them.
+                AggregatedMessage::Text(text) => break text.into_bytes(),
+                AggregatedMessage::Ping(data) => session.pong(&data).await.ok()?,
+                AggregatedMessage::Pong(_) => {}
+                AggregatedMessage::Close(_) => return None,
+            }
+        };
+        Some((message, (session, messages)))
+    });
+    Link { input: input.fuse().boxed_local(), output: Box::new(session) }
+}
+
+#[async_trait(?Send)]
+impl Output for Session {
+    async fn send(&mut self, message: Bytes, is_text: bool) -> Result<(), Gone> {
+        let sent = match is_text {
+            true => self.text(String::from_utf8_lossy(&message).into_owned()).await,
+            false => self.binary(message).await,
+        };
+        sent.map_err(|_| Gone)
+    }
+
+    async fn close(self: Box<Self>, _input: LocalBoxStream<'static, Bytes>, failure: Option<&str>) {
+        let code = if failure.is_some() { CloseCode::Error } else { CloseCode::Normal };
+        let description = failure.map(|text| text.chars().filter(char::is_ascii).take(LONGEST_REASON).collect());
+        // The client may be gone, which is as good an end as any.
+        let _ = Session::close(*self, Some(CloseReason { code, description })).await;
+    }
 }
 
 fn choose(offers: &[&str], supported: &[&'static str]) -> Option<&'static str> {

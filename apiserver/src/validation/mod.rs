@@ -1,9 +1,11 @@
 //! The ground that all kinds' rules stand on: where (paths), what (errors), and the rules that several kinds share.
 
 pub mod admission;
+pub mod devices;
 mod errors;
 pub mod files;
 pub mod ips;
+pub mod lists;
 pub mod meta;
 pub mod names;
 mod path;

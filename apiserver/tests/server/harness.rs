@@ -87,6 +87,7 @@ fn write_identities(directory: &TempDir) {
     let mut ca = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
     ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     write("ca.crt", &ca.self_signed(&ca_key).expect("self-signed").pem());
+    write("ca.key", &ca_key.serialize_pem());
     let issuer = rcgen::Issuer::new(ca, ca_key);
     for (file, name, organization) in [
         ("server", "kube-apiserver", ""),
@@ -134,6 +135,10 @@ async fn serve(directory: &TempDir, endpoint: &str, shutdown: &Shutdown) -> (Add
         &file("ca.crt"),
         "--service-account-signing-key-file",
         &file("sa.key"),
+        "--cluster-signing-cert-file",
+        &file("ca.crt"),
+        "--cluster-signing-key-file",
+        &file("ca.key"),
         "--token-auth-file",
         &file("tokens.csv"),
     ]);
@@ -202,10 +207,21 @@ impl Cluster {
     /// A connection with a bearer token; the empty token shows the admin's certificate instead.
     pub async fn rest(&self, token: &str) -> Rest {
         let tls = if token.is_empty() { self.tls.clone() } else { self.anonymous_tls() };
+        self.http1(tls, token).await
+    }
+
+    async fn http1(&self, tls: Arc<rustls::ClientConfig>, token: &str) -> Rest {
         let stream = self.connect(tls).await;
         let (sender, connection) = hyper::client::conn::http1::handshake(stream).await.expect("HTTP");
         tokio::spawn(connection.with_upgrades());
         Rest { sender, token: token.to_owned() }
+    }
+
+    /// A connection that shows the certificate `NAME.crt` of the cluster's directory.
+    pub async fn with_certificate(&self, name: &str) -> Rest {
+        let file = |name: &str| self.directory.path().join(name);
+        let files = TlsFiles::new(file("ca.crt"), file(&format!("{name}.crt")), file(&format!("{name}.key")));
+        self.http1(Arc::new(files.client_config().expect("a client configuration")), "").await
     }
 
     /// A connection that shows neither a certificate nor a token.
@@ -286,6 +302,19 @@ impl Rest {
         let response = self.open(method, path, headers, body).await;
         let (parts, body) = response.into_parts();
         (parts.status, parts.headers, body.collect().await.expect("a body").to_bytes())
+    }
+
+    /// Asks for the object, or the Status of its absence, until it is as wanted. A minute without that is a failure.
+    pub async fn once(&mut self, path: &str, is_wanted: fn(&Value) -> bool) -> Value {
+        let since = std::time::Instant::now();
+        loop {
+            let (_, found) = self.json(Method::GET, path, Value::Null).await;
+            if is_wanted(&found) {
+                return found;
+            }
+            assert!(since.elapsed() < Duration::from_secs(60), "{path}: {found}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// JSON there and back.

@@ -201,6 +201,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .ca("kubelet-certificate-authority")
         .certificate("proxy-client-cert-file", "proxy-client-key-file", "front-proxy")
         .ca("requestheader-client-ca-file")
+        .certificate("cluster-signing-cert-file", "cluster-signing-key-file", "ca")
         .path("service-account-key-file", layout.pki_file("sa", "pub"))
         .path("service-account-signing-key-file", layout.pki_file("sa", "key"))
         .set("service-account-issuer", format!("https://kubernetes.default.svc.{}", cluster.domain()))

@@ -67,18 +67,31 @@ impl Health {
 
     /// The answer to `/readyz` (or `/healthz`, `/livez`) in upstream's form: one line a check when asked or when one fails.
     pub fn report(&self, endpoint: &str, verbose: bool) -> (StatusCode, String) {
+        self.report_without(endpoint, verbose, &[])
+    }
+
+    /// The same, where the checks of these names do not count.
+    pub fn report_without(&self, endpoint: &str, verbose: bool, excluded: &[String]) -> (StatusCode, String) {
         let checks = self.checks.read();
         let live_only = endpoint != "readyz";
-        let ready = live_only || checks.values().all(Result::is_ok);
+        let ready = live_only || checks.iter().all(|(name, state)| state.is_ok() || excluded.contains(name));
         if ready && !verbose {
             return (StatusCode::OK, "ok".to_owned());
         }
-        let mut text = String::from("[+]ping ok\n");
-        for (name, state) in checks.iter().filter(|_| !live_only) {
+        let mut text = String::new();
+        let ping = "ping".to_owned();
+        let shown = checks.iter().filter(|(name, _)| !live_only || excluded.contains(name));
+        for (name, state) in [(&ping, &Ok(()))].into_iter().chain(shown) {
             let _ = match state {
+                _ if excluded.contains(name) => writeln!(text, "[+]{name} excluded: ok"),
                 Ok(()) => writeln!(text, "[+]{name} ok"),
                 Err(reason) => writeln!(text, "[-]{name} failed: {reason}"),
             };
+        }
+        let unknown = excluded.iter().filter(|name| **name != ping && !checks.contains_key(*name));
+        let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
+        if !unknown.is_empty() {
+            let _ = writeln!(text, "warn: some health checks cannot be excluded: no matches for {}", unknown.join(","));
         }
         let _ = writeln!(text, "{endpoint} check {}", if ready { "passed" } else { "failed" });
         (if ready { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR }, text)
@@ -197,6 +210,7 @@ mod tests {
         assert_eq!(health.report("readyz", false).0, StatusCode::INTERNAL_SERVER_ERROR);
         assert!(health.report("readyz", false).1.contains("[-]store failed: not started yet"));
         assert_eq!(health.report("livez", false), (StatusCode::OK, "ok".to_owned()));
+        assert_eq!(health.report_without("readyz", false, &["store".to_owned()]).0, StatusCode::OK);
         store.set_ok();
         assert_eq!(health.report("readyz", false), (StatusCode::OK, "ok".to_owned()));
         assert_eq!(health.report("readyz", true).1, "[+]ping ok\n[+]store ok\nreadyz check passed\n");

@@ -10,6 +10,8 @@ use super::{Api, Background, Output, Result, run};
 #[derive(Clone, Debug)]
 pub struct Kubectl {
     program: PathBuf,
+    /// Words before all others.
+    first: Vec<String>,
     kubeconfig: PathBuf,
     namespace: String,
     pub api: Api,
@@ -20,7 +22,7 @@ impl Kubectl {
     pub fn find(kubeconfig: &Path) -> Result<Self> {
         let program = std::env::var_os("KUBECTL").map_or_else(|| PathBuf::from("kubectl"), PathBuf::from);
         let api = Api::new(kubeconfig)?;
-        Ok(Self { program, kubeconfig: kubeconfig.to_owned(), namespace: "default".to_owned(), api })
+        Ok(Self { program, first: Vec::new(), kubeconfig: kubeconfig.to_owned(), namespace: "default".to_owned(), api })
     }
 
     /// Every kubectl that sessions are to be held with: the programs that KUBECTLS names, separated by colons, or the
@@ -35,6 +37,12 @@ impl Kubectl {
     /// The same cluster and namespace, by another program.
     pub fn by(&self, program: &Path) -> Self {
         Self { program: program.to_owned(), ..self.clone() }
+    }
+
+    /// The same with these variables (`NAME=value`) in its environment.
+    pub fn with_environment(&self, variables: &[&str]) -> Self {
+        let first = variables.iter().map(|&variable| variable.to_owned()).chain([self.program.display().to_string()]);
+        Self { program: "env".into(), first: first.collect(), ..self.clone() }
     }
 
     pub fn within(&self, namespace: &str) -> Self {
@@ -55,7 +63,7 @@ impl Kubectl {
     fn arguments(&self, words: &[&str]) -> Vec<String> {
         let place =
             ["--kubeconfig", &self.kubeconfig.display().to_string(), "--namespace", &self.namespace].map(str::to_owned);
-        place.into_iter().chain(words.iter().map(|&word| word.to_owned())).collect()
+        self.first.iter().cloned().chain(place).chain(words.iter().map(|&word| word.to_owned())).collect()
     }
 
     /// A kubectl that runs on: a watch, a followed log, a forwarded port.

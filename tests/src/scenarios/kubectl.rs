@@ -8,10 +8,14 @@ use serde_json::json;
 use super::World;
 use crate::harness::{Kubectl, Result, Scenario, eventually};
 
-pub const SCENARIOS: [Scenario<World>; 4] = [
+pub const SCENARIOS: [Scenario<World>; 5] = [
     Scenario::beside("kubectl-objects", |world| with_each(world, "objects", objects)),
     Scenario::beside("kubectl-rollouts", |world| with_each(world, "rollouts", rollouts)),
     Scenario::beside("kubectl-streams", |world| with_each(world, "streams", streams)),
+    Scenario::beside("kubectl-spdy", |world| {
+        let as_before_1_30 = ["KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false", "KUBECTL_PORT_FORWARD_WEBSOCKETS=false"];
+        streams(world, &world.namespace("spdy")?.with_environment(&as_before_1_30))
+    }),
     // It drains a node.
     Scenario::alone("kubectl-nodes-and-cascades", |world| with_each(world, "nodes", nodes_and_cascades)),
 ];

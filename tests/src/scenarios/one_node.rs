@@ -100,8 +100,12 @@ fn exported(world: &World) -> Result<()> {
     kubectl.run(&format!("create deployment traced --image={}", world.image("nginx:1")?))?;
     kubectl.run("rollout status deployment/traced --timeout=180s")?;
     let deployment = kubectl.get("deployment traced")?;
-    let context = deployment["metadata"]["annotations"]["keelson.dev/traceparent"].as_str();
-    let trace = context.and_then(|context| context.split('-').nth(1)).ok_or("the deployment carries its trace")?;
+    assert!(!deployment.to_string().contains("traceparent"), "clients see nothing of it: {deployment}");
+    let words = ["deployment/traced".to_owned(), "--namespace=exported".to_owned()];
+    let trace = &eventually("the deployment has a trace", || {
+        let timeline = world.cluster.keelson("trace", &words)?.stdout;
+        Ok(timeline.split_whitespace().nth(2).ok_or("no trace is named")?.to_owned())
+    })?;
     let collector = world.collector.as_ref().ok_or("the scenario has a collector")?;
     eventually("every process exports its spans of the trace", || {
         let services = collector.services(trace);

@@ -35,6 +35,7 @@ pub const CLUSTER_ROLE_BINDINGS: &[ClusterBinding] = &[
     bind("system:node-proxier", &[Subject::User("system:kube-proxy")]),
     bind("system:public-info-viewer", &[Subject::Group(User::AUTHENTICATED), Subject::Group(User::UNAUTHENTICATED)]),
     bind("system:service-account-issuer-discovery", &[Subject::Group("system:serviceaccounts")]),
+    bind("system:volume-scheduler", &[Subject::User("system:kube-scheduler")]),
 ];
 
 impl ClusterBinding {

@@ -3,6 +3,7 @@
 use super::{ALL, Permission, READ, RoleTable, allow, paths, role};
 
 const EVENTS: &[&str] = &["create", "patch", "update"];
+const CERTIFICATES: &[&str] = &["certificates.k8s.io"];
 const HEALTH: &[&str] = &["/healthz", "/livez", "/readyz", "/version", "/version/"];
 
 pub(super) const ROLES: &[RoleTable] = &[
@@ -32,16 +33,19 @@ pub(super) const ROLES: &[RoleTable] = &[
     ),
     role(
         "system:monitoring",
-        &[paths(&[
-            "/healthz",
-            "/healthz/*",
-            "/livez",
-            "/livez/*",
-            "/metrics",
-            "/metrics/slis",
-            "/readyz",
-            "/readyz/*",
-        ])],
+        &[
+            paths(&[
+                "/healthz",
+                "/healthz/*",
+                "/livez",
+                "/livez/*",
+                "/metrics",
+                "/metrics/slis",
+                "/readyz",
+                "/readyz/*",
+            ]),
+            allow(&[""], &["nodes/metrics"], &["get"]),
+        ],
     ),
     role(
         "system:service-account-issuer-discovery",
@@ -87,9 +91,76 @@ pub(super) const ROLES: &[RoleTable] = &[
             allow(&[""], &["persistentvolumeclaims"], &["get", "list", "update", "watch"]),
             allow(&["storage.k8s.io"], &["storageclasses"], READ),
             allow(&[""], &["events"], &["create", "patch", "update", "watch"]),
+            allow(&["events.k8s.io"], &["events"], EVENTS),
         ],
     ),
+    role(
+        "system:volume-scheduler",
+        &[
+            allow(
+                &[""],
+                &["persistentvolumeclaims", "persistentvolumes"],
+                &["get", "list", "patch", "update", "watch"],
+            ),
+            allow(&["storage.k8s.io"], &["storageclasses"], READ),
+        ],
+    ),
+    role("system:heapster", &[allow(&[""], &["events", "namespaces", "nodes", "pods"], READ)]),
+    role("system:kube-aggregator", &[allow(&[""], &["endpoints", "services"], READ)]),
+    role(
+        "system:kubelet-api-admin",
+        &[
+            allow(&[""], &["nodes"], &["get", "list", "proxy", "watch"]),
+            allow(
+                &[""],
+                &[
+                    "nodes/configz",
+                    "nodes/healthz",
+                    "nodes/log",
+                    "nodes/metrics",
+                    "nodes/pods",
+                    "nodes/proxy",
+                    "nodes/stats",
+                ],
+                ALL,
+            ),
+        ],
+    ),
+    role(
+        "system:node-problem-detector",
+        &[
+            allow(&[""], &["nodes"], &["get"]),
+            allow(&[""], &["nodes/status"], &["patch"]),
+            allow(&["", "events.k8s.io"], &["events"], EVENTS),
+        ],
+    ),
+    role(
+        "system:node-bootstrapper",
+        &[allow(CERTIFICATES, &["certificatesigningrequests"], &["create", "get", "list", "watch"])],
+    ),
+    role(
+        "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
+        &[allow(CERTIFICATES, &["certificatesigningrequests/nodeclient"], &["create"])],
+    ),
+    role(
+        "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
+        &[allow(CERTIFICATES, &["certificatesigningrequests/selfnodeclient"], &["create"])],
+    ),
+    role(
+        "system:certificates.k8s.io:kube-apiserver-client-approver",
+        &[approve(&["kubernetes.io/kube-apiserver-client"])],
+    ),
+    role(
+        "system:certificates.k8s.io:kube-apiserver-client-kubelet-approver",
+        &[approve(&["kubernetes.io/kube-apiserver-client-kubelet"])],
+    ),
+    role("system:certificates.k8s.io:kubelet-serving-approver", &[approve(&["kubernetes.io/kubelet-serving"])]),
+    role("system:certificates.k8s.io:legacy-unknown-approver", &[approve(&["kubernetes.io/legacy-unknown"])]),
 ];
+
+const fn approve(signers: &'static [&'static str]) -> Permission {
+    Permission { names: signers, ..allow(CERTIFICATES, &["signers"], &["approve"]) }
+}
 
 const SCHEDULER: &[Permission] = &[
     allow(&["", "events.k8s.io"], &["events"], EVENTS),

@@ -76,9 +76,11 @@ const EDIT: &[Permission] = &[
     allow(&["networking.k8s.io"], &["ingresses", "networkpolicies"], WRITE),
     allow(&["coordination.k8s.io"], &["leases"], READ),
     allow(&["coordination.k8s.io"], &["leases"], WRITE),
+    allow(&["resource.k8s.io"], &["resourceclaims", "resourceclaimtemplates"], WRITE),
 ];
 
 const VIEW: &[Permission] = &[
+    allow(&["resource.k8s.io"], &["resourceclaims", "resourceclaims/status", "resourceclaimtemplates"], READ),
     allow(
         &[""],
         &[

@@ -42,12 +42,16 @@ pub fn kind() -> Kind {
         .with_generation()
         .columns(columns::columns())
         .selectable_field("spec.nodeName", |pod| pod.sub("spec").text("nodeName").to_owned())
+        // Its name before v1.
+        .selectable_field("spec.host", |pod| pod.sub("spec").text("nodeName").to_owned())
         .selectable_field("spec.restartPolicy", |pod| pod.sub("spec").text("restartPolicy").to_owned())
         .selectable_field("spec.schedulerName", |pod| pod.sub("spec").text("schedulerName").to_owned())
         .selectable_field("spec.serviceAccountName", |pod| pod.sub("spec").text("serviceAccountName").to_owned())
         .selectable_field("spec.hostNetwork", |pod| pod.sub("spec").flag("hostNetwork").unwrap_or(false).to_string())
         .selectable_field("status.phase", |pod| pod.sub("status").text("phase").to_owned())
         .selectable_field("status.podIP", |pod| pod.sub("status").text("podIP").to_owned())
+        // Upstream takes the name, and has no value for it.
+        .selectable_field("status.podIPs", |_| String::new())
         .selectable_field("status.nominatedNodeName", |pod| pod.sub("status").text("nominatedNodeName").to_owned())
         .subresource(Subresource::connect("attach", Some(("", "v1", "PodAttachOptions")), STREAM, Attach))
         .subresource(Subresource::exchange("binding", ("", "v1", "Binding"), Verb::CREATE, Bind))

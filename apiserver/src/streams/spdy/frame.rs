@@ -17,6 +17,10 @@ const PING: u16 = 6;
 const GOAWAY: u16 = 7;
 const HEADERS: u16 = 8;
 
+/// Why a stream is reset.
+pub const PROTOCOL_ERROR: u32 = 1;
+pub const REFUSED: u32 = 3;
+
 /// What a client sends that means something here.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Frame {

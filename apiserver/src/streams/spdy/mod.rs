@@ -1,13 +1,16 @@
-//! SPDY/3.1 as far as port-forward needs it: kubectl tunnels its frames through a WebSocket (KEP-4006).
+//! SPDY/3.1 as far as clients of Kubernetes speak it: on the connection itself, or tunnelled through a WebSocket (KEP-4006).
 //!
-//! Only framing and header compression live here; what the streams mean is `portforward`'s. Clients send no window
-//! updates and expect none (the Go library behind them has no flow control); the tunnel's own back-pressure holds.
+//! Clients send no window updates and expect none (the Go library behind them has no flow control); the connection's own
+//! back-pressure holds.
 
+pub mod command;
 mod dictionary;
 mod frame;
 mod headers;
+mod upgrade;
 
-pub use frame::{Frame, Reader, data, fin, pong, reply, reset};
+pub use frame::{Frame, PROTOCOL_ERROR, REFUSED, Reader, data, fin, pong, reply, reset};
+pub use upgrade::{accept, is_wanted};
 
 /// What makes a connection unusable.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]

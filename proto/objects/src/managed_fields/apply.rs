@@ -85,9 +85,12 @@ fn take(
     if !changes.set.is_empty() || entries.find(who).is_some() {
         let own = entries.entry(who);
         own.fields.subtract(&changes.removed);
-        own.fields.add(&changes.set);
         if !changes.set.is_empty() {
             own.time = now.to_owned();
+        }
+        match own.fields.is_empty() {
+            true => own.fields = changes.set,
+            false => own.fields.add(&changes.set),
         }
     }
     entries.drop_empty();
@@ -144,7 +147,10 @@ fn merged(
     let own = entries.entry(who);
     own.who.api_version = who.api_version.clone();
     own.fields = fields(place, config)?;
-    let object = prune(place, object, &entries, &last)?;
+    // Mostly a manager applies the fields that it applied before.
+    let mut given_up = last.clone();
+    given_up.subtract(&own.fields);
+    let object = if given_up.is_empty() { object } else { prune(place, object, &entries, &last)? };
 
     let mut changes = compare(place, live, &object)?;
     changes.set.subtract(&OWNERLESS);
@@ -173,9 +179,6 @@ fn merged(
 
 /// Removes what was applied last time, is not applied any more, and has no other owner.
 fn prune(place: Place<'_>, merged: Value, entries: &Entries, last: &FieldSet) -> Result<Value, Malformed> {
-    if last.is_empty() {
-        return Ok(merged);
-    }
     let without = |set: &FieldSet| Ok(remove(place, &merged, set)?.unwrap_or_else(|| json!({})));
     let named = |value: &Value| Ok::<_, Malformed>(with_named(&fields(place, value)?, place));
     let last = with_named(last, place);

@@ -124,7 +124,9 @@ fn descend(
 ) -> Result<(), Malformed> {
     let mut below = (Node::default(), Node::default());
     walk(place, old, new, &mut below).map_err(|wrong| wrong.below(&element))?;
-    set.below.put(element.clone(), below.0);
-    removed.below.put(element, below.1);
+    if !below.1.is_empty() {
+        removed.below.put(element.clone(), below.1);
+    }
+    set.below.put(element, below.0);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The list `metadata.managedFields`.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::FieldSet;
 
@@ -68,14 +68,8 @@ impl Entries {
         if self.0.is_empty() {
             return None;
         }
-        self.0.sort_by(|left, right| {
-            let order = |entry: &Entry| (entry.who.operation, entry.time.clone());
-            let name = |entry: &Entry| {
-                (entry.who.manager.clone(), entry.who.api_version.clone(), entry.who.subresource.clone())
-            };
-            order(left).cmp(&order(right)).then_with(|| name(left).cmp(&name(right)))
-        });
-        Some(self.0.iter().map(Entry::encode).collect())
+        self.0.sort_by(|left, right| left.order().cmp(&right.order()));
+        Some(self.0.into_iter().map(Entry::encode).collect())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -156,19 +150,28 @@ impl Entry {
         Ok(Entry { who, time: text("time"), fields })
     }
 
-    fn encode(&self) -> Value {
-        let mut entry = json!({
-            "manager": self.who.manager,
-            "operation": if self.who.operation == Operation::Apply { "Apply" } else { "Update" },
-            "apiVersion": self.who.api_version,
-            "time": self.time,
-            "fieldsType": "FieldsV1",
-            "fieldsV1": self.fields.encode(),
-            "subresource": self.who.subresource,
-        });
-        if let Some(members) = entry.as_object_mut() {
-            members.retain(|_, value| value.as_str() != Some(""));
+    fn order(&self) -> (Operation, &str, &Identity) {
+        (self.who.operation, &self.time, &self.who)
+    }
+
+    /// Without `json!`, which would copy the whole set once more.
+    fn encode(self) -> Value {
+        let operation = if self.who.operation == Operation::Apply { "Apply" } else { "Update" };
+        let members: [(&str, Value); 7] = [
+            ("manager", self.who.manager.into()),
+            ("operation", operation.into()),
+            ("apiVersion", self.who.api_version.into()),
+            ("time", self.time.into()),
+            ("fieldsType", "FieldsV1".into()),
+            ("fieldsV1", self.fields.encode()),
+            ("subresource", self.who.subresource.into()),
+        ];
+        let mut entry = Map::with_capacity(members.len());
+        for (name, value) in members {
+            if value.as_str() != Some("") {
+                entry.insert(name.to_owned(), value);
+            }
         }
-        entry
+        Value::Object(entry)
     }
 }

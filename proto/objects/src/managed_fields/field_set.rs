@@ -22,7 +22,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.member && self.below.is_empty()
     }
 }
@@ -51,14 +51,19 @@ impl FieldSet {
 
     /// As `fieldsV1`.
     pub fn encode(&self) -> Value {
-        let members = self.nodes.iter().map(|(element, node)| {
-            let Value::Object(mut below) = node.below.encode() else { unreachable!("a set is written as an object") };
-            if node.member && !below.is_empty() {
-                below.shift_insert(0, ".".to_owned(), json!({}));
-            }
-            (element.encode(), Value::Object(below))
-        });
-        Value::Object(members.collect())
+        self.written(false)
+    }
+
+    fn written(&self, is_member: bool) -> Value {
+        let has_dot = is_member && !self.is_empty();
+        let mut members = Map::with_capacity(self.nodes.len() + usize::from(has_dot));
+        if has_dot {
+            members.insert(".".to_owned(), json!({}));
+        }
+        for (element, node) in &self.nodes {
+            members.insert(element.encode(), node.below.written(node.member));
+        }
+        Value::Object(members)
     }
 
     /// Adds a node, if there is anything in it.

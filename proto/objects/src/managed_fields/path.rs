@@ -26,7 +26,7 @@ impl PathElement {
     /// As it stands in `fieldsV1`.
     pub fn encode(&self) -> String {
         match self {
-            PathElement::Field(name) => format!("f:{name}"),
+            PathElement::Field(name) => ["f:", name].concat(),
             PathElement::Key(fields) => {
                 let fields: Map<String, Value> =
                     fields.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect();

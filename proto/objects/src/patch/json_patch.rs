@@ -9,15 +9,18 @@ const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;
 
 /// Applies the operations in order; the object is as it was if one of them fails.
 pub fn json_patch(object: &mut Value, operations: &Value) -> Result<(), Error> {
-    let count = operations.as_array().map(Vec::len).unwrap_or_default();
-    if count > MAX_JSON_PATCH_OPERATIONS {
-        return Err(Error::TooManyOperations(count));
+    let Some(operations) = operations.as_array().filter(|all| all.iter().all(Value::is_object)) else {
+        return Err(Error::Malformed("error decoding patch: a JSON patch must be a list of operations".to_owned()));
+    };
+    if operations.len() > MAX_JSON_PATCH_OPERATIONS {
+        return Err(Error::TooManyOperations(operations.len()));
     }
-    let malformed = |error: serde_json::Error| Error::Malformed(format!("error decoding patch: {error}"));
-    let patch: json_patch::Patch = serde_json::from_value(operations.clone()).map_err(malformed)?;
     let mut result = object.clone();
     let mut copied = 0;
-    for operation in patch.0 {
+    for operation in operations {
+        let Some(operation) = standard(operation.clone(), &result) else { continue };
+        let operation: json_patch::PatchOperation =
+            serde_json::from_value(operation).map_err(|error| Error::Inapplicable(error.to_string()))?;
         if let json_patch::PatchOperation::Copy(copy) = &operation {
             copied += result.pointer(copy.from.as_str()).map(size).unwrap_or_default();
             if copied > MAX_COPIED_BYTES {
@@ -31,6 +34,46 @@ pub fn json_patch(object: &mut Value, operations: &Value) -> Result<(), Error> {
     }
     *object = result;
     Ok(())
+}
+
+/// The operation as the RFC has it; None if there is nothing to do. Upstream allows more: an index may count from the end, a
+/// value that is left out is null, and a member that an object lacks may be replaced and tests as null.
+fn standard(mut operation: Value, object: &Value) -> Option<Value> {
+    let inserts = operation["op"] == "add" || operation["op"] == "copy";
+    for (member, inserts) in [("path", inserts), ("from", false)] {
+        if let Some(pointer) = operation[member].as_str().filter(|path| path.starts_with('/') && path.contains("/-")) {
+            operation[member] = from_start(pointer, object, inserts).into();
+        }
+    }
+    if operation.get("value").is_none() {
+        operation["value"] = Value::Null;
+    }
+    let path = operation["path"].as_str().unwrap_or_default();
+    let parent = path.rsplit_once('/').and_then(|(parent, _)| object.pointer(parent));
+    if parent.is_some_and(Value::is_object) && object.pointer(path).is_none() {
+        if operation["op"] == "test" && operation["value"].is_null() {
+            return None;
+        }
+        if operation["op"] == "replace" {
+            operation["op"] = "add".into();
+        }
+    }
+    Some(operation)
+}
+
+/// The pointer with its negative indexes counted from the start. Who `inserts` counts from the end that the list will have.
+fn from_start(pointer: &str, object: &Value, inserts: bool) -> String {
+    let (mut resolved, mut place) = (String::new(), Some(object));
+    let mut tokens = pointer.split('/').skip(1).peekable();
+    while let Some(token) = tokens.next() {
+        let grows = usize::from(inserts && tokens.peek().is_none());
+        let length = place.and_then(Value::as_array).map(|items| items.len() + grows);
+        let index = length.and_then(|length| length.checked_sub(token.strip_prefix('-')?.parse().ok()?));
+        let step = index.map_or_else(|| format!("/{token}"), |index| format!("/{index}"));
+        place = place.and_then(|place| place.pointer(&step));
+        resolved.push_str(&step);
+    }
+    resolved
 }
 
 /// Upstream's texts for the failures that users meet; the library's for the rest.

@@ -14,7 +14,14 @@ pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
     if bytes.len() > limits.bytes {
         return Err(ParseError::TooLarge { bytes: bytes.len(), limit: limits.bytes });
     }
-    let reading = Reading { limits, values: Cell::new(0), refused: Cell::new(None), duplicates: RefCell::default() };
+    let reading = Reading {
+        limits,
+        source: bytes,
+        text_at: Cell::new(None),
+        values: Cell::new(0),
+        refused: Cell::new(None),
+        duplicates: RefCell::default(),
+    };
     let deserializer = serde_yaml_ng::Deserializer::from_slice(bytes);
     match (Seed { reading: &reading, depth: 0 }).deserialize(deserializer) {
         Ok(value) => Ok(Parsed { value, duplicates: reading.duplicates.into_inner() }),
@@ -35,6 +42,9 @@ enum Refused {
 /// What is counted over the whole document.
 struct Reading<'l> {
     limits: &'l Limits,
+    source: &'l [u8],
+    /// Where in the source the last text stood, if it stands there as it is. The parser tells no places but those of errors.
+    text_at: Cell<Option<usize>>,
     values: Cell<usize>,
     refused: Cell<Option<Refused>>,
     duplicates: RefCell<Vec<String>>,
@@ -51,6 +61,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
         let Reading { limits, values, refused, .. } = self.reading;
+        self.reading.text_at.set(None);
         values.set(values.get() + 1);
         let reason = if values.get() > limits.values {
             Some(Refused::Many)
@@ -94,6 +105,11 @@ impl<'de> Visitor<'de> for Seed<'_> {
         Ok(Value::from(value))
     }
 
+    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
+        self.reading.text_at.set(value.as_ptr().addr().checked_sub(self.reading.source.as_ptr().addr()));
+        Ok(Value::from(value))
+    }
+
     fn visit_string<E>(self, value: String) -> Result<Value, E> {
         Ok(Value::String(value))
     }
@@ -128,10 +144,13 @@ impl<'de> Visitor<'de> for Seed<'_> {
                 Value::Null | Value::Bool(_) | Value::Number(_) => key.to_string(),
                 Value::Array(_) | Value::Object(_) => return Err(A::Error::custom("a key is a list or a map")),
             };
+            let before = self.reading.text_at.get().and_then(|at| self.reading.source.get(..at));
             let value = entries.next_value_seed(below)?;
             let mut duplicates = self.reading.duplicates.borrow_mut();
             if out.contains_key(&key) && duplicates.len() < MOST_DUPLICATES {
-                duplicates.push(format!("key {key:?} already set in map"));
+                let line = before.map(|before| format!("line {}: ", before.split(|byte| *byte == b'\n').count()));
+                let line = line.unwrap_or_default();
+                duplicates.push(format!("{line}key {key:?} already set in map"));
             }
             drop(duplicates);
             out.insert(key, value);
@@ -157,7 +176,7 @@ mod tests {
             parsed.value,
             json!({"a": 1, "b": ["x", "y", true, 1.5], "c": {"d": null, "80": "http"}, "e": null})
         );
-        assert_eq!(parse("x:\n  a: 1\n  a: 2\n").unwrap().duplicates, [r#"key "a" already set in map"#]);
+        assert_eq!(parse("x:\n  a: 1\n  a: 2\n").unwrap().duplicates, [r#"line 3: key "a" already set in map"#]);
         assert!(matches!(parse("a: ["), Err(ParseError::Syntax(_))));
         assert!(matches!(parse("a: .nan"), Err(ParseError::Syntax(_))));
         let shared = parse("a: &x {k: 1}\nb: *x\n").unwrap();

@@ -1,0 +1,29 @@
+//! CertificateSigning: who changes a request's status needs the verb `sign` on its signer.
+
+use async_trait::async_trait;
+use keelson_objects::status::StatusError;
+
+use super::forbidden;
+use crate::certificates::{is_request, permit};
+use crate::fields::{Fields, same};
+use crate::pipeline::{Attributes, Operation, Plugin};
+use crate::registry::Kind;
+
+pub struct CertificateSigning;
+
+#[async_trait]
+impl Plugin for CertificateSigning {
+    fn name(&self) -> &'static str {
+        "CertificateSigning"
+    }
+
+    fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
+        operation == Operation::Update && subresource == "status" && is_request(kind)
+    }
+
+    async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
+        let changed = attributes.old_object.filter(|old| !same(old.sub("status"), attributes.object.sub("status")));
+        let Some(old) = changed else { return Ok(()) };
+        permit(attributes.cluster, attributes.user, "sign", old).map_err(|why| forbidden(attributes, why))
+    }
+}

@@ -1,0 +1,94 @@
+//! An object's trace context is stored as an annotation, and cut out of what the cache holds: it changes with every write, so
+//! tools that compare objects would see drift. The cluster's own components get it put back.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{Change, Entry, WatchItem, entry::Cut};
+
+const MEMBER: &str = r#""keelson.dev/traceparent":""#;
+const MAP: &[u8] = br#","annotations":"#;
+
+#[derive(Deserialize)]
+struct Object<'a> {
+    #[serde(borrow)]
+    metadata: Metadata<'a>,
+}
+
+#[derive(Deserialize)]
+struct Metadata<'a> {
+    #[serde(borrow)]
+    annotations: Option<&'a RawValue>,
+}
+
+/// The annotation with one of its commas, or all annotations if it is the only one.
+fn place(json: &[u8]) -> Option<Range<usize>> {
+    let annotations = serde_json::from_slice::<Object<'_>>(json).ok()?.metadata.annotations?.get();
+    let base = annotations.as_ptr().addr() - json.as_ptr().addr();
+    let start = annotations.find(MEMBER)?;
+    let value = &annotations[start + MEMBER.len()..];
+    let length = value.find('"').filter(|length| !value[..*length].contains('\\'))?;
+    let (start, end) = (base + start, base + start + MEMBER.len() + length + 1);
+    match (json[start - 1], json[end]) {
+        (b',', _) => Some(start - 1..end),
+        (b'{', b',') => Some(start..end + 1),
+        (b'{', b'}') if json[..base].ends_with(MAP) => Some(base - MAP.len()..end + 1),
+        _ => None,
+    }
+}
+
+/// `json` has its resourceVersion at the beginning of its metadata.
+pub(super) fn split(json: Bytes) -> (Bytes, Option<Box<Cut>>) {
+    let Some(Range { start, end }) = place(&json) else { return (json, None) };
+    let cut = Cut { at: start, text: String::from_utf8_lossy(&json[start..end]).into_owned() };
+    ([&json[..start], &json[end..]].concat().into(), Some(Box::new(cut)))
+}
+
+/// An object that was just stored, as clients see it.
+pub fn without_trace(json: Bytes) -> Bytes {
+    split(json).0
+}
+
+impl Entry {
+    /// W3C's trace context of the request that last changed what the object asks for.
+    pub fn traceparent(&self) -> Option<&str> {
+        self.trace.as_ref()?.text.split_once(MEMBER)?.1.split('"').next()
+    }
+
+    /// The object with its trace context.
+    pub fn traced_json(&self) -> Bytes {
+        let Some(cut) = &self.trace else { return self.json.clone() };
+        [&self.json[..cut.at], cut.text.as_bytes(), &self.json[cut.at..]].concat().into()
+    }
+
+    /// The same as an entry, for a list whose items have been selected.
+    pub fn traced(self: &Arc<Entry>) -> Arc<Entry> {
+        match self.trace {
+            Some(_) => Arc::new(Entry {
+                key: self.key.clone(),
+                json: self.traced_json(),
+                trace: None,
+                labels: Box::default(),
+                fields: Box::default(),
+                foreign: None,
+                ..**self
+            }),
+            None => self.clone(),
+        }
+    }
+}
+
+impl WatchItem {
+    /// The object with its trace context, unless it is gone.
+    pub fn traced_object(&self) -> Bytes {
+        let entry = match self {
+            WatchItem::Initial(entry) => Some(entry),
+            WatchItem::Change(event, Change::Added | Change::Modified) => event.current.as_ref(),
+            _ => None,
+        };
+        entry.filter(|entry| entry.trace.is_some()).map_or_else(|| self.object(), |entry| entry.traced_json())
+    }
+}

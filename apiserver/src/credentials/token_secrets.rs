@@ -1,0 +1,59 @@
+//! Fills Secrets of the type `kubernetes.io/service-account-token`, and deletes those whose account is gone.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use keelson_objects::{meta, status::StatusError};
+use serde_json::{Value, json};
+
+use super::write;
+use crate::fields::{Fields, FieldsMut};
+use crate::{authentication::LegacyClaims, cluster::Cluster, options::Options, request::Request};
+
+const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
+const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
+
+pub(super) async fn tend(
+    cluster: &Cluster,
+    options: &Options,
+    about: Request,
+    secret: Value,
+) -> Result<(), StatusError> {
+    let Some(issuer) = cluster.issuer() else { return Ok(()) };
+    let mut account = account_of(cluster, &secret);
+    if account.is_none() {
+        cluster.caught_up().await?;
+        account = account_of(cluster, &secret);
+    }
+    let Some(account) = account else { return write::delete(cluster, about, &secret).await };
+    if secret.flag("immutable") == Some(true) {
+        return Ok(());
+    }
+    let mut filled = secret.clone();
+    meta::set_annotation(&mut filled, ACCOUNT_UID, meta::uid(&account));
+    let data = filled.object("data");
+    let authorities = std::fs::read_to_string(&options.client_ca_file).map_err(StatusError::internal)?;
+    if !has_all(data.text("ca.crt"), &authorities) {
+        data.put("ca.crt", STANDARD.encode(authorities));
+    }
+    data.put_if_absent("namespace", STANDARD.encode(&about.namespace));
+    if data.text("token").is_empty() {
+        let token = issuer.sign(&json!(LegacyClaims::new(&account, &about.name))).map_err(StatusError::internal)?;
+        data.put("token", STANDARD.encode(token));
+    }
+    if filled == secret { Ok(()) } else { write::update(cluster, about, &filled).await }
+}
+
+/// One that was made anew under the same name is another.
+fn account_of(cluster: &Cluster, secret: &Value) -> Option<Value> {
+    let name = meta::annotation(secret, ACCOUNT_NAME)?;
+    let account = cluster.cached("", "serviceaccounts", meta::namespace(secret), name)?.value().ok()?;
+    meta::annotation(secret, ACCOUNT_UID)
+        .is_none_or(|uid| uid.is_empty() || uid == meta::uid(&account))
+        .then_some(account)
+}
+
+/// Not whether they are equal: while the CA is replaced servers have different files, and would write against each other.
+fn has_all(held: &str, authorities: &str) -> bool {
+    let held = STANDARD.decode(held).unwrap_or_default();
+    let held = String::from_utf8_lossy(&held);
+    authorities.lines().all(|line| held.contains(line))
+}

@@ -1,0 +1,22 @@
+//! Writes that hold only while the object is as it was judged.
+
+use keelson_objects::{meta, status::StatusError};
+use serde_json::{Value, json};
+
+use crate::{cluster::Cluster, registry::Verb, request::Request};
+
+/// `object` carries the resourceVersion that was judged.
+pub(super) async fn update(cluster: &Cluster, mut about: Request, object: &Value) -> Result<(), StatusError> {
+    about.body.bytes = object.to_string().into();
+    cluster.call(about).await.map(drop)
+}
+
+pub(super) async fn delete(cluster: &Cluster, mut about: Request, object: &Value) -> Result<(), StatusError> {
+    if meta::deletion_timestamp(object).is_some() {
+        return Ok(());
+    }
+    about.verb = Verb::Delete;
+    about.body.bytes =
+        json!({ "preconditions": { "resourceVersion": meta::resource_version(object) } }).to_string().into();
+    cluster.call(about).await.map(drop)
+}

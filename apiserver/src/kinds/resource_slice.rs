@@ -1,0 +1,95 @@
+//! ResourceSlice (resource.k8s.io/v1): the devices that a driver offers, and the nodes that reach them.
+
+use keelson_objects::field::FieldError;
+use serde_json::Value;
+
+use super::pod::placement;
+use crate::fields::Fields;
+use crate::registry::{Cell, Column, Context, Kind, Strategy, at};
+use crate::tables::cells;
+use crate::validation::{Errors, Path, devices, lists, names};
+
+const MOST_DEVICES: usize = 128;
+
+pub fn kind() -> Kind {
+    Kind::new("resource.k8s.io", "v1", "ResourceSlice", "resourceslices")
+        .cluster_scoped()
+        .with_generation()
+        .columns(vec![
+            Column::new(
+                "Node",
+                "string",
+                "Whose devices they are.",
+                Cell::Read(|slice, _| slice.sub("spec").text("nodeName").into()),
+            ),
+            Column::new("Driver", "string", "Who offers them.", Cell::Path(&["spec", "driver"])),
+            Column::new("Pool", "string", "The pool that they are in.", Cell::Path(&["spec", "pool", "name"])),
+            cells::age_column(),
+        ])
+        .selectable_field("spec.nodeName", |slice| slice.sub("spec").text("nodeName").to_owned())
+        .selectable_field("spec.driver", |slice| slice.sub("spec").text("driver").to_owned())
+        .strategy(SliceStrategy)
+}
+
+struct SliceStrategy;
+
+impl Strategy for SliceStrategy {
+    fn validate(&self, _context: &Context<'_>, slice: &Value) -> Vec<FieldError> {
+        let (spec, path, mut errors) = (slice.sub("spec"), Path::root("spec"), Errors::new());
+        names::csi_driver(spec.text("driver"), &path.child("driver"), &mut errors);
+        devices::pool_name(spec.sub("pool").text("name"), &path.child("pool.name"), &mut errors);
+        for (field, least, why) in [
+            ("resourceSliceCount", 1, "must be greater than zero"),
+            ("generation", 0, "must be greater than or equal to zero"),
+        ] {
+            let number = spec.sub("pool").int(field).unwrap_or(0);
+            if number < least {
+                errors.invalid(&path.child("pool").child(field), number, why);
+            }
+        }
+        nodes(spec, &path, &mut errors);
+        lists::each(spec, "devices", MOST_DEVICES, &path, &mut errors, &device);
+        lists::keyed(spec, "devices", "name", &path, &mut errors);
+        errors.into_vec()
+    }
+
+    fn validate_update(&self, _context: &Context<'_>, slice: &Value, old: &Value) -> Vec<FieldError> {
+        let mut errors = Errors::new();
+        for field in ["spec.pool.name", "spec.driver", "spec.nodeName"] {
+            errors.immutable(&Path::root(field), at(slice, field), at(old, field));
+        }
+        errors.into_vec()
+    }
+}
+
+fn nodes(spec: &Value, path: &Path, errors: &mut Errors) {
+    let ways = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
+    let one = || format!("exactly one of `{}` is required", ways.join("`, `"));
+    let set: Vec<&str> = ways.into_iter().filter(|way| spec.present(way) && spec.flag(way) != Some(false)).collect();
+    match set[..] {
+        [] => errors.required(path, one()),
+        [way @ "nodeName"] => {
+            errors.messages(&path.child(way), spec.text(way), names::dns1123_subdomain(spec.text(way)))
+        }
+        [way @ "nodeSelector"] => placement::node_selector(spec.sub(way), &path.child(way), errors),
+        [_] => {}
+        _ => errors.invalid(
+            path,
+            format!("{{`{}`}}", set.join("`, `")),
+            format!("{}, but multiple fields are set", one()),
+        ),
+    }
+}
+
+fn device(device: &Value, path: &Path, errors: &mut Errors) {
+    const ONE: &str = "exactly one value must be specified";
+    devices::label(device, "name", path, errors);
+    let path = path.child("attributes");
+    for (name, attribute) in device.map("attributes").into_iter().flatten() {
+        match attribute.as_object().map_or(0, |values| values.len()) {
+            0 => errors.required(&path.key(name), ONE),
+            1 => {}
+            _ => errors.invalid(&path.key(name), attribute.clone(), ONE),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Rules that the kinds of resource.k8s.io share: how devices are selected, configured and asked for.
+
+use keelson_cel::{Environment, Type};
+use serde_json::Value;
+
+use super::{Errors, Path, lists, names};
+use crate::fields::Fields;
+
+/// Of requests, selectors, constraints and configurations.
+pub const MOST: usize = 32;
+const MOST_ALTERNATIVES: usize = 8;
+/// Of an expression, and of a driver's parameters.
+const LONGEST: usize = 10 * 1024;
+
+pub fn selector(selector: &Value, path: &Path, errors: &mut Errors) {
+    let Some(cel) = selector.get("cel") else { return errors.required(&path.child("cel"), "") };
+    let (text, path) = (cel.text("expression"), path.child("cel.expression"));
+    if text.len() > LONGEST {
+        return errors.too_long(&path, LONGEST);
+    }
+    // Only selectors of devices have this macro, and the compiler here lacks it.
+    if text.contains("cel.bind") {
+        return;
+    }
+    match Environment::new().variable("device", Type::Dyn).compile(text) {
+        Ok(program) if matches!(program.result(), Type::Bool | Type::Dyn) => {}
+        Ok(program) => {
+            errors.invalid(&path, text, format!("must evaluate to bool or the unknown type, not {}", program.result()))
+        }
+        Err(issues) => errors.invalid(&path, text, format!("compilation failed: {issues}")),
+    }
+}
+
+pub fn configuration(configuration: &Value, path: &Path, errors: &mut Errors) {
+    let path = path.child("opaque");
+    let Some(opaque) = configuration.get("opaque") else { return errors.required(&path, "") };
+    names::csi_driver(opaque.text("driver"), &path.child("driver"), errors);
+    let path = path.child("parameters");
+    match opaque.sub("parameters") {
+        Value::Null => errors.required(&path, ""),
+        parameters if parameters.to_string().len() > LONGEST => errors.too_long(&path, LONGEST),
+        Value::Object(_) => {}
+        _ => errors.invalid(&path, "<value omitted>", "must be a valid JSON object"),
+    }
+}
+
+pub fn pool_name(name: &str, path: &Path, errors: &mut Errors) {
+    match name {
+        "" => errors.required(path, ""),
+        name => name.split('/').for_each(|part| errors.messages(path, part, names::dns1123_subdomain(part))),
+    }
+}
+
+/// The text in `field` is a DNS label.
+pub fn label(item: &Value, field: &str, path: &Path, errors: &mut Errors) {
+    errors.messages(&path.child(field), item.text(field), names::dns1123_label(item.text(field)));
+}
+
+/// The `devices` of a claim's spec.
+pub fn claim(claim: &Value, path: &Path, errors: &mut Errors) {
+    lists::each(claim, "requests", MOST, path, errors, &request);
+    lists::keyed(claim, "requests", "name", path, errors);
+    let is_request = |name: &Value, path: &Path, errors: &mut Errors| reference(claim, name, path, errors);
+    lists::each(claim, "constraints", MOST, path, errors, &|constraint, path, errors| {
+        lists::each(constraint, "requests", MOST, path, errors, &is_request);
+        let field = if constraint.present("distinctAttribute") { "distinctAttribute" } else { "matchAttribute" };
+        match constraint.text(field) {
+            "" => errors.required(&path.child(field), ""),
+            name if !name.contains('/') => errors.invalid(&path.child(field), name, "must include a domain"),
+            _ => {}
+        }
+    });
+    lists::each(claim, "config", MOST, path, errors, &|config, path, errors| {
+        lists::each(config, "requests", MOST, path, errors, &is_request);
+        configuration(config, path, errors);
+    });
+}
+
+/// `name` is that of one of the claim's requests, or of one of its alternatives.
+pub fn reference(claim: &Value, name: &Value, path: &Path, errors: &mut Errors) {
+    let name = name.as_str().unwrap_or_default();
+    let mut steps = ["requests", "firstAvailable"].into_iter().zip(name.splitn(2, '/'));
+    let found = steps.try_fold(claim, |owner, (list, name)| {
+        owner.items(list).iter().take(MOST).find(|item| item.text("name") == name)
+    });
+    if found.is_none() {
+        let why =
+            "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
+        errors.invalid(path, name, why);
+    }
+}
+
+fn request(request: &Value, path: &Path, errors: &mut Errors) {
+    const ONE: &str = "exactly one of `exactly` or `firstAvailable` is required";
+    label(request, "name", path, errors);
+    match (request.get("exactly"), request.items("firstAvailable")) {
+        (None, []) => errors.required(path, ONE),
+        (Some(exactly), []) => wish(exactly, &path.child("exactly"), errors),
+        (Some(_), _) => errors.invalid(path, Value::Null, format!("{ONE}, but multiple fields are set")),
+        (None, _) => {
+            lists::each(request, "firstAvailable", MOST_ALTERNATIVES, path, errors, &|alternative, path, errors| {
+                label(alternative, "name", path, errors);
+                wish(alternative, path, errors);
+            });
+            lists::keyed(request, "firstAvailable", "name", path, errors);
+        }
+    }
+}
+
+/// Which devices, and how many.
+fn wish(wish: &Value, path: &Path, errors: &mut Errors) {
+    match wish.text("deviceClassName") {
+        "" => errors.required(&path.child("deviceClassName"), ""),
+        class => errors.messages(&path.child("deviceClassName"), class, names::dns1123_subdomain(class)),
+    }
+    lists::each(wish, "selectors", MOST, path, errors, &selector);
+    match (wish.text("allocationMode"), wish.int("count").unwrap_or(0)) {
+        ("All", 0) | ("ExactCount", 1..) => {}
+        ("All", count) => {
+            errors.invalid(&path.child("count"), count, "must not be specified when allocationMode is 'All'")
+        }
+        ("ExactCount", count) => errors.invalid(&path.child("count"), count, "must be greater than zero"),
+        (other, _) => errors.not_supported(&path.child("allocationMode"), other, &["All", "ExactCount"]),
+    }
+}

@@ -1,0 +1,66 @@
+//! Kinds that nothing acts on are still defaulted and judged.
+
+use http::Method;
+use serde_json::json;
+
+use crate::harness::{ADMIN, Cluster};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flow_control_and_devices_are_defaulted_and_judged() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let claim = json!({"devices": {"requests": [{"name": "gpu", "exactly": {"deviceClassName": "gpus"}}]}});
+    let selecting = |expression: &str| json!({"selectors": [{"cel": {"expression": expression}}]});
+    // A good spec, a number that the server adds, a change of the spec, and the field for which that is refused.
+    let table = [
+        (
+            "flowcontrol.apiserver.k8s.io/v1/flowschemas",
+            json!({"priorityLevelConfiguration": {"name": "low"}}),
+            ("/spec/matchingPrecedence", 1000),
+            json!({"rules": [{}]}),
+            "spec.rules[0].subjects",
+        ),
+        (
+            "flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations",
+            json!({"type": "Limited", "limited": {"limitResponse": {"type": "Queue", "queuing": {}}}}),
+            ("/spec/limited/limitResponse/queuing/queues", 64),
+            json!({"limited": {"lendablePercent": 101}}),
+            "spec.limited.lendablePercent",
+        ),
+        (
+            "resource.k8s.io/v1/deviceclasses",
+            selecting("device.driver == 'a'"),
+            ("/metadata/generation", 1),
+            selecting("1"),
+            "spec.selectors[0].cel.expression",
+        ),
+        (
+            "resource.k8s.io/v1/namespaces/default/resourceclaimtemplates",
+            json!({"spec": claim}),
+            ("/spec/spec/devices/requests/0/exactly/count", 1),
+            json!({"spec": null}),
+            "spec",
+        ),
+        (
+            "resource.k8s.io/v1/namespaces/default/resourceclaims",
+            claim,
+            ("/spec/devices/requests/0/exactly/count", 1),
+            json!({"devices": null}),
+            "spec",
+        ),
+        (
+            "resource.k8s.io/v1/resourceslices",
+            json!({"driver": "a", "pool": {"name": "p", "resourceSliceCount": 1}, "allNodes": true}),
+            ("/metadata/generation", 1),
+            json!({"driver": "b"}),
+            "spec.driver",
+        ),
+    ];
+    for (path, spec, (pointer, number), change, field) in table {
+        let (_, made) =
+            client.json(Method::POST, &format!("/apis/{path}"), json!({"metadata": {"name": "a"}, "spec": spec})).await;
+        assert_eq!(made.pointer(pointer), Some(&json!(number)), "{made}");
+        let (_, refusal) = client.json(Method::PATCH, &format!("/apis/{path}/a"), json!({"spec": change})).await;
+        assert_eq!(refusal["details"]["causes"][0]["field"], field, "{refusal}");
+    }
+}
