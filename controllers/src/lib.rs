@@ -8,6 +8,7 @@
 //! being held, so a leader that was replaced while it slept changes nothing.
 #![forbid(unsafe_code)]
 
+mod attachdetach;
 mod backends;
 mod claims;
 mod configrollout;

@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::entry::{Entry, Start};
 use crate::options::Options;
 use crate::{
-    configrollout, cronjob, daemonset, deployment, disruption, endpoints, endpointslice, endpointslicemirroring,
-    ephemeralvolume, garbage, horizontalpodautoscaler, job, localvolume, namespace, nodeipam, nodelifecycle,
-    persistentvolume, podgc, replicaset, replicationcontroller, rootca, serviceaccount, servicelb, statefulset,
-    storageprotection, ttlafterfinished,
+    attachdetach, configrollout, cronjob, daemonset, deployment, disruption, endpoints, endpointslice,
+    endpointslicemirroring, ephemeralvolume, garbage, horizontalpodautoscaler, job, localvolume, namespace, nodeipam,
+    nodelifecycle, persistentvolume, podgc, replicaset, replicationcontroller, rootca, serviceaccount, servicelb,
+    statefulset, storageprotection, ttlafterfinished,
 };
 
 const ENTRIES: &[Entry] = &[
@@ -40,6 +40,7 @@ const ENTRIES: &[Entry] = &[
     servicelb::ENTRY,
     persistentvolume::ENTRY,
     localvolume::ENTRY,
+    attachdetach::ENTRY,
     ephemeralvolume::ENTRY,
     storageprotection::CLAIMS,
     storageprotection::VOLUMES,

@@ -1,6 +1,8 @@
 //! NodeRestriction: a node's agent touches its own node, its own lease and the pods that run on it, and gets tokens
 //! only for those pods. Of a volume it says nothing but that its directory is gone.
 
+mod storage;
+
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use keelson_objects::storage::directories;
@@ -41,7 +43,9 @@ impl Plugin for NodeRestriction {
     fn handles(&self, _operation: Operation, kind: &Kind, _subresource: &str) -> bool {
         matches!(
             (kind.group.as_ref(), kind.resource.as_ref()),
-            ("", "pods" | "nodes" | "persistentvolumes" | "serviceaccounts") | ("coordination.k8s.io", "leases")
+            ("", "pods" | "nodes" | "persistentvolumeclaims" | "persistentvolumes" | "serviceaccounts")
+                | ("coordination.k8s.io", "leases")
+                | ("storage.k8s.io", "csinodes")
         )
     }
 
@@ -50,6 +54,8 @@ impl Plugin for NodeRestriction {
         let verdict = match (attributes.kind.resource.as_ref(), attributes.subresource) {
             ("pods", subresource) => judge_pod(attributes, node, subresource).await?,
             ("nodes", _) => judge_node(attributes, node),
+            ("csinodes", _) => storage::judge_csi_node(attributes, node),
+            ("persistentvolumeclaims", _) => storage::judge_claim(attributes.object, attributes.old_object, node),
             ("leases", _) => judge_lease(attributes, node),
             ("persistentvolumes", _) => judge_volume(attributes.object, attributes.old_object, node),
             ("serviceaccounts", "token") => return judge_token(attributes, node).await,

@@ -7,6 +7,7 @@
 //! Other than upstream's agents, ours list all nodes (routes between them), all pods (network policies) and volumes (those
 //! whose directories are to go).
 
+mod storage;
 mod uses;
 
 use std::sync::Arc;
@@ -48,7 +49,9 @@ impl NodeAuthorizer {
 
     fn judge(&self, asked: &Attributes<'_>, node: &str) -> Verdict {
         match (asked.group, asked.resource) {
-            ("", "secrets") => self.judge_read(asked, node, Use::Secret),
+            ("", "secrets") => self.judge_secret(asked, node),
+            ("", "persistentvolumeclaims") if asked.subresource == "status" => self.judge_claim_status(asked, node),
+            ("storage.k8s.io", "csinodes") if !is_read(asked.verb) => storage::judge_csi_node(asked, node),
             ("", "configmaps") => self.judge_read(asked, node, Use::ConfigMap),
             ("", "persistentvolumeclaims") => self.judge_read(asked, node, Use::Claim),
             ("", "persistentvolumes") if !is_read(asked.verb) => self.judge_volume(asked, node),
