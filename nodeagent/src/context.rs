@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -13,6 +14,7 @@ use keelson_client::informer::Informer;
 use keelson_process::Process;
 use tokio::sync::{Semaphore, watch};
 
+use crate::csi::Csi;
 use crate::node::pressure::Pressure;
 use crate::pods::dns::ClusterDns;
 use crate::pods::references::References;
@@ -35,6 +37,9 @@ pub struct Parts {
     pub recorder: EventRecorder,
     pub references: References,
     pub tokens: Tokens,
+    pub csi: Arc<Csi>,
+    /// The machine is being switched off.
+    pub shutting_down: AtomicBool,
     pub services: Informer<Service>,
     pub policy_gate: PolicyGate,
     pub node: NodeFacts,
@@ -63,11 +68,17 @@ pub struct NodeFacts {
     pub seccomp_default: bool,
     /// Sysctls that pods may set beside the safe ones; a star at the end stands for anything.
     pub unsafe_sysctls: Vec<String>,
+    /// Processes of one pod at most.
+    pub pod_max_pids: Option<i64>,
 }
 
 impl Context {
     pub fn new(parts: Parts) -> Context {
         Context { inner: Arc::new(parts) }
+    }
+
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutting_down.load(Ordering::Acquire)
     }
 }
 

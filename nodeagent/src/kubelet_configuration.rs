@@ -1,6 +1,7 @@
 //! `--config` with a KubeletConfiguration (kubelet.config.k8s.io/v1beta1): its fields become the flags of the same
-//! meaning, placed before those of the command line, so that the command line wins.
+//! meaning, unless the command line has them. The files of `--config-dir` are laid over it.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -26,7 +27,9 @@ const FIELDS: &[(&str, &str)] = &[
     ("containerLogMaxFiles", "container-log-max-files"),
     ("containerLogMaxSize", "container-log-max-size"),
     ("containerRuntimeEndpoint", "container-runtime-endpoint"),
+    ("evictionMaxPodGracePeriod", "eviction-max-pod-grace-period"),
     ("evictionPressureTransitionPeriod", "eviction-pressure-transition-period"),
+    ("evictionSoftGracePeriod", "eviction-soft-grace-period"),
     ("healthzBindAddress", "healthz-bind-address"),
     ("healthzPort", "healthz-port"),
     ("imageGCHighThresholdPercent", "image-gc-high-threshold"),
@@ -36,9 +39,12 @@ const FIELDS: &[(&str, &str)] = &[
     ("maxParallelImagePulls", "max-parallel-image-pulls"),
     ("maxPods", "max-pods"),
     ("podLogsDir", "pod-logs-dir"),
+    ("podPidsLimit", "pod-max-pids"),
     ("port", "port"),
     ("resolvConf", "resolv-conf"),
     ("seccompDefault", "seccomp-default"),
+    ("shutdownGracePeriod", "shutdown-grace-period"),
+    ("shutdownGracePeriodCriticalPods", "shutdown-grace-period-critical-pods"),
     ("singleProcessOOMKill", "single-process-oom-kill"),
     ("staticPodPath", "pod-manifest-path"),
     ("systemReserved", "system-reserved"),
@@ -50,10 +56,7 @@ const FIELDS: &[(&str, &str)] = &[
 const MET: &[&str] = &[
     "authorization",
     "cgroupDriver",
-    "cgroupsPerQOS",
     "contentType",
-    "enableControllerAttachDetach",
-    "enableServer",
     "eventBurst",
     "eventRecordQPS",
     "failSwapOn",
@@ -64,7 +67,6 @@ const MET: &[&str] = &[
     "logging",
     "makeIPTablesUtilChains",
     "nodeStatusReportFrequency",
-    "registerNode",
     "registryBurst",
     "registryPullQPS",
     "rotateCertificates",
@@ -79,29 +81,47 @@ const MET: &[&str] = &[
 /// files of flag names, are left as they are. `warn` is told of each field that changes nothing here: such a file was written for
 /// upstream's agent, and never stops this one.
 pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<OsString>, Error> {
-    let Some((path, rest)) = take_config(&arguments) else { return Ok(arguments) };
-    let text = std::fs::read_to_string(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
-    let document: Value = serde_yaml_ng::from_str(&text)
-        .map_err(|error| Error::Form { path: path.clone(), reason: error.to_string() })?;
-    if document.get("kind").and_then(Value::as_str) != Some("KubeletConfiguration") {
-        return Ok(arguments);
+    let (mut document, mut rest, mut source) = (Value::Null, arguments, PathBuf::new());
+    if let Some((path, others)) = take("--config", &rest) {
+        let found = read(&path)?;
+        if found["kind"] == "KubeletConfiguration" {
+            (document, rest, source) = (found, others, path);
+        }
     }
-    let mut expanded: Vec<OsString> = rest.first().cloned().into_iter().collect();
-    expanded.extend(flags(&path, &document, warn)?.into_iter().map(OsString::from));
-    expanded.extend(rest.into_iter().skip(1));
-    Ok(expanded)
+    if let Some((directory, _)) = take("--config-dir", &rest) {
+        let entries =
+            std::fs::read_dir(&directory).map_err(|source| Error::Read { path: directory.clone(), source })?;
+        let files: BTreeSet<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        for file in files.iter().filter(|file| file.extension().is_some_and(|ending| ending == "conf")) {
+            json_patch::merge(&mut document, &read(file)?);
+        }
+        source = directory;
+    }
+    let mut flags = flags(&source, &document, warn)?;
+    // Lists would be joined otherwise.
+    flags.retain(|flag| take(flag.split('=').next().unwrap_or_default(), &rest).is_none());
+    let mut rest = rest.into_iter();
+    Ok(rest.next().into_iter().chain(flags.into_iter().map(OsString::from)).chain(rest).collect())
 }
 
-/// The path that `--config` names, and the arguments without it.
-fn take_config(arguments: &[OsString]) -> Option<(PathBuf, Vec<OsString>)> {
+fn read(path: &Path) -> Result<Value, Error> {
+    let text = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
+    let document: Value = serde_yaml_ng::from_str(&text)
+        .map_err(|error| Error::Form { path: path.to_owned(), reason: error.to_string() })?;
+    // As a patch, an empty file would wipe out all before it.
+    Ok(if document.is_null() { serde_json::json!({}) } else { document })
+}
+
+/// The path that `flag` names, and the arguments without it.
+fn take(flag: &str, arguments: &[OsString]) -> Option<(PathBuf, Vec<OsString>)> {
     let mut path = None;
     let mut rest = Vec::with_capacity(arguments.len());
     let mut all = arguments.iter();
     while let Some(argument) = all.next() {
         let text = argument.to_string_lossy();
-        if text == "--config" {
+        if text == flag {
             path = all.next().map(PathBuf::from);
-        } else if let Some(value) = text.strip_prefix("--config=") {
+        } else if let Some(value) = text.strip_prefix(flag).and_then(|rest| rest.strip_prefix('=')) {
             path = Some(PathBuf::from(value));
         } else {
             rest.push(argument.clone());
@@ -122,6 +142,7 @@ fn flags(path: &Path, document: &Value, mut warn: impl FnMut(String)) -> Result<
                 }
             }
             "evictionHard" => flags.push(format!("--eviction-hard={}", pairs(value, "<"))),
+            "evictionSoft" => flags.push(format!("--eviction-soft={}", pairs(value, "<"))),
             "registerWithTaints" => {
                 let taints = value.as_array().into_iter().flatten().map(|taint| {
                     let part = |name: &str| taint.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -137,6 +158,7 @@ fn flags(path: &Path, document: &Value, mut warn: impl FnMut(String)) -> Result<
                 })?;
                 flags.push(format!("--node-status-update-frequency={seconds}"));
             }
+            "cgroupsPerQOS" | "enableControllerAttachDetach" | "enableServer" | "registerNode" if value == true => {}
             known if MET.contains(&known) => {}
             known => match FIELDS.iter().find(|(name, _)| *name == known) {
                 Some((_, flag)) => flags.push(format!("--{flag}={}", text(value))),
@@ -210,12 +232,11 @@ mod tests {
     }
 
     #[test]
-    fn fields_become_flags_before_those_of_the_command_line() {
+    fn fields_become_flags_unless_the_command_line_has_them() {
         let file = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\nport: 10260\n\
             clusterDNS: [10.96.0.10]\nevictionHard: {memory.available: 50Mi}\nauthentication: {x509: {clientCAFile: /ca}}\n";
         let want = [
             "nodeagent",
-            "--port=10260",
             "--cluster-dns=10.96.0.10",
             "--eviction-hard=memory.available<50Mi",
             "--client-ca-file=/ca",
@@ -279,6 +300,23 @@ volumeStatsAggPeriod: 0s
                 "--port=1",
             ]
         );
+    }
+
+    #[test]
+    fn a_directory_of_files_as_k3s_has_it_is_read_in_order() {
+        let directory = tempfile::tempdir().expect("a directory");
+        for (name, text) in [
+            ("10-own.conf", "maxPods: 7"),
+            ("00-k3s-defaults.conf", "maxPods: 5\nclusterDNS: [10.43.0.10]\npodPidsLimit: -1"),
+            ("20-empty.conf", ""),
+            ("30.conf.old", "maxPods: 9"),
+        ] {
+            std::fs::write(directory.path().join(name), text).expect("written");
+        }
+        let given =
+            vec!["nodeagent".into(), "--cluster-dns=10.96.0.10".into(), "--config-dir".into(), directory.path().into()];
+        let expanded = expand(given, |warning| panic!("{warning}")).expect("taken");
+        assert_eq!(expanded[1..4], ["--max-pods=7", "--pod-max-pids=-1", "--cluster-dns=10.96.0.10"]);
     }
 
     #[test]

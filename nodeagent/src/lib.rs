@@ -1,6 +1,7 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
 pub mod context;
+pub mod csi;
 pub mod door;
 pub mod environment;
 pub mod events;
@@ -13,13 +14,16 @@ mod options;
 pub mod pods;
 pub mod policy_gate;
 pub mod probes;
+pub mod registries;
 pub mod resources;
 mod run;
 pub mod runtime;
+mod shutdown;
 pub mod spec;
 pub mod time;
 pub mod usage;
 pub mod volumes;
+mod watch_file;
 
 pub use options::Options;
 pub use run::{Error, run};

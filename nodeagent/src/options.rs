@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Parser;
 use ipnet::IpNet;
+use keelson_objects::durations;
 use keelson_process::TelemetryOptions;
 
 /// Runs the pods that are bound to this node.
@@ -15,6 +17,9 @@ pub struct Options {
     /// A YAML file: a KubeletConfiguration, or flag names and their values. The command line wins.
     #[arg(long)]
     pub config: Option<PathBuf>,
+    /// A directory of KubeletConfigurations (*.conf), read in the order of their names after --config.
+    #[arg(long)]
+    pub config_dir: Option<PathBuf>,
     /// The kubeconfig by which the agent reaches the API server's gRPC door.
     #[arg(long)]
     pub kubeconfig: PathBuf,
@@ -84,6 +89,15 @@ pub struct Options {
     /// Pods on this node at most.
     #[arg(long, default_value_t = 110)]
     pub max_pods: u32,
+    /// Processes of one pod at most; -1 for no limit.
+    #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
+    pub pod_max_pids: i64,
+    /// How long a shutdown of the machine waits for pods to end (by systemd-logind).
+    #[arg(long, default_value = "0s", value_parser = durations::parse)]
+    pub shutdown_grace_period: Duration,
+    /// The last part of that time, in which the critical pods end.
+    #[arg(long, default_value = "0s", value_parser = durations::parse)]
+    pub shutdown_grace_period_critical_pods: Duration,
     /// Labels that the node registers with, key=value.
     #[arg(long, value_delimiter = ',')]
     pub node_labels: Vec<String>,
@@ -100,6 +114,15 @@ pub struct Options {
     #[arg(long, value_delimiter = ',')]
     #[arg(default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%")]
     pub eviction_hard: Vec<String>,
+    /// The same, but pods are evicted only when it has lasted for its grace period.
+    #[arg(long, value_delimiter = ',')]
+    pub eviction_soft: Vec<String>,
+    /// For each soft threshold, e.g. memory.available=1m30s.
+    #[arg(long, value_delimiter = ',')]
+    pub eviction_soft_grace_period: Vec<String>,
+    /// Seconds that a pod gets at most to end when a soft threshold evicts it.
+    #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+    pub eviction_max_pod_grace_period: i64,
     /// The node reports pressure for this long after it is over.
     #[arg(long, default_value = "5m0s")]
     pub eviction_pressure_transition_period: String,
@@ -121,15 +144,21 @@ pub struct Options {
     /// Images pulled at once.
     #[arg(long, default_value_t = 4)]
     pub max_parallel_image_pulls: usize,
-    /// Mirrors of registries, host=mirror[;mirror], e.g. docker.io=127.0.0.1:5000.
+    /// Mirrors of registries, host=mirror[;mirror], e.g. docker.io=http://10.0.0.5:5000.
     #[arg(long, value_delimiter = ',')]
     pub registry_mirror: Vec<String>,
-    /// Registries that are spoken to in plain HTTP. Loopback always is.
+    /// Registries that are spoken to in plain HTTP. On loopback both are tried, unless certs.d decides.
     #[arg(long, value_delimiter = ',')]
     pub insecure_registry: Vec<String>,
     /// Directories with a HOST/hosts.toml for each registry that is reached in a way of its own, as containerd reads them.
     #[arg(long, value_delimiter = ',', default_value = "/etc/containerd/certs.d,/etc/docker/certs.d")]
     pub registry_config_path: Vec<PathBuf>,
+    /// A CredentialProviderConfig: programs that give credentials for registries.
+    #[arg(long, requires = "image_credential_provider_bin_dir")]
+    pub image_credential_provider_config: Option<PathBuf>,
+    /// Where those programs lie.
+    #[arg(long)]
+    pub image_credential_provider_bin_dir: Option<PathBuf>,
     /// Unused images are removed when this much of the disk is in use, in per cent.
     #[arg(long, default_value_t = 85, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_high_threshold: u8,

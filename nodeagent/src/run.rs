@@ -16,7 +16,8 @@ use keelson_process::{BoxError, Process};
 use tokio::sync::{Notify, Semaphore, watch as state};
 
 use crate::context::{Context, NodeFacts, Parts};
-use crate::eviction::Evictor;
+use crate::csi::Csi;
+use crate::eviction::{Evictor, Soft};
 use crate::images::collector::{self, Collector};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::machine::Machine;
@@ -29,7 +30,9 @@ use crate::pods::dns::ClusterDns;
 use crate::pods::references::References;
 use crate::pods::static_pods;
 use crate::policy_gate::PolicyGate;
+use crate::registries::providers::Providers;
 use crate::runtime::{self, Registries, Runtime};
+use crate::shutdown::Warden;
 use crate::usage::Meter;
 use crate::volumes::directories::Directories;
 use crate::volumes::keeper;
@@ -39,6 +42,7 @@ use crate::{Options, door, kubelet_configuration};
 /// Sandboxes and containers made at once: enough to keep containerd busy, few enough not to drown it.
 const PARALLEL_STARTS: usize = 10;
 const PARALLEL_REPORTS: usize = 16;
+const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// How long the agent waits for containerd at its start.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(60);
 
@@ -90,6 +94,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         allocatable: allocatable.clone(),
         memory_capacity: i64::try_from(machine.memory_bytes).unwrap_or(i64::MAX),
         seccomp_default: options.seccomp_default,
+        pod_max_pids: (options.pod_max_pids > 0).then_some(options.pod_max_pids),
         unsafe_sysctls: options.allowed_unsafe_sysctls.clone(),
     };
 
@@ -111,7 +116,11 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         ips: facts.ips.clone(),
         labels: object::parse_labels(&options.node_labels).map_err(Error::Options)?,
         taints: object::parse_taints(&options.register_with_taints).map_err(Error::Options)?,
-        annotations: [(FOLDER.to_owned(), directories.folder().display().to_string())].into(),
+        annotations: [
+            (FOLDER.to_owned(), directories.folder().display().to_string()),
+            (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),
+        ]
+        .into(),
         capacity: capacity::capacity(&machine, options.max_pods),
         allocatable,
         info: info::read(version.node_info()),
@@ -124,11 +133,15 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let nodes = Informer::<Node>::start(&client, InformerOptions::default().transform(forget_images), shutdown);
     let services = Informer::<Service>::start(&client, InformerOptions::default(), shutdown);
     let (pressure, known_pressure) = state::channel(Pressure::default());
+    let recorder = EventRecorder::new(&client, "kubelet", &name, shutdown);
+    let tokens = Tokens::new(client.clone());
     let context = Context::new(Parts {
         tasks: tokio::runtime::Handle::current(),
-        recorder: EventRecorder::new(&client, "kubelet", &name, shutdown),
+        csi: Arc::new(Csi::new(client.clone(), recorder.clone(), tokens.clone(), &facts.root_dir, &name)?),
+        shutting_down: false.into(),
+        recorder,
         references: References::new(client.clone(), shutdown.clone()),
-        tokens: Tokens::new(client.clone()),
+        tokens,
         services,
         policy_gate: PolicyGate::new(&options.runtime_dir),
         node: facts,
@@ -170,11 +183,21 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         directory: directory.clone(),
         collector,
         thresholds,
+        soft: Soft::parse(&options.eviction_soft, &options.eviction_soft_grace_period).map_err(Error::Options)?,
+        soft_grace: options.eviction_max_pod_grace_period,
         lasting: Lasting::new(transition),
         pressure,
         changed: changed.clone(),
         leaving: None,
     };
+    let warden = Warden {
+        context: context.clone(),
+        directory: directory.clone(),
+        grace: options.shutdown_grace_period,
+        critical_grace: options.shutdown_grace_period_critical_pods,
+        changed: changed.clone(),
+    };
+    let drivers = context.csi.run(nodes.clone(), shutdown);
     let network = watch::run(context.clone(), nodes.clone(), network, changed);
     let keeper = keeper::run(context.clone(), directories);
     let part = |part| move |source| Error::Part { part, source };
@@ -183,6 +206,11 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         async { network.await.map_err(part("the pod network")) },
         async { forwarding.await.map_err(part("the way through firewalls")) },
         async { collection.await.map_err(part("the removal of images")) },
+        async { drivers.await.map_err(part("the registration of CSI drivers")) },
+        async {
+            warden.run().await;
+            Ok(())
+        },
         async { keeper.await.map_err(part("the removal of volumes")) },
         async { evictor.run().await.map_err(part("the eviction of pods")) },
         async { dispatcher::run(context.clone(), pods, nodes, directory).await.map_err(part("the pods' dispatcher")) },
@@ -267,6 +295,11 @@ fn settings(options: &Options) -> Result<runtime::Options, Error> {
             .ok_or_else(|| Error::Options(format!("--runtime-handler: {pair:?} is not handler=runtime")))?;
         handlers.insert(handler.to_owned(), name.to_owned());
     }
+    let providers = match (&options.image_credential_provider_config, &options.image_credential_provider_bin_dir) {
+        (Some(file), Some(directory)) => Providers::read(file, directory)
+            .map_err(|error| Error::Options(format!("--image-credential-provider-config: {error}")))?,
+        _ => Providers::default(),
+    };
     Ok(runtime::Options {
         endpoint: PathBuf::from(endpoint),
         snapshotter: options.snapshotter.clone(),
@@ -285,6 +318,7 @@ fn settings(options: &Options) -> Result<runtime::Options, Error> {
             insecure: options.insecure_registry.clone(),
             config_dirs: options.registry_config_path.clone(),
             config_files: node_credentials(options),
+            providers,
         },
         max_parallel_pulls: options.max_parallel_image_pulls,
         single_process_oom_kill: options.single_process_oom_kill,

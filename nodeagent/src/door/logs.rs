@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 
 use super::log_format::Renderer;
 use super::log_tail::offset_of_last;
-use super::watch_file::DirectoryWatch;
 use crate::context::Context;
 use crate::runtime;
+use crate::watch_file::DirectoryWatch;
 
 /// Bytes read from the file at once.
 const READ: usize = 64 * 1024;

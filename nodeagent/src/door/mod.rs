@@ -10,9 +10,6 @@ mod port_forward;
 mod serve;
 mod service;
 mod tls;
-mod watch_file;
-
-pub use watch_file::DirectoryWatch;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

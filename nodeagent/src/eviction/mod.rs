@@ -1,8 +1,10 @@
 //! Pods leave when the node runs short of memory, disk, inodes or process ids: one at a time, in the kubelet's order and with
 //! its words. Before one goes for want of disk, everything goes that nobody uses.
 
+mod limits;
 mod message;
 mod ranking;
+mod soft;
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -25,6 +27,7 @@ use crate::pods::state_file;
 use crate::runtime::{Container, ContainerFilter, Space};
 use crate::spec;
 use ranking::Candidate;
+pub use soft::Soft;
 
 const PERIOD: Duration = Duration::from_secs(10);
 /// For this long nobody else has to go while one is on its way out.
@@ -37,6 +40,9 @@ pub struct Evictor {
     pub directory: Directory,
     pub collector: Collector,
     pub thresholds: Thresholds,
+    pub soft: Vec<Soft>,
+    /// Seconds that a pod gets at most when a soft threshold evicts it.
+    pub soft_grace: i64,
     pub lasting: Lasting,
     /// What the node's conditions say.
     pub pressure: watch::Sender<Pressure>,
@@ -53,6 +59,7 @@ impl Evictor {
             if let Err(error) = self.look().await {
                 tracing::warn!(%error, "cannot tell whether the node is short of anything, or relieve it");
             }
+            self.hold_to_limits().await;
             tokio::select! {
                 () = tokio::time::sleep(PERIOD) => {}
                 () = self.context.process.shutdown.begun() => return Ok(()),
@@ -60,17 +67,25 @@ impl Evictor {
         }
     }
 
-    fn shortages(&self) -> std::io::Result<Vec<Shortage>> {
-        Ok(Readings::read(&self.context.node.root_dir)?.shortages(&self.thresholds))
+    /// All that is short, and the shortages for which pods have to go, each with the seconds that they get.
+    fn shortages(&mut self) -> std::io::Result<(Pressure, Vec<(Shortage, i64)>)> {
+        let readings = Readings::read(&self.context.node.root_dir)?;
+        let mut all = readings.shortages(&self.thresholds);
+        let mut urgent: Vec<_> = all.iter().map(|shortage| (*shortage, GRACE)).collect();
+        for (shortage, is_due) in self.soft.iter_mut().filter_map(|soft| soft.judge(&readings, Instant::now())) {
+            all.push(shortage);
+            urgent.extend(is_due.then_some((shortage, self.soft_grace.max(GRACE))));
+        }
+        Ok((Pressure::of(&all), urgent))
     }
 
     async fn look(&mut self) -> Result<(), BoxError> {
-        let shortages = self.shortages()?;
-        let now = self.lasting.judge(Pressure::of(&shortages), Instant::now());
+        let (pressure, shortages) = self.shortages()?;
+        let now = self.lasting.judge(pressure, Instant::now());
         if self.pressure.send_if_modified(|known| std::mem::replace(known, now) != now) {
             self.changed.notify_one();
         }
-        let Some(shortage) = shortages.first() else { return Ok(()) };
+        let Some((shortage, grace)) = shortages.first() else { return Ok(()) };
         if self.is_one_leaving().await? {
             return Ok(());
         }
@@ -81,11 +96,11 @@ impl Evictor {
         if matches!(shortage.resource, Resource::Disk | Resource::Inodes) {
             self.remove_dead_containers().await?;
             self.collector.remove_unused().await;
-            if !self.shortages()?.iter().any(|left| left.resource == shortage.resource) {
+            if !self.shortages()?.1.iter().any(|(left, _)| left.resource == shortage.resource) {
                 return Ok(());
             }
         }
-        self.evict_one(shortage).await
+        self.evict_one(shortage, *grace).await
     }
 
     async fn is_one_leaving(&mut self) -> Result<bool, BoxError> {
@@ -116,7 +131,7 @@ impl Evictor {
         Ok(())
     }
 
-    async fn evict_one(&mut self, shortage: &Shortage) -> Result<(), BoxError> {
+    async fn evict_one(&mut self, shortage: &Shortage, grace: i64) -> Result<(), BoxError> {
         let mut candidates = Vec::new();
         for pod in self.directory.all().into_iter().filter(|pod| !spec::has_ended(pod) && !spec::is_deleted(pod)) {
             candidates.extend(self.measure(pod, shortage.resource).await?);
@@ -126,14 +141,29 @@ impl Evictor {
             tracing::warn!(resource = shortage.resource.name(), "no pod can be evicted");
             return Ok(());
         };
-        let message = message::of_eviction(chosen, shortage);
-        let uid = spec::uid(&chosen.pod);
-        tracing::warn!(pod = spec::long_name(&chosen.pod), message, "evicted");
-        PodEvents::new(&self.context.recorder, &chosen.pod).pod_warning(EVICTED, &message);
-        let verdict = PodVerdict { reason: EVICTED.to_owned(), message, grace: Some(GRACE), refused: false };
-        self.directory.send(uid, Mail::Condemned(verdict)).await;
-        self.leaving = Some((uid.to_owned(), Instant::now()));
+        self.evict(&chosen.pod, message::of_eviction(chosen, shortage), grace).await;
+        self.leaving = Some((spec::uid(&chosen.pod).to_owned(), Instant::now()));
         Ok(())
+    }
+
+    async fn hold_to_limits(&self) {
+        for pod in self.directory.all() {
+            if spec::has_ended(&pod) || spec::is_deleted(&pod) || spec::is_critical(&pod) {
+                continue;
+            }
+            match self.broken_limit(&pod).await {
+                Ok(Some(message)) => self.evict(&pod, message, GRACE).await,
+                Ok(None) => {}
+                Err(error) => tracing::warn!(pod = spec::long_name(&pod), %error, "cannot measure what a pod wrote"),
+            }
+        }
+    }
+
+    async fn evict(&self, pod: &Pod, message: String, grace: i64) {
+        tracing::warn!(pod = spec::long_name(pod), message, "evicted");
+        PodEvents::new(&self.context.recorder, pod).pod_warning(EVICTED, &message);
+        let verdict = PodVerdict { reason: EVICTED.to_owned(), message, grace: Some(grace), refused: false };
+        self.directory.send(spec::uid(pod), Mail::Condemned(verdict)).await;
     }
 
     /// `None` for a pod of which nothing runs: it has nothing to give.
@@ -166,9 +196,11 @@ impl Evictor {
         Ok(Some(Candidate { pod, usage: of_pod, containers }))
     }
 
-    /// The pod's directory, with the emptyDirs that lie on the disk.
+    /// The emptyDirs that lie on the disk and the volumes that images declare, but not what drivers have mounted.
     async fn volumes(&self, pod: &Pod) -> Result<Space, BoxError> {
         let directory: PathBuf = state_file::directory(&self.context.node.root_dir, spec::uid(pod));
-        Ok(tokio::task::spawn_blocking(move || Space::below(&directory)).await??)
+        let own = ["volumes/kubernetes.io~empty-dir", "containers"].map(|part| directory.join(part));
+        let measure = move || own.iter().map(|part| Space::below(part)).sum::<std::io::Result<Space>>();
+        Ok(tokio::task::spawn_blocking(measure).await??)
     }
 }

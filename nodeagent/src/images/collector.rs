@@ -148,6 +148,7 @@ fn removable<'a>(
 ) -> Vec<&'a Image> {
     let mut found: Vec<(Record, &Image)> = images
         .iter()
+        .filter(|image| !image.is_pinned)
         .filter_map(|image| Some((*known.get(&image.config_digest)?, image)))
         .filter(|(record, _)| record.last_used != Some(now) && now.duration_since(record.since) >= policy.minimum_age)
         .collect();
@@ -176,6 +177,7 @@ mod tests {
     #[test]
     fn the_longest_unused_goes_first_and_young_ones_stay() {
         let image = |name: &str| Image {
+            is_pinned: false,
             reference: name.to_owned(),
             image_id: name.to_owned(),
             digest: name.to_owned(),

@@ -41,7 +41,7 @@ pub async fn ensure(
     let policy = container.image_pull_policy.as_deref().unwrap_or(default_policy(&reference));
     let name = reference.to_string();
     let mut credentials = pull_secrets::for_image(&reference, secrets.iter().map(std::sync::Arc::as_ref));
-    credentials.extend(runtime.own_credentials(&reference.repository()));
+    credentials.extend(runtime.own_credentials(&reference.repository()).await);
     if policy != "Always" {
         let known = runtime.image(&name).await.map_err(|error| {
             let message = format!("Failed to inspect image \"{asked}\": {error}");

@@ -2,5 +2,5 @@
 
 pub mod collector;
 pub mod ensure;
-pub mod pull_secrets;
-pub mod reference;
+
+pub use crate::registries::{pull_secrets, reference};

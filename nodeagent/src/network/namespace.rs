@@ -47,6 +47,16 @@ impl NetworkNamespaces {
         Ok(path)
     }
 
+    /// Gives a name to the one that the process `pid` is in.
+    pub fn adopt(&self, name: &str, pid: u32) -> Result<(), Error> {
+        let path = self.path(name);
+        fs::create_dir_all(&self.directory).map_err(Error::io("creating", &self.directory))?;
+        File::create(&path).map_err(Error::io("creating", &path))?;
+        let source = format!("/proc/{pid}/ns/net");
+        mount(Some(source.as_str()), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+            .map_err(|errno| Error::io("mounting", &path)(errno.into()))
+    }
+
     /// Gone already is no error.
     pub fn remove(&self, name: &str) -> Result<(), Error> {
         let path = self.path(name);

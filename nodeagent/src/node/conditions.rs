@@ -10,6 +10,7 @@ use super::pressure::Pressure;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Findings {
     pub pressure: Pressure,
+    pub is_shutting_down: bool,
     /// Why containers cannot be run.
     pub runtime: Result<(), String>,
     /// Why pods cannot have a network.
@@ -71,7 +72,8 @@ fn ready(findings: &Findings) -> (bool, String, String) {
     let network = findings.network.as_ref().err().map(|reason| {
         format!("container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{reason}")
     });
-    let problems: Vec<String> = runtime.into_iter().chain(network).collect();
+    let shutdown = findings.is_shutting_down.then(|| "node is shutting down".to_owned());
+    let problems: Vec<String> = runtime.into_iter().chain(network).chain(shutdown).collect();
     match problems.as_slice() {
         [] => (true, "KubeletReady".to_owned(), "kubelet is posting ready status".to_owned()),
         [problem] => (false, "KubeletNotReady".to_owned(), problem.clone()),
@@ -102,7 +104,8 @@ mod tests {
 
     #[test]
     fn ready_needs_runtime_and_network() {
-        let well = Findings { pressure: Pressure::default(), runtime: Ok(()), network: Ok(()) };
+        let well =
+            Findings { is_shutting_down: false, pressure: Pressure::default(), runtime: Ok(()), network: Ok(()) };
         let no_network = Findings { network: Err("cni plugin not initialized".to_owned()), ..well.clone() };
         let nothing = Findings { runtime: Err("gone".to_owned()), ..no_network.clone() };
         let network_text = "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:cni plugin not initialized";
@@ -121,7 +124,8 @@ mod tests {
 
     #[test]
     fn transition_times_stay_until_the_status_changes() {
-        let well = Findings { pressure: Pressure::default(), runtime: Ok(()), network: Ok(()) };
+        let well =
+            Findings { is_shutting_down: false, pressure: Pressure::default(), runtime: Ok(()), network: Ok(()) };
         let first = conditions(&well, &[], at(1));
         let second = conditions(&well, &first, at(2));
         assert!(second.iter().all(|condition| condition.last_transition_time == Some(Time(at(1)))));

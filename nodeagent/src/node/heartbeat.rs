@@ -167,6 +167,7 @@ impl Heartbeat {
         let runtime = &self.context.runtime;
         let images = runtime.images().await;
         let findings = Findings {
+            is_shutting_down: self.context.is_shutting_down(),
             pressure: *self.context.pressure.borrow(),
             runtime: images.as_ref().map(drop).map_err(ToString::to_string),
             network: runtime.network_ready().await,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::capacity::Resources;
 use super::info;
-use crate::volumes::recursion;
+use crate::volumes::kernel;
 
 /// What the node says of itself, apart from its conditions and images.
 #[derive(Clone, Debug)]
@@ -102,8 +102,8 @@ impl Description {
 /// What the usual runtime can do, which pods that name no class get.
 fn handlers() -> Vec<NodeRuntimeHandler> {
     let features = NodeRuntimeHandlerFeatures {
-        recursive_read_only_mounts: Some(recursion::is_supported()),
-        user_namespaces: Some(false),
+        recursive_read_only_mounts: Some(kernel::has_recursive_read_only()),
+        user_namespaces: Some(kernel::has_user_namespaces()),
     };
     let of = |name: &str| NodeRuntimeHandler { name: Some(name.to_owned()), features: Some(features.clone()) };
     vec![of(""), of("runc")]

@@ -37,6 +37,7 @@ use crate::events::Reason;
 use crate::probes::{Kind, worker::Worker};
 use crate::runtime;
 use crate::spec;
+use crate::volumes::claimed;
 
 /// Shared with the dispatcher, who decides it.
 pub type Pending = Arc<Mutex<Option<Reason>>>;
@@ -57,6 +58,8 @@ pub struct Factory {
     pub pending: Pending,
     /// The pod was not let in.
     pub refusal: Option<PodVerdict>,
+    /// The API does not hear of that before.
+    pub silent_until: Option<Timestamp>,
     /// Told when nothing of the pod is left to be done.
     pub finished: tokio::sync::mpsc::UnboundedSender<String>,
 }
@@ -205,7 +208,7 @@ impl PodRole {
 
     /// Volumes are brought up to date, and starts that lacked something are tried again at once.
     fn refresh_sources(&mut self) {
-        self.memory.volumes_ready &= !self.has_made_volumes();
+        self.memory.volumes_ready &= !self.has_changing_volumes();
         self.memory
             .retries
             .retain(|operation, _| !matches!(operation, Operation::MountVolumes | Operation::StartContainer(_)));
@@ -215,19 +218,20 @@ impl PodRole {
         }
     }
 
-    fn has_made_volumes(&self) -> bool {
+    fn has_changing_volumes(&self) -> bool {
         spec::spec(&self.pod).volumes.iter().flatten().any(|volume| {
             volume.config_map.is_some()
                 || volume.secret.is_some()
                 || volume.projected.is_some()
                 || volume.downward_api.is_some()
+                || claimed::path(&self.directory, volume).is_some()
         })
     }
 
     fn wake(&mut self) {
         self.alarm = None;
         let due = self.context().tokens.renew_at(spec::uid(&self.pod)).is_some_and(|due| due <= Timestamp::now());
-        if due {
+        if due && self.memory.volumes_ready {
             self.refresh_sources();
         }
         self.show_pull_backoff(Timestamp::now());
@@ -368,9 +372,11 @@ impl PodRole {
 
     /// The one timer of the pod: the planner's, or a token's renewal.
     fn set_alarm(&mut self, wake_at: Option<Timestamp>, now: Timestamp) {
-        let renewal = self.context().tokens.renew_at(spec::uid(&self.pod));
+        // One that is overdue is being seen to with a back-off of its own, or belongs to a pod that has ended.
+        let is_settled = self.memory.volumes_ready && self.memory.ending_since.is_none();
+        let renewal = self.context().tokens.renew_at(spec::uid(&self.pod)).filter(|_| is_settled);
         let report = self.memory.retries.get(&Operation::ReportStatus).map(|backoff| backoff.until());
-        let report = report.filter(|until| *until > now);
+        let report = report.max(self.factory.silent_until).filter(|until| *until > now);
         let next = wake_at.into_iter().chain(renewal).chain(report).min();
         self.alarm = next.map(|instant| {
             let wait = Duration::try_from(instant.duration_since(now)).unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Hands each pod's news to its actor: makes actors for new pods, lets go of those that are done.
 
+mod refusals;
 mod resize;
 
 use std::collections::HashMap;
@@ -20,7 +21,7 @@ use super::allocation::{self, Allocation};
 use super::execute::Turns;
 use super::link::Link;
 use super::mail::Mail;
-use super::memory::PodVerdict;
+use super::memory::{NODE_SHUTDOWN, PodVerdict};
 use super::state_file;
 use crate::context::Context;
 use crate::events::{PodEvents, Reason};
@@ -86,6 +87,7 @@ pub async fn run(
         nodes,
         apparmor: admission::has_apparmor(),
         entries: HashMap::new(),
+        refusals: refusals::Refusals::default(),
         directory,
         finished,
     };
@@ -107,6 +109,9 @@ pub async fn run(
                 Some(event) => dispatcher.runtime_changed(event).await,
                 None => return Err("the container runtime's events ended".into()),
             },
+            due = context.csi.due() => for uid in due {
+                dispatcher.send(&uid, Mail::SourcesChanged).await;
+            },
             Some(uid) = done.recv() => dispatcher.let_go(&uid),
             () = context.process.shutdown.begun() => return Ok(()),
         }
@@ -119,6 +124,7 @@ struct Dispatcher {
     nodes: Informer<Node>,
     apparmor: bool,
     entries: HashMap<String, Entry>,
+    refusals: refusals::Refusals,
     directory: Directory,
     finished: mpsc::UnboundedSender<String>,
 }
@@ -201,6 +207,11 @@ impl Dispatcher {
         if spec::is_deleted(pod) {
             return None;
         }
+        if self.context.is_shutting_down() {
+            return Some(
+                self.refuse(pod, &Reason::new(NODE_SHUTDOWN, "Pod was rejected as the node is shutting down.")),
+            );
+        }
         if let Some(refusal) = admission::under_pressure(pod, *self.context.pressure.borrow()) {
             return Some(self.refuse(pod, &refusal));
         }
@@ -250,7 +261,10 @@ impl Dispatcher {
         let pending = Pending::default();
         let newest = Arc::new(Mutex::new(pod.clone()));
         let refused = refusal.is_some();
+        let owner = pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
+        let owner = owner.filter(|_| refused && !spec::has_ended(&pod));
         let factory = Factory {
+            silent_until: owner.map(|owner| self.refusals.add(&owner.uid, jiff::Timestamp::now())),
             context: self.context.clone(),
             link: link.clone(),
             newest: newest.clone(),

@@ -87,6 +87,9 @@ pub struct PreviousInstance {
 
 /// The reason of a verdict on a pod that the node cannot bear any longer.
 pub const EVICTED: &str = "Evicted";
+/// Of one on a pod that ran when the machine began to shut down, and on one that came after.
+pub const TERMINATED: &str = "Terminated";
+pub const NODE_SHUTDOWN: &str = "NodeShutdown";
 
 /// Why the agent itself ends a pod; becomes `status.reason` and `status.message`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

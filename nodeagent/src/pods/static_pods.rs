@@ -16,9 +16,10 @@ use keelson_client::informer::Informer;
 use keelson_process::BoxError;
 use sha2::{Digest, Sha256};
 
+use super::memory::{NODE_SHUTDOWN, TERMINATED};
 use crate::context::Context;
-use crate::door::DirectoryWatch;
 use crate::spec;
+use crate::watch_file::DirectoryWatch;
 
 const HASH: &str = "kubernetes.io/config.hash";
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -68,7 +69,10 @@ async fn settle(context: &Context, pods: &Informer<Pod>, wanted: Pods, refused: 
     let key = |pod: &Pod| (spec::namespace(pod).to_owned(), spec::name(pod).to_owned());
     for pod in &present {
         let is_wanted = wanted.get(&key(pod)).is_some_and(|wanted| annotation(wanted, HASH) == annotation(pod, HASH));
-        if is_wanted || spec::is_deleted(pod) {
+        // One that a shutdown has ended is made anew when the node is back.
+        let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
+        let is_spent = matches!(reason, Some(TERMINATED | NODE_SHUTDOWN)) && !context.is_shutting_down();
+        if (is_wanted && !is_spent) || spec::is_deleted(pod) {
             continue;
         }
         let api = context.client.namespaced::<Pod>(spec::namespace(pod));
@@ -118,7 +122,7 @@ fn read(directory: &Path, node: &str) -> Pods {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let files = entries.filter(|entry| {
         let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
-        !is_hidden && entry.metadata().is_ok_and(|file| file.is_file() && file.len() <= LARGEST)
+        !is_hidden && entry.path().metadata().is_ok_and(|file| file.is_file() && file.len() <= LARGEST)
     });
     let mut pods = Pods::new();
     for file in files {

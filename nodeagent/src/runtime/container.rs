@@ -16,6 +16,7 @@ use super::record::{ContainerRecord, Record, shim_options};
 use super::sandbox::oci_failure;
 use super::stop::stop_signal;
 use super::table::Row;
+use super::user_namespace::{self, Shifted};
 use super::{
     Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Mount, Runtime, Sandbox,
     declared_volumes, logs, oci, random_id,
@@ -58,7 +59,7 @@ impl Runtime {
             let volumes = self.declared_volumes(&unpacked, spec, &mounts, &volumes_home).await?;
             let with_volumes = ContainerSpec { mounts: [volumes, spec.mounts.clone()].concat(), ..spec.clone() };
             let shared_memory = self.shared_memory(&sandbox.id);
-            let oci = oci::container(&oci::ContainerInput {
+            let mut oci = oci::container(&oci::ContainerInput {
                 id: &id,
                 spec: &with_volumes,
                 sandbox,
@@ -78,7 +79,13 @@ impl Runtime {
                     unified: inner.cgroups.is_unified(),
                 },
             })?;
+            let mut shifted = Vec::new();
+            if let Some(first) = sandbox.first_user {
+                user_namespace::give_root(&mounts, first).map_err(Error::io("giving away the root of", &id))?;
+                shifted = user_namespace::redirect(&mut oci, &self.shifted_mounts().join(&id));
+            }
             let record = ContainerRecord {
+                shifted,
                 pod: sandbox.pod.clone(),
                 sandbox_id: sandbox.id.clone(),
                 name: spec.name.clone(),
@@ -134,6 +141,10 @@ impl Runtime {
         let (mounted, root, home) = (spec.mounts.clone(), root.to_vec(), home.to_owned());
         let making = tokio::task::spawn_blocking(move || declared_volumes::make(&declared, &mounted, &root, &home));
         making.await.map_err(|error| Error::Oci(format!("work was cut off: {error}")))?
+    }
+
+    pub(super) fn shifted_mounts(&self) -> PathBuf {
+        self.inner.options.state_dir.join("shifted")
     }
 
     fn log_path(&self, sandbox: &Sandbox, spec: &ContainerSpec) -> PathBuf {
@@ -204,7 +215,11 @@ impl Runtime {
     async fn run_task(&self, id: &str, record: &ContainerRecord) -> Result<u32, Error> {
         let inner = &self.inner;
         let containerd = &inner.containerd;
-        let rootfs = self.snapshot_mounts(id).await?;
+        let mut rootfs = self.snapshot_mounts(id).await?;
+        let sandbox = inner.table.require_sandbox(&record.sandbox_id)?;
+        let shift =
+            |first| Shifted::new(self.shifted_mounts().join(id), (sandbox.pid, first), &record.shifted, &mut rootfs);
+        let shifted = sandbox.first_user.map(shift).transpose().map_err(Error::io("shifting the mounts of", id))?;
         let streams = logs::streams(&inner.options, &inner.logger, id, record)?;
         if let Err(error) = logs::link(&inner.options, id, record) {
             tracing::warn!(container = id, %error, "log collectors will not find a container's log");
@@ -225,6 +240,9 @@ impl Runtime {
             Err(status) if status.code() == Code::AlreadyExists => 0,
             Err(status) => return Err(oci_failure(status)),
         };
+        if shifted.is_some() && pid != 0 {
+            user_namespace::give_streams(pid).map_err(Error::io("giving away the streams of", id))?;
+        }
         let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
         let started = containerd.tasks().start(containerd.request(start)).await.map_err(oci_failure)?;
         Ok(started.into_inner().pid.max(pid))

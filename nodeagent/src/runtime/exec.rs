@@ -301,6 +301,12 @@ impl Runtime {
         };
         let (sender, output) = mpsc::channel(BACKLOG);
         let follower = super::follow::Follower::at_end(&row.container.log_path)?;
+        // The table hears of an end late. After an error kubectl prints the log, after an empty success nothing.
+        if std::fs::read_link(format!("/proc/{}/root", row.container.pid))
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+        {
+            return Err(Error::NotRunning(container_id.to_string()));
+        }
         let mut events = self.events();
         let (runtime, id) = (self.clone(), container_id.to_string());
         let ended = async move {

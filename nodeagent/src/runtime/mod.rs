@@ -34,7 +34,9 @@ mod state;
 mod stop;
 mod subnet;
 mod table;
+mod user_namespace;
 
+pub use crate::registries::RegistryAuth;
 pub use error::Error;
 pub use exec::Resizer;
 pub use options::{Options, Registries};
@@ -152,8 +154,8 @@ impl Runtime {
     }
 
     /// The node's own credentials for `host/path`.
-    pub fn own_credentials(&self, repository: &str) -> Vec<RegistryAuth> {
-        crate::images::pull_secrets::of_files(&self.inner.options.registries.config_files, repository)
+    pub async fn own_credentials(&self, repository: &str) -> Vec<RegistryAuth> {
+        self.inner.options.registries.credentials(repository).await
     }
 
     /// All that can run here, the pause image left out.

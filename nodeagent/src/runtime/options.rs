@@ -3,6 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::RegistryAuth;
+use crate::registries::providers::Providers;
+use crate::registries::pull_secrets;
+
 #[derive(Clone, Debug)]
 pub struct Options {
     /// containerd's gRPC socket.
@@ -64,10 +68,18 @@ impl Default for Options {
 pub struct Registries {
     /// Registry host (`docker.io`) to mirrors (`host[:port]`), asked in order before the registry itself.
     pub mirrors: BTreeMap<String, Vec<String>>,
-    /// Hosts spoken to in plain http. Loopback is too, where no `hosts.toml` says otherwise.
+    /// Hosts spoken to in plain http. On loopback both are tried, unless `config_dirs` decide.
     pub insecure: Vec<String>,
     /// Directories with a `HOST/hosts.toml` for each registry that needs one, as containerd has them.
     pub config_dirs: Vec<PathBuf>,
     /// Docker's `config.json`s with the node's own credentials.
     pub config_files: Vec<PathBuf>,
+    pub providers: Providers,
+}
+
+impl Registries {
+    /// The node's own credentials for `host/path`.
+    pub(super) async fn credentials(&self, repository: &str) -> Vec<RegistryAuth> {
+        [pull_secrets::of_files(&self.config_files, repository), self.providers.credentials(repository).await].concat()
+    }
 }

@@ -43,6 +43,7 @@ pub struct SandboxRecord {
     pub host_network: bool,
     pub host_pid: bool,
     pub host_ipc: bool,
+    pub first_user: Option<u32>,
     pub share_process_namespace: bool,
     pub annotations: BTreeMap<String, String>,
 }
@@ -73,6 +74,9 @@ pub struct ContainerRecord {
     /// Where the volumes lie that its image declares.
     #[serde(default)]
     pub volumes: Option<PathBuf>,
+    /// What it binds with shifted owners, in a pod that has a user namespace.
+    #[serde(default)]
+    pub shifted: Vec<PathBuf>,
     pub annotations: BTreeMap<String, String>,
 }
 

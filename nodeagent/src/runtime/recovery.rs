@@ -144,6 +144,10 @@ impl Runtime {
                 super::logs::remove_streams(&inner.options, &name)?;
             }
         }
+        for name in names_in(&self.shifted_mounts()) {
+            let place = self.shifted_mounts().join(name);
+            super::user_namespace::clear(&place).map_err(Error::io("removing", &place))?;
+        }
         let mut containers = living.clone();
         let all = inner.table.containers(&super::ContainerFilter::default());
         containers.extend(all.into_iter().map(|container| container.id));

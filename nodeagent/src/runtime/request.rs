@@ -10,21 +10,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Credentials for one registry, as found in a pull secret.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum RegistryAuth {
-    #[default]
-    Anonymous,
-    Basic {
-        username: String,
-        password: String,
-    },
-    /// A registry token, sent as it is.
-    Bearer {
-        token: String,
-    },
-}
-
 /// Who a pod is; also written into the labels of its containers, so that a restarted agent finds them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PodIdentity {
@@ -101,6 +86,8 @@ pub struct SandboxSpec {
     pub host_network: bool,
     pub host_pid: bool,
     pub host_ipc: bool,
+    /// It has a user namespace (hostUsers: false).
+    pub own_users: bool,
     /// shareProcessNamespace.
     pub share_process_namespace: bool,
     pub sysctls: BTreeMap<String, String>,

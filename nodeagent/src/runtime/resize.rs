@@ -16,7 +16,7 @@ impl Runtime {
 
     /// What `resources` does not name stays as it is.
     pub async fn limit_container(&self, id: &str, resources: &Resources) -> Result<(), Error> {
-        let resources = serde_json::to_vec(&oci::updated_resources(resources)?)
+        let resources = serde_json::to_vec(&oci::updated_resources(resources, self.inner.counts_swap)?)
             .map_err(|error| Error::InvalidSpec(error.to_string()))?;
         let containerd = &self.inner.containerd;
         let request = UpdateTaskRequest {

@@ -16,7 +16,7 @@ use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
 use super::record::{RUNC, Record, SandboxRecord, shim_options};
-use super::{ContainerFilter, Error, Protocol, Runtime, Sandbox, SandboxSpec, files, oci, random_id};
+use super::{ContainerFilter, Error, Protocol, Runtime, Sandbox, SandboxSpec, files, oci, random_id, user_namespace};
 use crate::network;
 
 const DELETE_ATTEMPTS: u32 = 5;
@@ -56,7 +56,11 @@ impl Runtime {
             })?,
         };
         let netns = (!spec.host_network).then(|| inner.namespaces.path(id));
+        fs::create_dir_all(&spec.directory).map_err(Error::io("creating", &spec.directory))?;
+        let first_user = spec.own_users.then(|| user_namespace::reserve(&spec.directory)).transpose();
+        let first_user = first_user.map_err(Error::io("reserving user ids in", &spec.directory))?;
         let record = SandboxRecord {
+            first_user,
             pod: spec.pod.clone(),
             attempt: spec.attempt,
             created_at: SystemTime::now(),
@@ -73,14 +77,13 @@ impl Runtime {
         let mut sandbox = from_record(id, &record);
         sandbox.netns = netns.clone();
 
-        fs::create_dir_all(&spec.directory).map_err(Error::io("creating", &spec.directory))?;
         inner.cgroups.ensure(&spec.cgroup_parent, &spec.resources)?;
         if !spec.host_ipc {
             self.mount_shared_memory(id)?;
         }
         inner.table.put_sandbox(sandbox);
         let make_namespace = async {
-            match spec.host_network {
+            match spec.host_network || spec.own_users {
                 true => Ok(()),
                 false => inner.namespaces.create(id).await.map(|_| ()).map_err(Error::Network),
             }
@@ -89,11 +92,17 @@ impl Runtime {
         made?;
         let rootfs = rootfs?;
 
-        // The network is set up from outside the namespace while the pause container starts inside. Neither is cut
-        // off when the other fails: what is half made cannot be cleaned up.
-        let (addresses, pid) =
-            tokio::join!(self.attach_network(id, spec, netns.as_deref()), self.start_pause(id, runtime, rootfs));
-        let (addresses, pid) = (addresses?, pid?);
+        let (network, pause) = (self.attach_network(id, spec, netns.as_deref()), self.start_pause(id, runtime, rootfs));
+        let (addresses, pid) = if spec.own_users && !spec.host_network {
+            let pid = pause.await?;
+            inner.namespaces.adopt(id, pid)?;
+            (network.await?, pid)
+        } else {
+            // The network is set up from outside the namespace while the pause container starts inside. Neither is cut
+            // off when the other fails: what is half made cannot be cleaned up.
+            let (addresses, pid) = tokio::join!(network, pause);
+            (addresses?, pid?)
+        };
         files::write_pod_files(spec, &addresses)?;
         let ready = inner.table.change_sandbox(id, |sandbox| {
             sandbox.ips = addresses;
@@ -128,9 +137,19 @@ impl Runtime {
     ) -> Result<Vec<Mount>, Error> {
         let inner = &self.inner;
         let (pause, unpacked) = inner.images.pause().await?;
-        let input = oci::SandboxInput { id, spec, netns, image: &unpacked, limits: &inner.limits };
+        let input = oci::SandboxInput {
+            id,
+            spec,
+            netns,
+            first_user: record.first_user,
+            image: &unpacked,
+            limits: &inner.limits,
+        };
         let oci = oci::sandbox(&input)?;
         let rootfs = self.prepare_snapshot(id, &unpacked.chain_id).await?;
+        if let Some(first) = record.first_user {
+            user_namespace::give_root(&rootfs, first).map_err(Error::io("giving away the root of", id))?;
+        }
         let stored = Record::Sandbox(record)
             .stored(id, &pause.reference, &inner.options.snapshotter, &oci, inner.options.runc_root.as_deref())
             .map_err(|error| Error::InvalidSpec(error.to_string()))?;
@@ -304,6 +323,7 @@ pub(super) fn from_record(id: &str, record: &SandboxRecord) -> Sandbox {
         host_network: record.host_network,
         host_pid: record.host_pid,
         host_ipc: record.host_ipc,
+        first_user: record.first_user,
         share_process_namespace: record.share_process_namespace,
         hostname: record.hostname.clone(),
     }

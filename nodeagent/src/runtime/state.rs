@@ -26,6 +26,8 @@ pub struct Image {
     pub names: Vec<String>,
     /// Bytes in the content store (compressed).
     pub size: u64,
+    /// It stays however full the disk is: no registry may have it.
+    pub is_pinned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,8 @@ pub struct Sandbox {
     pub(crate) host_network: bool,
     pub(crate) host_pid: bool,
     pub(crate) host_ipc: bool,
+    /// Who its root is on the node, if it has a user namespace.
+    pub(crate) first_user: Option<u32>,
     pub(crate) share_process_namespace: bool,
     pub(crate) hostname: String,
 }

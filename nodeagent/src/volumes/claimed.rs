@@ -3,39 +3,19 @@
 //! In the pod's directory stands a link to the content, or a mount of it. A link cannot be mistaken for the content when the
 //! directory is removed.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Volume};
 use keelson_client::storage::{claim_behind, claim_of};
 
 use super::directories::Directories;
-use super::{Error, Failure, host_path, nfs, ownership};
+use super::{CLAIMS, Failure, Problem, host_path, nfs, ownership};
 use crate::spec;
 
-/// Below the pod's `volumes`.
-const FOLDER: &str = "keelson.dev~claim";
-
-/// Where the pod's own directory leads to the content of a volume that has a claim behind it.
+/// Where the pod's own directory leads to the content of a volume that has a claim or a driver behind it.
 pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
-    let has_claim = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
-    has_claim.then(|| pod_directory.join("volumes").join(FOLDER).join(&volume.name))
-}
-
-/// All that pods of the node have mounted by a link.
-pub fn links(root_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let mut targets = Vec::new();
-    let pods = match std::fs::read_dir(root_directory.join("pods")) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(targets),
-        pods => pods?,
-    };
-    for pod in pods {
-        let Ok(links) = std::fs::read_dir(pod?.path().join("volumes").join(FOLDER)) else { continue };
-        for link in links {
-            targets.extend(std::fs::read_link(link?.path()));
-        }
-    }
-    Ok(targets)
+    let has_claim = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.csi.is_some();
+    has_claim.then(|| pod_directory.join("volumes").join(CLAIMS).join(&volume.name))
 }
 
 /// The volume that a claim has, or why the pod cannot have it now, in upstream's words.
@@ -48,6 +28,27 @@ pub fn judge(claim: Option<&PersistentVolumeClaim>, name: &str) -> Result<String
     let is_bound = claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
     let volume = keelson_client::storage::volume_name(claim).filter(|_| is_bound);
     volume.map(str::to_owned).ok_or_else(|| "PVC is not bound".to_owned())
+}
+
+/// Whether the pod may use the claim in the way in which it does.
+pub fn check_use(pod: &Pod, volume: &Volume, claim: &PersistentVolumeClaim) -> Result<(), String> {
+    let is_owner = claim.metadata.owner_references.iter().flatten().any(|owner| owner.uid == spec::uid(pod));
+    if volume.ephemeral.is_some() && !is_owner {
+        let (namespace, name, claim) =
+            (spec::namespace(pod), spec::name(pod), claim.metadata.name.as_deref().unwrap_or_default());
+        return Err(format!("PVC {namespace}/{claim} was not created for pod {namespace}/{name} (pod is not owner)"));
+    }
+    let name = &volume.name;
+    let is_block = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
+    for (container, _) in spec::all_containers(pod) {
+        if is_block && container.volume_mounts.iter().flatten().any(|mount| mount.name == *name) {
+            return Err(format!("volume {name} has volumeMode Block, but is specified in volumeMounts"));
+        }
+        if !is_block && container.volume_devices.iter().flatten().any(|device| device.name == *name) {
+            return Err(format!("volume {name} has volumeMode Filesystem, but is specified in volumeDevices"));
+        }
+    }
+    Ok(())
 }
 
 /// Whether the volume knows of the claim.
@@ -74,10 +75,12 @@ pub fn set_up(directories: &Directories, link: &Path, pod: &Pod, persistent: &Pe
         if !target.exists() {
             return Err(Problem::Refused(format!("path {:?} does not exist", local.path)));
         }
-        if let Some(group) = super::fs_group(pod) {
-            let policy = spec::spec(pod).security_context.as_ref();
-            let policy = policy.and_then(|security| security.fs_group_change_policy.as_deref());
-            ownership::give(&target, group, policy == Some("OnRootMismatch"))?;
+        if source.volume_mode.as_deref() != Some("Block") {
+            if !target.is_dir() {
+                let advice = "mount the disk on the node and name its mount point, or use volumeMode: Block";
+                return Err(Problem::Refused(format!("path {:?} is not a directory: {advice}", local.path)));
+            }
+            ownership::give_to_pod(&target, pod)?;
         }
         target
     } else if let Some(host_path) = &source.host_path {
@@ -92,7 +95,10 @@ pub fn set_up(directories: &Directories, link: &Path, pod: &Pod, persistent: &Pe
         let options = source.mount_options.as_deref().unwrap_or_default();
         return nfs::ensure(link, &nfs.server, &nfs.path, nfs.read_only == Some(true), options);
     } else {
-        return Err(Problem::Refused(format!("this node does not support volumes of type {}", kind(&source))));
+        return Err(Problem::Refused(format!(
+            "this node does not support volumes of type {}: use a CSI driver",
+            kind(&source)
+        )));
     };
     lead(link, &target)?;
     Ok(())
@@ -107,30 +113,7 @@ fn kind(source: &PersistentVolumeSpec) -> String {
     kind.map_or_else(|| "unknown".to_owned(), |(name, _)| name.clone())
 }
 
-/// What keeps a pod from its volume.
-#[derive(Debug)]
-pub enum Problem {
-    Refused(String),
-    Failed(Failure),
-}
-
-impl Problem {
-    /// With the name of the volume.
-    pub fn of(self, volume: &str) -> Error {
-        match self {
-            Problem::Refused(reason) => Error::Refused { volume: volume.to_owned(), reason },
-            Problem::Failed(failure) => failure.of(volume),
-        }
-    }
-}
-
-impl From<Failure> for Problem {
-    fn from(failure: Failure) -> Problem {
-        Problem::Failed(failure)
-    }
-}
-
-fn lead(link: &Path, target: &Path) -> Result<(), Failure> {
+pub(super) fn lead(link: &Path, target: &Path) -> Result<(), Failure> {
     match std::fs::read_link(link) {
         Ok(present) if present == target => return Ok(()),
         Ok(_) => std::fs::remove_file(link).map_err(Failure::at("remove", link))?,
@@ -174,7 +157,7 @@ mod tests {
             set_up(&directories, &link, &pod, &persistent(source)).expect("mounted");
             assert_eq!(std::fs::read_to_string(link.join("file")).expect("there"), "x");
         }
-        assert_eq!(links(root.path()).expect("readable"), std::slice::from_ref(&disk));
+        assert_eq!(crate::volumes::directories::links(root.path()).expect("readable"), std::slice::from_ref(&disk));
         let missing = root.path().join("made/deep");
         set_up(&directories, &link, &pod, &persistent(json!({"hostPath": {"path": missing}}))).expect("mounted");
         assert!(missing.is_dir() && link.is_dir());
@@ -186,7 +169,7 @@ mod tests {
         };
         assert_eq!(refused(json!({"local": {"path": "/does/not/exist"}})), "path \"/does/not/exist\" does not exist");
         let target = json!({"iscsi": {"targetPortal": "t", "iqn": "i", "lun": 0}, "capacity": {}});
-        assert_eq!(refused(target), "this node does not support volumes of type iscsi");
+        assert_eq!(refused(target), "this node does not support volumes of type iscsi: use a CSI driver");
     }
 
     #[test]

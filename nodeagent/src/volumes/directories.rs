@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
 use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION};
 
-use super::{Failure, claimed};
+use super::{CLAIMS, Failure};
 
 /// Whoever a pod runs as may write.
 const MODE: u32 = 0o777;
@@ -82,7 +82,7 @@ impl Directories {
     /// Removes the directory and all in it; false while a pod still has it.
     pub fn remove(&self, volume: &PersistentVolume) -> Result<bool, Failure> {
         let Some(path) = self.path(volume) else { return Ok(true) };
-        let used = claimed::links(&self.root).map_err(Failure::at("look through", &self.root))?;
+        let used = links(&self.root).map_err(Failure::at("look through", &self.root))?;
         if used.contains(&path) {
             return Ok(false);
         }
@@ -91,6 +91,22 @@ impl Directories {
             _ => Ok(true),
         }
     }
+}
+
+/// All that pods of the node have mounted by a link.
+pub(super) fn links(root_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let mut targets = Vec::new();
+    let pods = match std::fs::read_dir(root_directory.join("pods")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(targets),
+        pods => pods?,
+    };
+    for pod in pods {
+        let Ok(links) = std::fs::read_dir(pod?.path().join("volumes").join(CLAIMS)) else { continue };
+        for link in links {
+            targets.extend(std::fs::read_link(link?.path()));
+        }
+    }
+    Ok(targets)
 }
 
 #[cfg(test)]

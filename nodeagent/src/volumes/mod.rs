@@ -10,11 +10,13 @@ pub mod directories;
 mod empty_dir;
 mod host_path;
 pub mod keeper;
+pub mod kernel;
+pub mod kubelet_directory;
 pub mod mounts;
 mod nfs;
-mod ownership;
+pub mod ownership;
 pub mod payload;
-pub mod recursion;
+pub mod sub_paths;
 mod tmpfs;
 pub mod tokens;
 
@@ -26,6 +28,9 @@ use crate::environment::ConfigError;
 use crate::spec;
 use directories::Directories;
 
+/// Below a pod's `volumes`: links to the volumes that claims and drivers give it.
+const CLAIMS: &str = "keelson.dev~claim";
+
 /// A volume that cannot be set up now; the text is that of upstream's FailedMount event.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -35,6 +40,8 @@ pub enum Error {
     Write { volume: String, source: atomic_writer::Error },
     #[error("MountVolume.SetUp failed for volume \"{volume}\" : {reason}")]
     Refused { volume: String, reason: String },
+    #[error("{step} failed for volume \"{volume}\" : {reason}")]
+    Driver { step: &'static str, volume: String, reason: String },
     #[error("MountVolume.SetUp failed for volume \"{volume}\" : {action} {path}: {source}")]
     Io { volume: String, action: &'static str, path: PathBuf, source: std::io::Error },
     #[error(
@@ -69,7 +76,7 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
 /// The host's path of a volume's content; `None` for a kind of volume that is not supported.
 pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
     if let Some(host_path) = &volume.host_path {
-        return Some(PathBuf::from(&host_path.path));
+        return Some(kubelet_directory::resolve(kubelet_directory::of_pod(pod_directory), Path::new(&host_path.path)));
     }
     if let Some(path) = claimed::path(pod_directory, volume) {
         return Some(path);
@@ -135,7 +142,13 @@ pub fn set_up_claimed(
         .map_err(|problem| problem.of(persistent.metadata.name.as_deref().unwrap_or_default()))
 }
 
-fn fs_group(pod: &Pod) -> Option<u32> {
+/// Leads the pod to where a driver has put its volume. Blocks.
+pub fn lead_to(pod_directory: &Path, volume: &Volume, target: &Path) -> Result<(), Error> {
+    let link = path(pod_directory, volume).ok_or_else(|| Error::Unsupported { volume: volume.name.clone() })?;
+    claimed::lead(&link, target).map_err(|failure| failure.of(&volume.name))
+}
+
+pub(crate) fn fs_group(pod: &Pod) -> Option<u32> {
     let security = spec::spec(pod).security_context.as_ref()?;
     security.fs_group.and_then(|group| u32::try_from(group).ok())
 }
@@ -162,5 +175,28 @@ impl Failure {
 
     fn of(self, volume: impl Into<String>) -> Error {
         Error::Io { volume: volume.into(), action: self.action, path: self.path, source: self.source }
+    }
+}
+
+/// What keeps a pod from its volume.
+#[derive(Debug)]
+pub enum Problem {
+    Refused(String),
+    Failed(Failure),
+}
+
+impl Problem {
+    /// With the name of the volume.
+    pub fn of(self, volume: &str) -> Error {
+        match self {
+            Problem::Refused(reason) => Error::Refused { volume: volume.to_owned(), reason },
+            Problem::Failed(failure) => failure.of(volume),
+        }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Problem {
+        Problem::Failed(failure)
     }
 }

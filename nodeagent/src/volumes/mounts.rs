@@ -7,9 +7,9 @@ use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
 
-use super::{claimed, recursion};
+use super::{claimed, kernel, kubelet_directory, sub_paths};
 use crate::environment::{ConfigError, expansion};
-use crate::runtime::{Mount, MountPropagation};
+use crate::runtime::{Device, Mount, MountPropagation};
 use crate::spec;
 
 /// The mounts of `container`; `environment` expands `subPathExpr`. Directories of sub-paths are made. Blocks.
@@ -37,6 +37,11 @@ pub fn resolve(
             Some("Bidirectional") => MountPropagation::Bidirectional,
             _ => MountPropagation::Private,
         };
+        let own = kubelet_directory::of_pod(pod_directory);
+        if propagation != MountPropagation::Private && source.starts_with(own) {
+            kubelet_directory::share(own)
+                .map_err(|error| ConfigError(format!("failed to make {} a shared mount: {error}", own.display())))?;
+        }
         let made_by_us = volume.is_some_and(|volume| {
             volume.config_map.is_some()
                 || volume.secret.is_some()
@@ -44,13 +49,12 @@ pub fn resolve(
                 || volume.downward_api.is_some()
         });
         let made_by_us = made_by_us || volume.is_some_and(|volume| volume.image.is_some());
-        let claim = volume.and_then(|volume| volume.persistent_volume_claim.as_ref());
-        let is_claimed_read_only = claim.is_some_and(|claim| claim.read_only == Some(true));
+        let is_claimed_read_only = volume.is_some_and(is_read_only);
         mounts.push(Mount {
             source: source.clone(),
             destination: absolute(&mount.mount_path),
             read_only: mount.read_only.unwrap_or(false) || made_by_us || is_claimed_read_only,
-            recursive_read_only: is_recursive(mount, recursion::is_supported())?,
+            recursive_read_only: is_recursive(mount, kernel::has_recursive_read_only())?,
             propagation,
         });
         if !source.exists() {
@@ -59,6 +63,29 @@ pub fn resolve(
         }
     }
     Ok(mounts)
+}
+
+fn is_read_only(volume: &Volume) -> bool {
+    let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
+    of_claim.or(volume.csi.as_ref().and_then(|inline| inline.read_only)) == Some(true)
+}
+
+/// The raw block volumes of `container`.
+pub fn devices(pod_directory: &Path, pod: &Pod, container: &Container) -> Result<Vec<Device>, ConfigError> {
+    let mut devices = Vec::new();
+    for device in container.volume_devices.iter().flatten() {
+        let volume = spec::spec(pod).volumes.iter().flatten().find(|volume| volume.name == device.name);
+        let source = volume.and_then(|volume| claimed::path(pod_directory, volume)).ok_or_else(|| {
+            ConfigError(format!("cannot find volume {:?} to pass into container {:?}", device.name, container.name))
+        })?;
+        let permissions = if volume.is_some_and(is_read_only) { "r" } else { "mrw" };
+        devices.push(Device {
+            source,
+            destination: absolute(&device.device_path),
+            permissions: permissions.to_owned(),
+        });
+    }
+    Ok(devices)
 }
 
 /// Whether a read-only mount takes the mounts below it along (KEP-3857).
@@ -138,7 +165,7 @@ fn within(root: &Path, sub_path: &str, volume: Option<&Volume>, container: &Cont
         path.push(part);
         if std::fs::symlink_metadata(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             // Who may write to the volume may write here. The process' umask has no say in it.
-            match std::fs::create_dir(&path).and_then(|()| std::fs::set_permissions(&path, mode.clone())) {
+            match sub_paths::make_directory(&path, mode.clone()) {
                 // Another container of the pod was quicker.
                 Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(failed(error.to_string())),
                 _ => {}

@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::claimed::Problem;
-use super::{Failure, tmpfs};
+use super::{Failure, Problem, tmpfs};
 
 /// Mounts `server:export` at `path` unless something is mounted there already. Blocks.
 pub fn ensure(path: &Path, server: &str, export: &str, read_only: bool, options: &[String]) -> Result<(), Problem> {

@@ -4,7 +4,10 @@ use std::fs::{Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::Path;
 
+use k8s_openapi::api::core::v1::Pod;
+
 use super::Failure;
+use crate::spec;
 
 /// Read and write for the group, and into directories.
 const FILE: u32 = 0o660;
@@ -14,8 +17,16 @@ fn needed(metadata: &Metadata) -> u32 {
     if metadata.is_dir() { DIRECTORY } else { FILE }
 }
 
+/// As the pod's fsGroup and fsGroupChangePolicy ask.
+pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
+    let Some(group) = super::fs_group(pod) else { return Ok(()) };
+    let security = spec::spec(pod).security_context.as_ref();
+    let policy = security.and_then(|security| security.fs_group_change_policy.as_deref());
+    give(path, group, policy == Some("OnRootMismatch"))
+}
+
 /// Gives all of `path` to the group, or nothing if only the root counts and that has it already. Links are not followed.
-pub fn give(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {
+fn give(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {
     let metadata = std::fs::metadata(path).map_err(Failure::at("look at", path))?;
     let needed = needed(&metadata);
     if root_is_enough && metadata.gid() == group && metadata.mode() & needed == needed {

@@ -44,6 +44,11 @@ pub fn is_mount_point(path: &Path) -> io::Result<bool> {
 
 /// Unmounts everything below `directory`, the innermost first.
 pub fn unmount_below(directory: &Path) -> io::Result<()> {
+    // The kernel lists real paths, and what stayed mounted would be emptied with the directory.
+    let directory = &match directory.canonicalize() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        real => real?,
+    };
     let table = std::fs::read_to_string("/proc/self/mountinfo")?;
     let mut points: Vec<PathBuf> =
         table.lines().filter_map(mount_point).filter(|point| point.starts_with(directory)).collect();
@@ -59,7 +64,7 @@ pub fn unmount_below(directory: &Path) -> io::Result<()> {
 }
 
 /// The fifth field of a line of mountinfo, with its octal escapes resolved.
-fn mount_point(line: &str) -> Option<PathBuf> {
+pub(super) fn mount_point(line: &str) -> Option<PathBuf> {
     let field = line.split(' ').nth(4)?;
     let mut path = String::with_capacity(field.len());
     let mut rest = field;

@@ -58,6 +58,14 @@ impl Tokens {
     }
 
     async fn ask(&self, pod: &Pod, request: &TokenRequest) -> Result<String, ConfigError> {
+        let (token, expires) = self.issue(pod, request).await?;
+        let issued = Issued { token: token.clone(), renew_at: renewal(Timestamp::now(), expires) };
+        self.issued.lock().entry(spec::uid(pod).to_owned()).or_default().insert(request.clone(), issued);
+        Ok(token)
+    }
+
+    /// A new token that is not kept here, and when it expires.
+    pub async fn issue(&self, pod: &Pod, request: &TokenRequest) -> Result<(String, Timestamp), ConfigError> {
         let account = spec::spec(pod).service_account_name.as_deref().filter(|name| !name.is_empty());
         let account = account.unwrap_or("default");
         let audiences = (!request.audience.is_empty()).then(|| vec![request.audience.clone()]);
@@ -84,9 +92,7 @@ impl Tokens {
                 .status
                 .and_then(|status| Some((status.token?, status.expiration_timestamp?.0)))
                 .ok_or_else(|| ConfigError("failed to fetch token: the API server's answer has no token".to_owned()))?;
-        let issued = Issued { token: token.clone(), renew_at: renewal(Timestamp::now(), expires) };
-        self.issued.lock().entry(spec::uid(pod).to_owned()).or_default().insert(request.clone(), issued);
-        Ok(token)
+        Ok((token, expires))
     }
 }
 

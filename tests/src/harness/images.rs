@@ -88,6 +88,14 @@ int main(int count, char **words) {
     if output.succeeded() { Ok(std::fs::read(made)?) } else { Err(format!("musl-gcc: {}", output.stderr).into()) }
 }
 
+/// The tests' CSI driver.
+pub fn csi_driver() -> Result<Image> {
+    let mut root = Root::new();
+    root.program(&program("csi-driver")?, "csi-driver")?;
+    root.skeleton()?;
+    Image::new(root.finish()?, json!({ "Cmd": ["/csi-driver"] }))
+}
+
 /// Debian's redis, server and client, beside a busybox.
 pub fn redis() -> Result<Image> {
     let mut root = Root::new();

@@ -24,7 +24,7 @@ pub use cluster::{Cluster, Network, Shape};
 pub use collector::Collector;
 pub use command::{Output, program, run};
 pub use fleet::{Fleet, Machine, WIRE};
-pub use images::{Image, busybox, digest, nginx, peer, redis};
+pub use images::{Image, busybox, csi_driver, digest, nginx, peer, redis};
 pub use kubectl::Kubectl;
 pub use machine::{MACHINE, on_a_machine_of_its_own, on_the_machine_beside};
 pub use registry::{PASSWORD as REGISTRY_PASSWORD, Registry, USER as REGISTRY_USER};

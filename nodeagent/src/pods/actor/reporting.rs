@@ -51,7 +51,8 @@ impl PodRole {
         self.wanted = status;
         let silent = self.memory.gone_from_api || self.memory.deleted || self.wanted == self.reported;
         let waiting = self.memory.retries.get(&Operation::ReportStatus).is_some_and(|backoff| backoff.until() > now);
-        if silent || waiting || self.memory.is_running(&Operation::ReportStatus) {
+        let held = self.factory.silent_until.is_some_and(|until| until > now) && !spec::is_deleted(&self.pod);
+        if silent || waiting || held || self.memory.is_running(&Operation::ReportStatus) {
             return;
         }
         let Some(patch) = status_patch::patch(spec::uid(&self.pod), &self.reported, &self.wanted) else {

@@ -16,7 +16,7 @@ use crate::environment::{expansion, services, variables};
 use crate::images::reference;
 use crate::runtime::{self, ContainerFilter, ContainerSpec, Sandbox, TerminationMessagePolicy};
 use crate::spec;
-use crate::volumes::mounts;
+use crate::volumes::{mounts, sub_paths};
 
 /// Processes get at least this long to end after the stop signal, even if a hook used up the grace period.
 const SHORTEST_GRACE: Duration = Duration::from_secs(2);
@@ -67,11 +67,19 @@ impl Job {
             let directory = self.directory.clone();
             let container = container.clone();
             let environment = environment.clone();
-            blocking(move || mounts::resolve(&directory, &pod, &container, &environment)).await?
+            blocking(move || {
+                let mut mounts =
+                    mounts::resolve(&directory, &pod, &container, &environment).map_err(|error| error.0)?;
+                let pinned = sub_paths::pin(&directory, &container, &mut mounts);
+                pinned.map(|()| mounts).map_err(|error| format!("failed to prepare a subPath: {error}"))
+            })
+            .await?
         };
-        let mounts = mounts.map_err(|error| config_error(error.0))?;
+        let mounts = mounts.map_err(config_error)?;
         let processes_of = self.target(&container.name).await?;
-        let spec = ContainerSpec { processes_of, ..self.container_spec(container, attempt, environment, mounts) };
+        let devices = mounts::devices(&self.directory, &self.pod, container).map_err(|error| config_error(error.0))?;
+        let spec =
+            ContainerSpec { processes_of, devices, ..self.container_spec(container, attempt, environment, mounts) };
         let made = self.context.runtime.create_container(sandbox, &spec).await;
         made.map_err(|error| match error {
             runtime::Error::RunAsNonRoot | runtime::Error::RunAsUserRoot | runtime::Error::RunAsNonNumericUser(_) => {

@@ -24,6 +24,7 @@ impl Job {
         for sandbox in runtime.sandboxes().await?.into_iter().filter(|sandbox| sandbox.pod.uid == uid) {
             self.remove_sandbox(sandbox.id).await?;
         }
+        self.release_volumes().await?;
         let logs = runtime.pod_log_directory(&self.identity());
         let directory = self.directory.clone();
         let remove = move |()| {

@@ -11,12 +11,13 @@ use keelson_client::Error;
 use super::super::mail::{Done, Failure};
 use super::super::{cgroups, dns};
 use super::Job;
-use crate::runtime::{PodIdentity, PortMapping, Protocol, SandboxSpec};
+use crate::runtime::{PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
 use crate::spec;
+use crate::volumes::kernel;
 
 impl Job {
     pub(super) async fn create_sandbox(&self, attempt: u32) -> Result<Done, Failure> {
-        if spec::spec(&self.pod).host_users == Some(false) {
+        if spec::spec(&self.pod).host_users == Some(false) && !kernel::has_user_namespaces() {
             // Without a user namespace, root in this pod would be root on the node.
             let error = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
             return Err(self.no_sandbox(error));
@@ -64,6 +65,8 @@ impl Job {
                 _ => {}
             }
         }
+        // A pod that has ended may stay for long, and its volumes are wanted elsewhere.
+        self.release_volumes().await?;
         Ok(Done::SandboxGone(id))
     }
 
@@ -99,7 +102,7 @@ impl Job {
             attempt,
             cgroup_parent: cgroups::parent(&node.cgroup_root, &self.pod),
             handler: String::new(),
-            resources: cgroups::of_pod(&self.pod),
+            resources: Resources { pids_limit: node.pod_max_pids, ..cgroups::of_pod(&self.pod) },
             hostname,
             short_hostname: dns::short_hostname(&self.pod),
             dns,
@@ -109,6 +112,7 @@ impl Job {
                 .collect(),
             directory: self.directory.clone(),
             host_network: pod.host_network.unwrap_or(false),
+            own_users: pod.host_users == Some(false),
             host_pid: pod.host_pid.unwrap_or(false),
             host_ipc: pod.host_ipc.unwrap_or(false),
             share_process_namespace: pod.share_process_namespace.unwrap_or(false),

@@ -2,17 +2,31 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use keelson_client::storage::claim_behind;
 
 use super::super::mail::{Done, Failure};
 use super::Job;
+use crate::csi::Wanted;
 use crate::environment::fields::Surroundings;
 use crate::spec;
 use crate::volumes;
 use crate::volumes::claimed;
 use crate::volumes::directories::Directories;
 use crate::volumes::payload::{self, Origin};
+
+/// Where a volume's content comes from.
+enum Source {
+    /// The pod's spec says all.
+    Pod,
+    Claim(Box<PersistentVolume>),
+    /// A driver has put it there.
+    Driver(PathBuf),
+    /// It is in place.
+    Settled,
+}
 
 impl Job {
     /// Sets every volume up, or brings it up to date.
@@ -28,7 +42,7 @@ impl Job {
         self.mount_images(declared).await.inspect_err(|failure| {
             self.events.pod_warning("FailedMount", &failure.message);
         })?;
-        let mut claimed = self.claimed().await;
+        let sources = futures::future::join_all(declared.iter().map(|volume| self.source(volume))).await;
         let read = || -> Vec<_> {
             let ips = self.pod_ips();
             let origin = Origin {
@@ -45,13 +59,15 @@ impl Job {
         let write = move |contents: Vec<_>| {
             let declared = spec::spec(&pod).volumes.as_deref().unwrap_or_default();
             let mut failed = Vec::new();
-            for (volume, files) in declared.iter().zip(contents) {
-                let outcome = match claimed.remove(&volume.name) {
-                    None => volumes::set_up(&directory, &pod, volume, files),
-                    Some(persistent) => persistent.and_then(|persistent| {
+            for ((volume, files), source) in declared.iter().zip(contents).zip(sources) {
+                let outcome = source.and_then(|source| match source {
+                    Source::Pod => volumes::set_up(&directory, &pod, volume, files),
+                    Source::Claim(persistent) => {
                         volumes::set_up_claimed(&directories, &directory, &pod, volume, &persistent)
-                    }),
-                };
+                    }
+                    Source::Driver(target) => volumes::lead_to(&directory, volume, &target),
+                    Source::Settled => Ok(()),
+                });
                 failed.extend(outcome.err().map(|error| error.to_string()));
             }
             failed
@@ -66,22 +82,43 @@ impl Job {
         }
     }
 
-    /// The volumes that the pod's claims have, by the names that the pod gives them.
-    async fn claimed(&self) -> BTreeMap<String, Result<PersistentVolume, volumes::Error>> {
-        let mut found = BTreeMap::new();
-        for (volume, name) in claimed::claims(&self.pod) {
-            let persistent = self.persistent_volume(&name).await.map_err(|reason| {
-                let claim = format!("{}/{name}", spec::namespace(&self.pod));
-                volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
-            });
-            found.insert(volume.name.clone(), persistent);
+    async fn source(&self, volume: &Volume) -> Result<Source, volumes::Error> {
+        let csi = &self.context.csi;
+        if let Some(inline) = &volume.csi {
+            return csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await.map(Source::Driver);
         }
-        found
+        let Some(name) = claim_behind(spec::name(&self.pod), volume) else { return Ok(Source::Pod) };
+        // Giving it to the pod's group again would undo the modes that its programs have set.
+        let had_it = claimed::path(&self.directory, volume).is_some_and(|link| link.is_symlink());
+        let persistent = self.persistent_volume(volume, &name, had_it).await.map_err(|reason| {
+            let claim = format!("{}/{name}", spec::namespace(&self.pod));
+            volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
+        })?;
+        match Wanted::claimed(&self.pod, volume, self.references.claim(&name), &persistent) {
+            Some(wanted) => csi.provide(wanted).await.map(Source::Driver),
+            None if had_it => Ok(Source::Settled),
+            None => Ok(Source::Claim(Box::new(persistent))),
+        }
     }
 
-    async fn persistent_volume(&self, claim: &str) -> Result<PersistentVolume, String> {
-        let found = self.references.claim(claim);
-        let name = claimed::judge(found.as_deref(), claim)?;
+    pub(super) async fn release_volumes(&self) -> Result<(), Failure> {
+        let directory = self.directory.clone();
+        let unbound = super::blocking(move || volumes::sub_paths::release(&directory)).await?;
+        unbound.map_err(|error| Failure::new(format!("cannot unmount a subPath: {error}")))?;
+        let released = self.context.csi.release(spec::uid(&self.pod)).await;
+        released.inspect_err(|why| self.events.pod_warning("FailedUnMount", why)).map_err(Failure::new)
+    }
+
+    async fn persistent_volume(&self, volume: &Volume, claim: &str, had_it: bool) -> Result<PersistentVolume, String> {
+        let mut found = self.references.claim(claim).as_deref().cloned();
+        if let Some(found) = &mut found {
+            claimed::check_use(&self.pod, volume, found)?;
+            if had_it {
+                // A deleted claim waits for the pods that have it, and they go on as before.
+                found.metadata.deletion_timestamp = None;
+            }
+        }
+        let name = claimed::judge(found.as_ref(), claim)?;
         let volume = self.context.client.all::<PersistentVolume>().get(&name).await;
         let volume = volume.map_err(|error| format!("failed to fetch PV {name:?} from API server: {error}"))?;
         claimed::confirm(&volume, &found.unwrap_or_default())?;

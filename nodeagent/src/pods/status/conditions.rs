@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, PodCondition, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::super::memory::EVICTED;
+use super::super::memory::{EVICTED, TERMINATED};
 use super::{Inputs, phase};
 use crate::events::Reason;
 use crate::spec::{self, Role};
@@ -73,7 +73,12 @@ pub fn conditions(
 
 /// That an eviction was no fault of the pod's own (KEP-3329): Jobs may count it apart.
 fn disruption(inputs: &Inputs<'_>, previous: &[PodCondition]) -> Option<PodCondition> {
-    let verdict = inputs.memory.durable.verdict.as_ref().filter(|verdict| verdict.reason == EVICTED)?;
+    let verdict = inputs
+        .memory
+        .durable
+        .verdict
+        .as_ref()
+        .filter(|verdict| matches!(verdict.reason.as_str(), EVICTED | TERMINATED))?;
     let known = previous.iter().find(|condition| condition.type_ == DISRUPTION && condition.status == "True");
     Some(PodCondition {
         type_: DISRUPTION.to_owned(),

@@ -12,7 +12,7 @@ use super::Inputs;
 use crate::events::Reason;
 use crate::images::reference;
 use crate::spec::{self, Role};
-use crate::volumes::{mounts, recursion};
+use crate::volumes::{kernel, mounts};
 
 pub fn init_statuses(inputs: &Inputs<'_>) -> Vec<ContainerStatus> {
     let containers = spec::init_containers(inputs.pod);
@@ -143,7 +143,7 @@ fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
         mount_path: mount.mount_path.clone(),
         read_only: mount.read_only.filter(|read_only| *read_only),
         recursive_read_only: mount.read_only.filter(|read_only| *read_only).map(|_| {
-            let is_recursive = mounts::is_recursive(mount, recursion::is_supported()).unwrap_or(false);
+            let is_recursive = mounts::is_recursive(mount, kernel::has_recursive_read_only()).unwrap_or(false);
             if is_recursive { "Enabled" } else { "Disabled" }.to_owned()
         }),
         ..VolumeMountStatus::default()

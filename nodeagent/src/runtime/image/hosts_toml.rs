@@ -12,6 +12,8 @@ pub struct Place {
     /// `host[:port]`
     pub host: String,
     pub is_http: bool,
+    /// Nobody has said which protocol it speaks.
+    pub is_guessed: bool,
     pub skip_verify: bool,
     pub ca: Vec<PathBuf>,
     /// It may not say what a tag stands for, or hands out nothing.
@@ -22,7 +24,7 @@ pub struct Place {
 pub struct Hosts {
     /// In order.
     pub mirrors: Vec<Place>,
-    /// The registry itself, where the file says more of it than its name.
+    /// The registry itself, where the file says more of it than its name. Without a host, it is where its name says.
     pub server: Option<Place>,
 }
 
@@ -60,14 +62,15 @@ fn parse(text: &str, home: &Path) -> Hosts {
         }
         let Some((key, value)) = statement.split_once('=') else { continue };
         let (key, value) = (key.trim(), value.trim());
-        if is_top {
-            if key == "server" {
-                hosts.server = unquoted(value).and_then(of_url);
-            }
-            continue;
+        if is_top && matches!(key, "server" | "ca" | "skip_verify") {
+            place = Some(hosts.server.get_or_insert_default());
         }
         let Some(place) = &mut place else { continue };
         match key {
+            "server" if is_top => {
+                let named = unquoted(value).and_then(of_url).unwrap_or_default();
+                (place.host, place.is_http) = (named.host, named.is_http);
+            }
             "skip_verify" => place.skip_verify = value == "true",
             "ca" => place.ca = strings(value).into_iter().map(|file| home.join(file)).collect(),
             "capabilities" => {

@@ -17,7 +17,7 @@ use super::platform::{Config, Descriptor, INDEX_TYPES, MANIFEST_TYPES, Manifest,
 use super::registry::{self, Candidate, Refusal};
 use super::store::{Images, describe, parse_manifest};
 use super::{Unpacked, access, reference, steady};
-use crate::images::pull_secrets;
+
 use crate::runtime::containerd::Lease;
 use crate::runtime::{Error, Image, RegistryAuth};
 
@@ -65,9 +65,10 @@ impl Images {
         let auths = if auths.is_empty() { &anonymous } else { auths };
         let mut last = Refusal::NotFound;
         for candidate in registry::candidates(reference, &self.registries) {
+            let candidate = candidate.with_protocol().await;
             // Credentials are for the registry that they were given for; for a mirror the node has its own, if any.
             let of_node = match candidate.is_mirror {
-                true => pull_secrets::of_files(&self.registries.config_files, &candidate.repository()),
+                true => self.registries.credentials(&candidate.repository()).await,
                 false => Vec::new(),
             };
             let auths = match (candidate.is_mirror, of_node.is_empty()) {

@@ -2,7 +2,7 @@
 
 use oci_client::Reference;
 
-use crate::images::reference as grammar;
+use crate::registries::reference as grammar;
 use crate::runtime::Error;
 
 /// `nginx` is `docker.io/library/nginx:latest`.

@@ -8,6 +8,8 @@ use oci_client::client::{Certificate, CertificateEncoding, ClientConfig, ClientP
 use oci_client::errors::{OciDistributionError, OciErrorCode};
 use oci_client::secrets::RegistryAuth as Secret;
 use oci_client::{Client, Reference};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 use super::hosts_toml::{self, Place};
 use crate::runtime::{Registries, RegistryAuth};
@@ -21,6 +23,14 @@ pub struct Candidate {
 }
 
 impl Candidate {
+    /// Where plain HTTP was only a guess from the host's name, a server that speaks TLS is spoken to so.
+    pub async fn with_protocol(mut self) -> Candidate {
+        if self.place.is_guessed {
+            self.place.is_http = !expects_tls(&self.place.host).await;
+        }
+        self
+    }
+
     /// `host/path`, as credentials are looked up by it.
     pub fn repository(&self) -> String {
         match self.is_mirror {
@@ -33,10 +43,13 @@ impl Candidate {
 /// The reference itself behind each mirror of its registry, then at the registry. The flags come before the files.
 pub fn candidates(reference: &Reference, registries: &Registries) -> Vec<Candidate> {
     let known = hosts_toml::find(&registries.config_dirs, reference.registry());
-    let by_flag = registries.mirrors.get(reference.registry()).into_iter().flatten().map(|mirror| Place {
-        host: mirror.clone(),
-        is_http: speaks_http(mirror, registries),
-        ..Place::default()
+    let by_flag = registries.mirrors.get(reference.registry()).into_iter().flatten().map(|mirror| {
+        match mirror.split_once("://") {
+            Some((scheme, host)) => {
+                Place { host: host.trim_end_matches('/').to_owned(), is_http: scheme == "http", ..Place::default() }
+            }
+            None => place(mirror, registries),
+        }
     });
     let behind = |place: Place, is_mirror| {
         let mut mirrored = reference.clone();
@@ -45,10 +58,12 @@ pub fn candidates(reference: &Reference, registries: &Registries) -> Vec<Candida
     };
     let mut candidates: Vec<Candidate> = by_flag.chain(known.mirrors).map(|place| behind(place, true)).collect();
     candidates.push(match known.server {
+        Some(server) if server.host.is_empty() => {
+            behind(Place { host: reference.resolve_registry().to_owned(), ..server }, false)
+        }
         Some(server) => behind(server, false),
         None => {
-            let host = reference.resolve_registry();
-            let place = Place { host: host.to_owned(), is_http: speaks_http(host, registries), ..Place::default() };
+            let place = place(reference.resolve_registry(), registries);
             Candidate { reference: reference.clone(), is_mirror: false, place }
         }
     });
@@ -74,6 +89,29 @@ pub fn client(candidate: &Candidate) -> Client {
         user_agent: concat!("keelson/", env!("CARGO_PKG_VERSION")),
         ..ClientConfig::default()
     })
+}
+
+/// A host of which no `hosts.toml` speaks. One that has a CA, as Docker keeps them, speaks TLS whatever its name.
+fn place(host: &str, registries: &Registries) -> Place {
+    let files =
+        registries.config_dirs.iter().flat_map(|directory| std::fs::read_dir(directory.join(host))).flatten().flatten();
+    let ca: Vec<PathBuf> =
+        files.map(|file| file.path()).filter(|path| path.extension().is_some_and(|ending| ending == "crt")).collect();
+    let is_http = ca.is_empty() && speaks_http(host, registries);
+    let is_guessed = is_http && !registries.insecure.iter().any(|insecure| insecure == host);
+    Place { host: host.to_owned(), is_http, is_guessed, ca, ..Place::default() }
+}
+
+/// Such a server answers plain HTTP with an alert or with 400.
+async fn expects_tls(host: &str) -> bool {
+    let ask = async {
+        let mut stream = TcpStream::connect(host).await?;
+        stream.write_all(format!("GET /v2/ HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
+        let mut answer = Vec::new();
+        stream.take("HTTP/1.1 400".len() as u64).read_to_end(&mut answer).await.map(|_| answer)
+    };
+    let Ok(Ok(answer)) = tokio::time::timeout(Duration::from_secs(5), ask).await else { return false };
+    !answer.starts_with(b"HTTP/") || answer.ends_with(b" 400")
 }
 
 fn speaks_http(host: &str, registries: &Registries) -> bool {

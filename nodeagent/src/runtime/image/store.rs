@@ -192,6 +192,7 @@ impl Images {
             let image = images
                 .entry(unpacked.config_digest.clone())
                 .or_insert_with(|| describe(&reference, &target.digest, &unpacked));
+            image.is_pinned |= record.labels.contains_key("io.cri-containerd.pinned");
             for name in [format!("{}@{}", reference::repository(&reference), target.digest), record.name] {
                 if !image.names.contains(&name) {
                     image.names.push(name);
@@ -239,5 +240,6 @@ pub(super) fn describe(reference: &Reference, digest: &str, unpacked: &Unpacked)
         config_digest: unpacked.config_digest.clone(),
         names,
         size: unpacked.size,
+        is_pinned: false,
     }
 }

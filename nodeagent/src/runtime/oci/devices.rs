@@ -1,4 +1,4 @@
-//! Devices of a container: those asked for, or all of the host's for a privileged one.
+//! Devices of a container: those asked for, and all of the host's for a privileged one.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -18,15 +18,14 @@ pub struct ContainerDevice {
 const LIMIT: usize = 4096;
 
 pub fn of_container(spec: &ContainerSpec) -> Result<Vec<ContainerDevice>, Error> {
-    if spec.security.privileged {
-        let mut devices = Vec::new();
-        collect(Path::new("/dev"), &mut devices);
-        return Ok(devices);
-    }
     let mut devices = Vec::new();
+    if spec.security.privileged {
+        collect(Path::new("/dev"), &mut devices);
+    }
     for device in &spec.devices {
         let node = describe(&device.source, &device.destination)?
             .ok_or_else(|| Error::InvalidSpec(format!("{} is not a device", device.source.display())))?;
+        devices.retain(|known| known.node.path() != node.path());
         devices.push(ContainerDevice { node, permissions: device.permissions.clone() });
     }
     Ok(devices)

@@ -17,7 +17,8 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use oci_spec::runtime::{
-    Linux, LinuxBuilder, LinuxNamespace, LinuxNamespaceBuilder, LinuxNamespaceType, RootBuilder, Spec, SpecBuilder,
+    Linux, LinuxBuilder, LinuxIdMappingBuilder, LinuxNamespace, LinuxNamespaceBuilder, LinuxNamespaceType, RootBuilder,
+    Spec, SpecBuilder,
 };
 
 pub use limits::HostLimits;
@@ -37,6 +38,7 @@ pub struct SandboxInput<'a> {
     pub id: &'a str,
     pub spec: &'a SandboxSpec,
     pub netns: Option<&'a Path>,
+    pub first_user: Option<u32>,
     pub image: &'a Unpacked,
     pub limits: &'a HostLimits,
 }
@@ -53,10 +55,11 @@ pub fn sandbox(input: &SandboxInput<'_>) -> Result<Spec, Error> {
     if !spec.host_network {
         // A pod on the node's network bears the node's name.
         namespaces.push(namespace(LinuxNamespaceType::Uts, None)?);
-        namespaces.push(namespace(LinuxNamespaceType::Network, input.netns)?);
+        // It has to belong to the pod's user namespace, so the two are made together.
+        let made = input.netns.filter(|_| input.first_user.is_none());
+        namespaces.push(namespace(LinuxNamespaceType::Network, made)?);
     }
-    let linux = LinuxBuilder::default()
-        .namespaces(namespaces)
+    let linux = within(namespaces, input.first_user, None)?
         .cgroups_path(cgroup_of(&spec.cgroup_parent, input.id))
         .resources(resources::sandbox()?)
         .sysctl(spec.sysctls.clone().into_iter().collect::<HashMap<_, _>>())
@@ -110,8 +113,7 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Spec, Error> {
     }
 
     let devices = devices::of_container(spec)?;
-    let mut linux = LinuxBuilder::default()
-        .namespaces(namespaces)
+    let mut linux = within(namespaces, sandbox.first_user, Some(&of_sandbox("user")))?
         .cgroups_path(cgroup_of(&sandbox.cgroup_parent, input.id))
         .resources(resources::container(&spec.resources, &devices, spec.security.privileged, input.memory)?)
         .devices(devices.iter().map(|device| device.node.clone()).collect::<Vec<_>>());
@@ -133,6 +135,23 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Spec, Error> {
     let linux = linux.build().map_err(invalid)?;
     let mounts = mounts::container(input)?;
     base(linux, process, mounts, spec.security.read_only_root_filesystem, ("container", &sandbox.id))
+}
+
+/// With a user namespace too where the pod has ids of its own: the one at `users`, or a new one.
+fn within(
+    mut namespaces: Vec<LinuxNamespace>,
+    first_user: Option<u32>,
+    users: Option<&Path>,
+) -> Result<LinuxBuilder, Error> {
+    let Some(first) = first_user else { return Ok(LinuxBuilder::default().namespaces(namespaces)) };
+    namespaces.push(namespace(LinuxNamespaceType::User, users)?);
+    let ids = LinuxIdMappingBuilder::default()
+        .container_id(0_u32)
+        .host_id(first)
+        .size(super::user_namespace::IDS)
+        .build()
+        .map_err(invalid)?;
+    Ok(LinuxBuilder::default().namespaces(namespaces).uid_mappings(vec![ids]).gid_mappings(vec![ids]))
 }
 
 fn base(

@@ -62,8 +62,8 @@ pub struct MemoryRules {
 }
 
 /// Of a container that runs: what it may do with devices stays as it is.
-pub fn update(resources: &Resources) -> Result<LinuxResources, Error> {
-    let mut built = limits(resources, false)?.build().map_err(invalid)?;
+pub fn update(resources: &Resources, no_swap: bool) -> Result<LinuxResources, Error> {
+    let mut built = limits(resources, no_swap)?.build().map_err(invalid)?;
     built.set_devices(None);
     Ok(built)
 }

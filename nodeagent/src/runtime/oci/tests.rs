@@ -33,6 +33,7 @@ fn sandbox_state() -> Sandbox {
         host_network: false,
         host_pid: false,
         host_ipc: false,
+        first_user: None,
         share_process_namespace: false,
         hostname: "web".into(),
     }
@@ -135,7 +136,8 @@ fn a_sandbox_holds_the_pods_namespaces() {
     let netns = Path::new("/run/netns/x");
     let (image, limits) = (image(), limits());
     let build = |spec: &SandboxSpec| {
-        let input = SandboxInput { id: "sand", spec, netns: Some(netns), image: &image, limits: &limits };
+        let input =
+            SandboxInput { id: "sand", first_user: None, spec, netns: Some(netns), image: &image, limits: &limits };
         serde_json::to_value(sandbox(&input).expect("a specification")).expect("JSON")
     };
     let own = build(&spec);

@@ -1,11 +1,15 @@
 //! What pods are made of, and what becomes of them.
 
 mod basics;
+mod confinement;
+mod drivers;
 mod endings;
+mod from_files;
 mod identity;
 mod images;
 mod probes;
 mod reports;
+mod running;
 mod volumes;
 
 use serde_json::{Value, json};
@@ -21,6 +25,10 @@ pub fn scenarios() -> Vec<Scenario<World>> {
     all.extend(endings::SCENARIOS);
     all.extend(reports::SCENARIOS);
     all.extend(images::SCENARIOS);
+    all.extend(confinement::SCENARIOS);
+    all.extend(running::SCENARIOS);
+    all.extend(drivers::SCENARIOS);
+    all.extend(from_files::SCENARIOS);
     all
 }
 
@@ -34,6 +42,17 @@ fn phase(kubectl: &Kubectl, name: &str, wanted: &str) -> Result<()> {
         let pod = kubectl.get(&format!("pod {name}"))?;
         if pod["status"]["phase"] == wanted { Ok(()) } else { Err(pod["status"].to_string().into()) }
     })
+}
+
+/// The spec of a pod whose one container, `main`, waits.
+fn idle(world: &World) -> Result<Value> {
+    let container = json!({ "name": "main", "image": world.image("busybox:1")?, "command": ["sleep", "3600"] });
+    Ok(json!({ "terminationGracePeriodSeconds": 1, "containers": [container] }))
+}
+
+/// What a script prints in the pod.
+fn shell(kubectl: &Kubectl, name: &str, script: &str) -> Result<String> {
+    Ok(kubectl.run_words(&["exec", name, "--", "sh", "-ec", script])?.trim().to_owned())
 }
 
 /// Makes a pod.

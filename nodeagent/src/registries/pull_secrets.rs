@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
 
+use super::RegistryAuth;
 use super::reference::Reference;
-use crate::runtime::RegistryAuth;
 
 #[derive(Deserialize)]
 struct DockerConfig {
@@ -39,6 +39,11 @@ pub fn of_files(files: &[PathBuf], repository: &str) -> Vec<RegistryAuth> {
     let read = |file: &PathBuf| serde_json::from_slice::<DockerConfig>(&std::fs::read(file).ok()?).ok();
     let entries = files.iter().filter_map(read).flat_map(|config| normalized(config.auths));
     fitting(entries, repository)
+}
+
+/// The same from the `auth` of a credential plugin's answer.
+pub(super) fn of_plugin(auth: serde_json::Value, repository: &str) -> Vec<RegistryAuth> {
+    fitting(normalized(serde_json::from_value(auth).unwrap_or_default()).into_iter(), repository)
 }
 
 fn fitting(entries: impl Iterator<Item = (String, Entry)>, repository: &str) -> Vec<RegistryAuth> {
@@ -78,7 +83,7 @@ fn normalize(server: &str) -> String {
 }
 
 /// Host by host label (`*` stands for one label), then the path as a prefix.
-fn fits(pattern: &str, repository: &str) -> bool {
+pub(super) fn fits(pattern: &str, repository: &str) -> bool {
     let (pattern_host, pattern_path) = pattern.split_once('/').unwrap_or((pattern, ""));
     let (host, path) = repository.split_once('/').unwrap_or((repository, ""));
     let (pattern_name, pattern_port) = pattern_host.split_once(':').unwrap_or((pattern_host, ""));

@@ -1,0 +1,210 @@
+//! A volume's way to a pod.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use keelson_process::BoxError;
+use serde_json::{Map, Value, json};
+
+use super::driver::Driver;
+use super::messages::{Ability, Publish, Stage, Texts, VolumeCapability};
+use super::record::{Lifecycle, Mode, Record};
+use super::{Csi, Use, Wanted, key};
+use crate::volumes::payload::TokenRequest;
+use crate::volumes::{self, Error, ownership};
+
+/// After this long without an attachment the pod gets an event.
+const ATTACH_PATIENCE: Duration = Duration::from_secs(120);
+const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
+
+#[derive(Clone, Copy)]
+enum Step {
+    Attach,
+    Stage,
+    Publish,
+}
+
+impl Step {
+    /// With the name that upstream's events have for the step.
+    fn failed(self, record: &Record, why: impl ToString) -> Error {
+        let step = match (record.volume_mode, self) {
+            (Mode::Filesystem, Step::Attach) => "MountVolume.WaitForAttach",
+            (Mode::Filesystem, Step::Stage) => "MountVolume.MountDevice",
+            (Mode::Filesystem, Step::Publish) => "MountVolume.SetUp",
+            (Mode::Block, Step::Attach) => "MapVolume.WaitForAttach",
+            (Mode::Block, Step::Stage) => "MapVolume.SetUpDevice",
+            (Mode::Block, Step::Publish) => "MapVolume.MapPodDevice",
+        };
+        Error::Driver { step, volume: record.name.clone(), reason: why.to_string() }
+    }
+}
+
+impl Csi {
+    /// Gives the pod its volume, or brings it up to date, and says where it is. May be given up at any point.
+    pub async fn provide(self: &Arc<Self>, mut wanted: Wanted) -> Result<PathBuf, Error> {
+        let target = wanted.record.target(&self.root);
+        let known = self.uses.lock().get(&key(&wanted.record)).cloned().unwrap_or_default();
+        if known.is_published && !known.is_due && !wanted.has_grown(known.bytes) {
+            return Ok(target);
+        }
+        let rules = self.client.all::<CSIDriver>().find(&wanted.record.driver_name).await;
+        let rules = rules.map_err(|error| Step::Publish.failed(&wanted.record, error))?.map(|driver| driver.spec);
+        wanted.heed(rules, &self.node).map_err(|why| Step::Publish.failed(&wanted.record, why))?;
+        let record = wanted.record.clone();
+        let fresh = Use { record: record.clone(), bytes: wanted.bytes, ..Use::default() };
+        self.uses.lock().entry(key(&record)).or_insert(fresh).is_due = true;
+        let first = if wanted.is_inline() { Step::Publish } else { Step::Stage };
+        let driver = self.driver(&record.driver_name).await.map_err(|why| first.failed(&record, why))?;
+        self.note(&record, |used| used.is_due = used.is_published);
+        let attached = self.attachment(&record).await.map_err(|why| Step::Attach.failed(&record, why))?;
+
+        // A call that has begun keeps the turn until it ends, or the driver might mount after it was told to unmount.
+        let (turn, csi) = (self.turn(&record).await, self.clone());
+        let calls = tokio::spawn(async move {
+            let _turn = turn;
+            csi.call_driver(&driver, &wanted, attached).await
+        });
+        calls.await.map_err(|error| Step::Publish.failed(&record, error))??;
+        Ok(target)
+    }
+
+    /// Waits until the volume is attached, and gives what the driver's controller has to tell its node.
+    async fn attachment(&self, record: &Record) -> Result<Texts, BoxError> {
+        if record.attachment.is_empty() {
+            return Ok(Texts::new());
+        }
+        self.report_uses().await?;
+        let begun = Instant::now();
+        while begun.elapsed() < ATTACH_PATIENCE {
+            let found = self.client.all::<VolumeAttachment>().find(&record.attachment).await?;
+            let status =
+                found.filter(|found| found.metadata.deletion_timestamp.is_none()).and_then(|found| found.status);
+            if let Some(status) = status.filter(|status| status.attached) {
+                return Ok(status.attachment_metadata.unwrap_or_default());
+            }
+            tokio::time::sleep((begun.elapsed() / 4).clamp(Duration::from_millis(50), Duration::from_secs(2))).await;
+        }
+        let Record { driver_name, volume_handle, .. } = record;
+        Err(format!(
+            "timed out waiting for external-attacher of {driver_name} CSI driver to attach volume {volume_handle}"
+        )
+        .into())
+    }
+
+    async fn call_driver(&self, driver: &Driver, wanted: &Wanted, attached: Texts) -> Result<(), Error> {
+        let record = &wanted.record;
+        let known = self.uses.lock().get(&key(record)).cloned();
+        let known = known.ok_or_else(|| Step::Publish.failed(record, "the pod has ended"))?;
+        let repeats = wanted.rules.requires_republish == Some(true);
+        if !known.is_published {
+            self.stage(driver, wanted, &attached).await.map_err(|why| Step::Stage.failed(record, why))?;
+        }
+        if !known.is_published || repeats {
+            self.publish(driver, wanted, attached).await.map_err(|why| Step::Publish.failed(record, why))?;
+        }
+        self.note(record, |used| used.is_published = true);
+        let has_its_size = self.grow(driver, wanted, known.bytes).await;
+        self.note(record, |used| {
+            used.is_due = repeats || !has_its_size;
+            if has_its_size {
+                used.bytes = wanted.bytes;
+            }
+        });
+        Ok(())
+    }
+
+    /// As the driver sees it; `None` for a volume that is not staged.
+    pub(super) fn staging_path(&self, driver: &Driver, record: &Record) -> Option<String> {
+        let is_staged = driver.can(Ability::Stage) && record.volume_lifecycle_mode == Lifecycle::Persistent;
+        is_staged.then(|| driver.sees(&record.staging(&self.root)))
+    }
+
+    async fn stage(&self, driver: &Driver, wanted: &Wanted, attached: &Texts) -> Result<(), BoxError> {
+        let record = &wanted.record;
+        let Some(staging_path) = self.staging_path(driver, record) else { return Ok(()) };
+        let staging = record.staging(&self.root);
+        if self.uses.lock().values().any(|other| other.is_published && other.record.staging(&self.root) == staging) {
+            // The pod may be the last to have it, and then has to unstage it.
+            return Ok(record.save(&self.root)?);
+        }
+        let request = Stage {
+            volume_id: record.volume_handle.clone(),
+            publish_context: attached.clone(),
+            staging_path,
+            capability: capability(driver, wanted),
+            secrets: self.secrets(wanted.source.node_stage_secret_ref.as_ref()).await?,
+            volume_context: wanted.source.volume_attributes.clone().unwrap_or_default(),
+        };
+        std::fs::create_dir_all(&staging)?;
+        self.on_record(driver, record, "NodeStageVolume", &request).await
+    }
+
+    async fn publish(&self, driver: &Driver, wanted: &Wanted, attached: Texts) -> Result<(), BoxError> {
+        let record = &wanted.record;
+        let target = record.target(&self.root);
+        let mut request = Publish {
+            volume_id: record.volume_handle.clone(),
+            publish_context: attached,
+            staging_path: self.staging_path(driver, record).unwrap_or_default(),
+            target_path: driver.sees(&target),
+            capability: capability(driver, wanted),
+            read_only: wanted.read_only,
+            secrets: self.secrets(wanted.source.node_publish_secret_ref.as_ref()).await?,
+            volume_context: wanted.context(),
+        };
+        if let Some(tokens) = self.tokens_for(wanted).await? {
+            let are_secret = wanted.rules.service_account_token_in_secrets == Some(true);
+            let place = if are_secret { &mut request.secrets } else { &mut request.volume_context };
+            place.insert(TOKENS.to_owned(), tokens);
+        }
+        self.on_record(driver, record, "NodePublishVolume", &request).await?;
+        if !target.exists() {
+            let why = "the driver has mounted nothing that the node can see: it needs mountPropagation: Bidirectional";
+            return Err(why.into());
+        }
+        // Once for a pod: what its programs make of modes stays when the agent restarts.
+        let given = target.with_file_name("given");
+        if wanted.follows_group() && !driver.can(Ability::MountGroup) && !given.exists() {
+            let pod = wanted.pod.clone();
+            tokio::task::spawn_blocking(move || ownership::give_to_pod(&target, &pod)).await??;
+            std::fs::write(given, "")?;
+        }
+        Ok(())
+    }
+
+    /// A call that will have to be undone. A first one that is refused outright leaves nothing that holds the pod back.
+    async fn on_record(
+        &self,
+        driver: &Driver,
+        record: &Record,
+        method: &str,
+        request: &impl prost::Message,
+    ) -> Result<(), BoxError> {
+        let is_first = !record.is_saved(&self.root);
+        record.save(&self.root)?;
+        let outcome = driver.tell(method, request).await;
+        if is_first && outcome.as_ref().is_err_and(|error| error.is_final()) {
+            record.remove(&self.root)?;
+        }
+        Ok(outcome?)
+    }
+
+    /// The tokens of the pod's service account that the driver asks for (KEP-1855).
+    async fn tokens_for(&self, wanted: &Wanted) -> Result<Option<String>, BoxError> {
+        let mut tokens = Map::new();
+        for asked in wanted.rules.token_requests.iter().flatten() {
+            let expiration_seconds = asked.expiration_seconds.unwrap_or(3600);
+            let request = TokenRequest { audience: asked.audience.clone(), expiration_seconds };
+            let (token, expires) = self.tokens.issue(&wanted.pod, &request).await.map_err(|error| error.0)?;
+            tokens.insert(request.audience, json!({"token": token, "expirationTimestamp": expires}));
+        }
+        Ok((!tokens.is_empty()).then(|| Value::Object(tokens).to_string()))
+    }
+}
+
+pub(super) fn capability(driver: &Driver, wanted: &Wanted) -> VolumeCapability {
+    let group = volumes::fs_group(&wanted.pod).filter(|_| driver.can(Ability::MountGroup));
+    wanted.capability(driver.can(Ability::CountWriters), group)
+}

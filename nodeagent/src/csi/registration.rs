@@ -1,0 +1,153 @@
+//! Drivers make themselves known by a socket in `plugins_registry`, and are gone when it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_client::informer::Informer;
+use keelson_process::{BoxError, Shutdown};
+use prost::Message as _;
+use tokio::time::timeout;
+
+use super::Csi;
+use super::driver::{self, Driver};
+use super::messages::{PluginInfo, RegistrationStatus};
+use crate::watch_file::DirectoryWatch;
+
+pub const FOLDER: &str = "plugins_registry";
+/// Between looks when nothing happens; also between two publications for a driver that asks for them.
+const PERIOD: Duration = Duration::from_secs(60);
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+/// A plugin that hangs keeps the others waiting for no longer.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// When it was made, which tells it from an earlier one of its name, and its path.
+type Socket = ((i64, i64), PathBuf);
+
+#[derive(Default)]
+struct Known {
+    /// The newest last, so that it counts where a driver has two, as during its update.
+    plugins: BTreeMap<Socket, Arc<Driver>>,
+    /// The uid of the Node for which the API has all of them.
+    announced: Option<String>,
+}
+
+impl Csi {
+    /// Keeps track of the drivers until the process stops.
+    pub async fn run(&self, nodes: Informer<Node>, shutdown: &Shutdown) -> Result<(), BoxError> {
+        tokio::select! {
+            outcome = self.follow(nodes) => outcome,
+            () = shutdown.begun() => Ok(()),
+        }
+    }
+
+    async fn follow(&self, nodes: Informer<Node>) -> Result<(), BoxError> {
+        // A machine may be out of watches; then the period has to do.
+        let watch = DirectoryWatch::new(&self.root.join(FOLDER)).ok();
+        let mut known = Known::default();
+        let mut retry = FIRST_RETRY;
+        nodes.synced().await;
+        loop {
+            let uid = nodes.get("", &self.node).and_then(|node| node.metadata.uid.clone());
+            let is_settled = match uid {
+                Some(uid) => self.settle(&mut known, uid).await,
+                None => false,
+            };
+            self.reminder.notify_one();
+            let wait = if is_settled { PERIOD } else { retry };
+            let changed = async {
+                match &watch {
+                    Some(watch) => watch.changed().await,
+                    None => std::future::pending().await,
+                }
+            };
+            let has_changed = timeout(wait, changed).await.ok().transpose()?.is_some();
+            retry = if is_settled || has_changed { FIRST_RETRY } else { (retry * 2).min(PERIOD) };
+        }
+    }
+
+    /// False if something has to be tried again.
+    async fn settle(&self, known: &mut Known, node_uid: String) -> bool {
+        let sockets = sockets(&self.root.join(FOLDER));
+        let before = known.plugins.len();
+        known.plugins.retain(|socket, _| sockets.contains(socket));
+        let is_stale = known.plugins.len() < before || known.announced.as_ref() != Some(&node_uid);
+        let new: Vec<&Socket> = sockets.iter().filter(|socket| !known.plugins.contains_key(socket)).collect();
+        let met = futures::future::join_all(new.iter().map(|(_, path)| timeout(PATIENCE, self.meet(path)))).await;
+        let mut is_settled = true;
+        for (socket, driver) in new.into_iter().zip(met) {
+            let outcome = match driver {
+                Ok(Ok(driver)) => self.admit(known, socket, driver).await,
+                Ok(Err(why)) => Err(why),
+                Err(late) => Err(late.into()),
+            };
+            is_settled &= outcome.is_ok();
+            answer(&socket.1, outcome).await;
+        }
+        self.drivers.send_replace(known.plugins.values().map(|driver| (driver.name.clone(), driver.clone())).collect());
+        let told = async {
+            if is_stale {
+                known.announced = None;
+                *self.reported.lock().await = None;
+                self.announce(&by_name(known)).await?;
+                known.announced = Some(node_uid);
+            }
+            self.report_uses().await.map_err(BoxError::from)
+        };
+        let told = told.await.inspect_err(|error| tracing::warn!(%error, "cannot report the node's CSI drivers yet"));
+        is_settled && told.is_ok()
+    }
+
+    async fn meet(&self, socket: &Path) -> Result<Driver, BoxError> {
+        let info: PluginInfo = driver::ask(socket, "/pluginregistration.Registration/GetInfo").await?;
+        if info.kind != "CSIPlugin" {
+            return Err(format!("no handler registered for plugin type: {}", info.kind).into());
+        }
+        let versions = &info.supported_versions;
+        if !versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
+            return Err(format!("none of the versions {versions:?} is supported: this node speaks CSI 1").into());
+        }
+        let endpoint = info.endpoint.trim_start_matches("unix://");
+        let endpoint = if endpoint.is_empty() { socket } else { Path::new(endpoint) };
+        Ok(Driver::meet(&self.root, &info.name, endpoint).await?)
+    }
+
+    /// A driver counts once the API server has taken what it says of itself.
+    async fn admit(&self, known: &mut Known, socket: &Socket, driver: Driver) -> Result<(), BoxError> {
+        let mut drivers = by_name(known);
+        drivers.insert(&driver.name, &driver);
+        self.announce(&drivers).await?;
+        tracing::info!(driver = driver.name, "a CSI driver has registered");
+        known.plugins.insert(socket.clone(), Arc::new(driver));
+        Ok(())
+    }
+}
+
+fn by_name(known: &Known) -> BTreeMap<&str, &Driver> {
+    known.plugins.values().map(|driver| (driver.name.as_str(), driver.as_ref())).collect()
+}
+
+async fn answer(socket: &Path, outcome: Result<(), BoxError>) {
+    let error = outcome.err().map(|why| why.to_string());
+    if let Some(error) = &error {
+        tracing::warn!(socket = %socket.display(), error, "cannot register a plugin");
+    }
+    let status = RegistrationStatus { registered: error.is_none(), error: error.unwrap_or_default() };
+    let call =
+        driver::call(socket, "/pluginregistration.Registration/NotifyRegistrationStatus", status.encode_to_vec());
+    // A registrar that hears of a failure ends without an answer.
+    let _ = timeout(Duration::from_secs(2), call).await;
+}
+
+fn sockets(folder: &Path) -> BTreeSet<Socket> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let socket = |entry: std::fs::DirEntry| {
+        let file = entry.metadata().ok().filter(|file| file.file_type().is_socket())?;
+        Some(((file.mtime(), file.mtime_nsec()), entry.path()))
+    };
+    shown.filter_map(socket).collect()
+}

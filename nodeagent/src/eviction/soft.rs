@@ -1,0 +1,51 @@
+//! Thresholds that evict only when they have been crossed for a while: `--eviction-soft`.
+
+use std::time::{Duration, Instant};
+
+use keelson_objects::durations;
+
+use crate::node::pressure::{Readings, Shortage};
+use crate::node::thresholds::Thresholds;
+
+pub struct Soft {
+    threshold: Thresholds,
+    patience: Duration,
+    since: Option<Instant>,
+}
+
+impl Soft {
+    /// From `memory.available<1Gi` and `memory.available=90s`.
+    pub fn parse(thresholds: &[String], periods: &[String]) -> Result<Vec<Soft>, String> {
+        let one = |text: &String| {
+            let signal = text.split('<').next().unwrap_or_default();
+            let period = periods.iter().find_map(|period| period.strip_prefix(signal)?.strip_prefix('='));
+            let period = period.ok_or_else(|| format!("--eviction-soft-grace-period has no time for {signal}"))?;
+            let threshold = Thresholds::parse(std::slice::from_ref(text))?;
+            Ok(Soft { threshold, patience: durations::parse(period)?, since: None })
+        };
+        thresholds.iter().filter(|text| !text.is_empty()).map(one).collect()
+    }
+
+    /// What is short, and whether it has been for long enough.
+    pub fn judge(&mut self, readings: &Readings, now: Instant) -> Option<(Shortage, bool)> {
+        let shortage = readings.shortages(&self.threshold).pop();
+        self.since = shortage.and(self.since.or(Some(now)));
+        Some((shortage?, now.duration_since(self.since?) >= self.patience))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::pressure::Level;
+
+    #[test]
+    fn the_time_begins_anew_after_a_relief() {
+        let mut all = Soft::parse(&["memory.available<50%".into()], &["memory.available=1m".into()]).expect("read");
+        let begun = Instant::now();
+        for (second, free, due) in [(0, 1, Some(false)), (30, 9, None), (70, 1, Some(false)), (130, 1, Some(true))] {
+            let readings = Readings { memory: Level { free, whole: 10 }, ..Readings::default() };
+            assert_eq!(all[0].judge(&readings, begun + Duration::from_secs(second)).map(|(_, due)| due), due);
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What the kernel can do with mounts.
+
+use std::sync::LazyLock;
+
+/// Making one read-only with all that is mounted below it (`mount_setattr`).
+pub fn has_recursive_read_only() -> bool {
+    is_at_least((5, 12))
+}
+
+/// Shifting their owners for a user namespace, of a tmpfs too.
+pub fn has_user_namespaces() -> bool {
+    let most = std::fs::read_to_string("/proc/sys/user/max_user_namespaces");
+    is_at_least((6, 3)) && most.is_ok_and(|most| most.trim() != "0")
+}
+
+fn is_at_least(first: (u32, u32)) -> bool {
+    static VERSION: LazyLock<Option<(u32, u32)>> =
+        LazyLock::new(|| version(&std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?));
+    *VERSION >= Some(first)
+}
+
+fn version(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.trim().split(|letter: char| !letter.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::version;
+
+    #[test]
+    fn releases_begin_with_a_version() {
+        assert_eq!(version("6.18.0-virt\n"), Some((6, 18)));
+        assert_eq!(version("5.4-rc1"), Some((5, 4)));
+        assert_eq!(version("x"), None);
+    }
+}

@@ -1,0 +1,83 @@
+//! A subPath is checked by its name, and another container of the pod may put a link in its place a moment later. So what was
+//! checked is opened without following links, and bound to a place that no pod can reach.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::Container;
+use nix::fcntl::{OFlag, open, openat};
+use nix::mount::{MsFlags, mount};
+use nix::sys::stat::Mode;
+
+use super::tmpfs::unmount_below;
+use crate::runtime::{Mount, MountPropagation};
+
+const FOLDER: &str = "volume-subpaths";
+
+/// A file that stays the same whatever becomes of its name.
+struct Held(File);
+
+impl Held {
+    /// `path` is absolute and had no link in it when it was checked.
+    fn open(path: &Path) -> io::Result<Held> {
+        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        let root = open("/", flags, Mode::empty())?;
+        let file = File::from(path.iter().try_fold(root, |above, name| openat(&above, name, flags, Mode::empty()))?);
+        if file.metadata()?.is_symlink() { Err(io::Error::other("it has become a link")) } else { Ok(Held(file)) }
+    }
+
+    fn path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
+    }
+}
+
+pub(super) fn make_directory(path: &Path, mode: Permissions) -> io::Result<()> {
+    let above = Held::open(path.parent().unwrap_or(path))?;
+    fs::create_dir(above.path().join(path.file_name().unwrap_or_default()))?;
+    let made = Held::open(path)?;
+    fs::set_permissions(made.path(), mode)
+}
+
+/// `mounts` are the container's, in their order. Blocks.
+pub fn pin(pod_directory: &Path, container: &Container, mounts: &mut [Mount]) -> io::Result<()> {
+    let home = pod_directory.join(FOLDER).join(&container.name);
+    unmount_below(&home)?;
+    for (number, (asked, one)) in container.volume_mounts.iter().flatten().zip(mounts).enumerate() {
+        if asked.sub_path.iter().chain(&asked.sub_path_expr).all(String::is_empty) {
+            continue;
+        }
+        let (held, place) = (Held::open(&one.source)?, home.join(number.to_string()));
+        fs::create_dir_all(&home)?;
+        // The instance before may have had one, of either kind.
+        let _ = fs::remove_dir(&place).or_else(|_| fs::remove_file(&place));
+        if held.0.metadata()?.is_dir() { fs::create_dir(&place) } else { File::create_new(&place).map(drop) }?;
+        mount(Some(&held.path()), &place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        if one.propagation != MountPropagation::Bidirectional {
+            mount(None::<&str>, &place, None::<&str>, MsFlags::MS_SLAVE, None::<&str>)?;
+        }
+        one.source = place;
+    }
+    Ok(())
+}
+
+/// Before a driver takes a volume away: these would keep its disk mounted. Blocks.
+pub fn release(pod_directory: &Path) -> io::Result<()> {
+    unmount_below(&pod_directory.join(FOLDER))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_that_came_after_the_check_is_not_followed() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let root = directory.path().canonicalize().expect("its path");
+        fs::create_dir_all(root.join("real/below")).expect("made");
+        std::os::unix::fs::symlink("real", root.join("link")).expect("linked");
+        let opened = ["real/below", "link", "link/below"].map(|path| Held::open(&root.join(path)).is_ok());
+        assert_eq!(opened, [true, false, false]);
+    }
+}

@@ -1,0 +1,116 @@
+//! A CSI driver and its registrar for the end-to-end tests, to run in a pod. Volumes are directories below `/disks`; a raw one is
+//! a device full of zeros. It prints each call with the texts in it, and refuses calls that come out of order.
+
+use std::fs;
+use std::path::Path;
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use nix::mount::{MsFlags, mount, umount};
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
+use prost::encoding::decode_varint;
+use tokio::net::UnixListener;
+
+const ENDPOINT: &str = "/var/lib/kubelet/plugins/disks.sock";
+const REGISTRATION: &str = "/var/lib/kubelet/plugins_registry/disks.keelson.test-reg.sock";
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let (driver, registrar) = (UnixListener::bind(ENDPOINT)?, UnixListener::bind(REGISTRATION)?);
+    let mut stop = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    loop {
+        let (stream, _) = tokio::select! {
+            accepted = driver.accept() => accepted?,
+            accepted = registrar.accept() => accepted?,
+            _ = stop.recv() => return Ok(fs::remove_file(REGISTRATION).and(fs::remove_file(ENDPOINT))?),
+        };
+        let service = hyper::service::service_fn(serve);
+        tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
+    }
+}
+
+async fn serve(request: Request<Incoming>) -> Result<Response<tonic::body::Body>> {
+    let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+    let body = request.into_body().collect().await?.to_bytes();
+    let texts: String = body.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' }).collect();
+    println!("{method} {texts}");
+    let answer = match answer(&method, &body[5..]) {
+        Ok(answer) => answer,
+        Err(error) => {
+            println!("refused: {error}");
+            return Ok(tonic::Status::failed_precondition(error.to_string()).into_http());
+        }
+    };
+    let frame = [&[0][..], &u32::try_from(answer.len())?.to_be_bytes(), &answer].concat();
+    let trailers = HeaderMap::from_iter([(tonic::Status::GRPC_STATUS, 0.into())]);
+    let body = Full::new(Bytes::from(frame)).with_trailers(std::future::ready(Some(Ok(trailers))));
+    Ok(Response::builder().header("content-type", "application/grpc").body(tonic::body::Body::new(body))?)
+}
+
+/// Fields go by their numbers in the specification, so that nothing is shared with the agent's messages.
+fn answer(method: &str, request: &[u8]) -> Result<Vec<u8>> {
+    let text = |number| String::from_utf8_lossy(field(request, number).unwrap_or_default()).into_owned();
+    let disk = format!("/disks/{}", text(1));
+    let node = std::env::var("NODE")?;
+    match method {
+        "GetInfo" => {
+            return Ok([put(1, "CSIPlugin"), put(2, "disks.keelson.test"), put(3, ENDPOINT), put(4, "1.0.0")].concat());
+        }
+        "NodeGetInfo" => {
+            let segment = [put(1, "disks.keelson.test/rack"), put(2, "left")].concat();
+            return Ok([put(1, format!("id-of-{node}")), put(3, put(1, segment))].concat());
+        }
+        // It stages and expands.
+        "NodeGetCapabilities" => return Ok([1, 3].map(|ability| put(1, put(1, [8, ability]))).concat()),
+        "NodeStageVolume" => bind(&disk, &text(3))?,
+        "NodePublishVolume" if text(3).is_empty() => bind(&disk, &text(4))?,
+        "NodePublishVolume" if !is_mounted(&text(3))? => return Err("the volume is not staged".into()),
+        "NodePublishVolume" if field(request, 5).and_then(|capability| field(capability, 1)).is_none() => {
+            bind(&disk, &text(4))?
+        }
+        "NodePublishVolume" if !Path::new(&text(4)).exists() => {
+            mknod(text(4).as_str(), SFlag::S_IFCHR, Mode::from_bits_truncate(0o666), makedev(1, 5))?;
+        }
+        "NodeUnpublishVolume" | "NodeUnstageVolume" if is_mounted(&text(2))? => umount(text(2).as_str())?,
+        "NodeUnpublishVolume" => drop(fs::remove_file(text(2))),
+        "NodeExpandVolume" if !is_mounted(&text(2))? => return Err("the volume is not published".into()),
+        _ => {}
+    }
+    Ok(Vec::new())
+}
+
+fn is_mounted(path: &str) -> Result<bool> {
+    Ok(fs::read_to_string("/proc/self/mounts")?.contains(&format!(" {path} ")))
+}
+
+fn bind(source: &str, target: &str) -> Result<()> {
+    if !is_mounted(target)? {
+        fs::create_dir_all(source).and(fs::create_dir_all(target))?;
+        mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    }
+    Ok(())
+}
+
+fn put(number: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    prost::encoding::bytes::encode(number, &content.as_ref().to_vec(), &mut encoded);
+    encoded
+}
+
+/// A text or a message in a message.
+fn field(mut message: &[u8], number: u64) -> Option<&[u8]> {
+    loop {
+        let (key, value) = (decode_varint(&mut message).ok()?, decode_varint(&mut message).ok()?);
+        let (content, rest) = message.split_at_checked(if key & 7 == 2 { value as usize } else { 0 })?;
+        if key >> 3 == number {
+            return Some(content);
+        }
+        message = rest;
+    }
+}

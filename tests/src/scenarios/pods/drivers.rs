@@ -1,0 +1,148 @@
+//! Volumes of a CSI driver. The driver runs in pods; the scenario plays its attacher and its resizer.
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use super::{create, event, idle, phase, shell};
+use crate::harness::{Kubectl, Result, Scenario, csi_driver, eventually};
+use crate::scenarios::World;
+
+pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::alone("pods-csi-driver", story)];
+
+const DRIVER: &str = "disks.keelson.test";
+const STORAGE: &str = "/apis/storage.k8s.io/v1";
+const CLAIMS: &str = "/api/v1/namespaces/csi/persistentvolumeclaims";
+
+fn story(world: &mut World) -> Result<()> {
+    let kubectl = world.namespace("csi")?;
+    install(world, &kubectl)?;
+    claim(&kubectl, "files", "Filesystem")?;
+    claim(&kubectl, "raw", "Block")?;
+    let mut spec = idle(world)?;
+    spec["nodeName"] = "node-1".into();
+    spec["securityContext"] = json!({ "runAsUser": 1000, "fsGroup": 2000 });
+    spec["volumes"] = json!([
+        { "name": "files", "persistentVolumeClaim": { "claimName": "files" } },
+        { "name": "raw", "persistentVolumeClaim": { "claimName": "raw" } },
+        { "name": "inline", "csi": { "driver": DRIVER, "volumeAttributes": { "colour": "green" } } },
+    ]);
+    spec["containers"][0]["volumeMounts"] =
+        json!([{ "name": "files", "mountPath": "/files" }, { "name": "inline", "mountPath": "/inline" }]);
+    spec["containers"][0]["volumeDevices"] = json!([{ "name": "raw", "devicePath": "/dev/raw" }]);
+    create(&kubectl, "first", spec.clone())?;
+    attach(&kubectl, "node-1", 2)?;
+    phase(&kubectl, "first", "Running")?;
+    let seen = shell(
+        &kubectl,
+        "first",
+        "echo kept > /files/note; touch /inline/x; stat -c %g /files/note; head -c 3 /dev/raw | wc -c",
+    )?;
+    assert_eq!(seen, "2000\n3");
+    grow(&kubectl)?;
+
+    // The disks are for one node at a time, and an agent that was killed still knows what to give back.
+    spec["nodeName"] = "node-2".into();
+    spec["restartPolicy"] = "Never".into();
+    spec["containers"][0]["command"] = json!(["grep", "kept", "/files/note"]);
+    create(&kubectl, "second", spec)?;
+    event(&kubectl, "second", "FailedAttachVolume", "Volume is already used by pod(s) first")?;
+    let agent = Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?);
+    kill(agent, Signal::SIGSTOP)?;
+    let deleted = kubectl.run("delete pod first --force --grace-period=0");
+    kill(agent, Signal::SIGKILL)?;
+    deleted?;
+    attach(&kubectl, "node-2", 2)?;
+    let calls = kubectl.run("logs node-1")?;
+    for (method, text) in [
+        ("NodeStageVolume", "sesame"),
+        ("NodeStageVolume", "lun-7"),
+        ("NodePublishVolume", "green"),
+        ("NodePublishVolume", "csi.storage.k8s.io/pod.name"),
+        ("NodePublishVolume", "expirationTimestamp"),
+        ("NodeExpandVolume", "disk-files"),
+        ("NodeUnstageVolume", "disk-files"),
+        ("NodeUnstageVolume", "disk-raw"),
+    ] {
+        assert!(calls.lines().any(|call| call.starts_with(method) && call.contains(text)), "{method} {text}:\n{calls}");
+    }
+    assert!(!calls.contains("refused"), "{calls}");
+
+    // A pod that has ended holds no disk.
+    phase(&kubectl, "second", "Succeeded")?;
+    attach(&kubectl, "node-2", 0)?;
+    kubectl.run("delete pod second")?;
+    assert!(world.cluster.root().join("disks/disk-files/note").exists(), "the data went with a pod");
+    kubectl.run("delete pods,persistentvolumeclaims --all")?;
+    until(&kubectl, &format!("{STORAGE}/csinodes/node-1"), |node| node["spec"]["drivers"][0].is_null())?;
+    kubectl.run(&format!("delete persistentvolume/files persistentvolume/raw csidriver/{DRIVER}")).map(drop)
+}
+
+fn until(kubectl: &Kubectl, path: &str, holds: impl Fn(&Value) -> bool) -> Result<Value> {
+    eventually(path, || {
+        let object = kubectl.api.call("GET", path, None)?;
+        if holds(&object) { Ok(object) } else { Err(object.to_string().into()) }
+    })
+}
+
+/// With the kubelet's directory, as published drivers name it.
+fn install(world: &World, kubectl: &Kubectl) -> Result<()> {
+    let image = world.registry()?.push(&csi_driver()?, "csi-driver", "1")?;
+    let driver = json!({ "metadata": { "name": DRIVER }, "spec": {
+        "podInfoOnMount": true, "fsGroupPolicy": "File", "volumeLifecycleModes": ["Persistent", "Ephemeral"],
+        "tokenRequests": [{ "audience": "disks" }] } });
+    kubectl.api.call("POST", &format!("{STORAGE}/csidrivers"), Some(&driver))?;
+    kubectl.run("create secret generic key --from-literal=word=sesame")?;
+    for node in ["node-1", "node-2"] {
+        let spec = json!({ "nodeName": node,
+            "containers": [{ "name": "driver", "image": image, "securityContext": { "privileged": true },
+                "env": [{ "name": "NODE", "value": node }],
+                "volumeMounts": [
+                    { "name": "kubelet", "mountPath": "/var/lib/kubelet", "mountPropagation": "Bidirectional" },
+                    { "name": "disks", "mountPath": "/disks" }] }],
+            "volumes": [
+                { "name": "kubelet", "hostPath": { "path": "/var/lib/kubelet", "type": "Directory" } },
+                { "name": "disks", "hostPath": { "path": world.cluster.root().join("disks") } }] });
+        create(kubectl, node, spec)?;
+    }
+    until(kubectl, &format!("{STORAGE}/csinodes/node-1"), |node| {
+        node["spec"]["drivers"][0]["nodeID"] == "id-of-node-1"
+    })?;
+    until(kubectl, "/api/v1/nodes/node-2", |node| node["metadata"]["labels"]["disks.keelson.test/rack"] == "left")
+        .map(drop)
+}
+
+fn claim(kubectl: &Kubectl, name: &str, mode: &str) -> Result<()> {
+    let volume = json!({ "metadata": { "name": name }, "spec": {
+        "accessModes": ["ReadWriteOnce"], "volumeMode": mode, "capacity": { "storage": "1Gi" },
+        "csi": { "driver": DRIVER, "volumeHandle": format!("disk-{name}"),
+            "nodeStageSecretRef": { "namespace": "csi", "name": "key" } } } });
+    kubectl.api.call("POST", "/api/v1/persistentvolumes", Some(&volume))?;
+    let claim = json!({ "metadata": { "name": name }, "spec": {
+        "accessModes": ["ReadWriteOnce"], "volumeMode": mode, "storageClassName": "", "volumeName": name,
+        "resources": { "requests": { "storage": "1Gi" } } } });
+    kubectl.api.call("POST", CLAIMS, Some(&claim)).map(drop)
+}
+
+/// Waits until so many attachments are asked for, all to this node, and says that they are made.
+fn attach(kubectl: &Kubectl, node: &str, count: usize) -> Result<()> {
+    let path = format!("{STORAGE}/volumeattachments");
+    let are_asked = |all: &Vec<Value>| all.len() == count && all.iter().all(|one| one["spec"]["nodeName"] == node);
+    let asked = until(kubectl, &path, |list| list["items"].as_array().is_some_and(are_asked))?;
+    for name in asked["items"].as_array().into_iter().flatten().filter_map(|one| one["metadata"]["name"].as_str()) {
+        let made = json!({ "status": { "attached": true, "attachmentMetadata": { "device": "lun-7" } } });
+        kubectl.api.call("PATCH", &format!("{path}/{name}/status"), Some(&made))?;
+    }
+    Ok(())
+}
+
+fn grow(kubectl: &Kubectl) -> Result<()> {
+    let larger = json!({ "spec": { "capacity": { "storage": "2Gi" } } });
+    kubectl.api.call("PATCH", "/api/v1/persistentvolumes/files", Some(&larger))?;
+    let pending = json!({ "status": { "allocatedResourceStatuses": { "storage": "NodeResizePending" },
+        "conditions": [{ "type": "FileSystemResizePending", "status": "True" }] } });
+    kubectl.api.call("PATCH", &format!("{CLAIMS}/files/status"), Some(&pending))?;
+    let grown = until(kubectl, &format!("{CLAIMS}/files"), |claim| claim["status"]["capacity"]["storage"] == "2Gi")?;
+    assert!(!grown["status"].to_string().contains("Resize"), "{grown}");
+    Ok(())
+}
