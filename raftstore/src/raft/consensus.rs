@@ -566,6 +566,9 @@ async fn follow_leadership(consensus: Arc<Consensus>) {
             let metrics = metrics.borrow_watched();
             let is_only_member = metrics.membership_config.nodes().all(|(id, _)| *id == metrics.id);
             consensus.log.progress().solitude.set_only_member(is_only_member);
+            consensus
+                .dialer
+                .set_places(metrics.membership_config.nodes().map(|(id, peer)| (*id, peer.clone())).collect());
             Leadership {
                 leader: metrics.current_leader,
                 term: metrics.vote.leader_id.term,

@@ -61,6 +61,8 @@ pub struct Dialer {
     channels: Arc<Mutex<HashMap<String, PeerChannel>>>,
     /// Members to which the last entries could not even be sent.
     away: Arc<Mutex<HashSet<u64>>>,
+    /// Where the members are now. openraft goes on replicating to where one was when that began, whatever is updated since.
+    places: Arc<Mutex<HashMap<u64, Peer>>>,
     /// Snapshots that were sent so far.
     pictures: Arc<AtomicU64>,
 }
@@ -71,11 +73,22 @@ impl Dialer {
     }
 
     pub fn by(cluster_id: u64, connect: Arc<dyn Connect>) -> Self {
-        Self { cluster_id, connect, channels: Arc::default(), away: Arc::default(), pictures: Arc::default() }
+        Self {
+            cluster_id,
+            connect,
+            channels: Arc::default(),
+            away: Arc::default(),
+            places: Arc::default(),
+            pictures: Arc::default(),
+        }
     }
 
     pub fn cluster_id(&self) -> u64 {
         self.cluster_id
+    }
+
+    pub(super) fn set_places(&self, places: HashMap<u64, Peer>) {
+        *self.places.lock() = places;
     }
 
     /// A client for the peer; it connects when it is used and again when the connection is lost.
@@ -172,7 +185,11 @@ fn malformed(error: codec::Error) -> RPCError<TypeConfig> {
 
 impl PeerNetwork {
     fn client(&self) -> Result<RaftClient<PeerChannel>, RPCError<TypeConfig>> {
-        self.dialer.client(&self.peer).map_err(failed)
+        self.dial().map_err(failed)
+    }
+
+    fn dial(&self) -> Result<RaftClient<PeerChannel>, Status> {
+        self.dialer.client(self.dialer.places.lock().get(&self.target).unwrap_or(&self.peer))
     }
 
     /// Says so once when the peer comes out of reach, and once when it is back.
@@ -298,7 +315,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let unreachable = |status: Status| StreamingError::Unreachable(Unreachable::from_string(status));
-        let client = self.dialer.client(&self.peer).map_err(unreachable)?;
+        let client = self.dial().map_err(unreachable)?;
         let head = wire::SnapshotHead {
             cluster_id: self.dialer.cluster_id,
             target: self.target,
