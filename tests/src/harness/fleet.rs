@@ -35,6 +35,9 @@ if [ ! -e /sys/fs/cgroup/cgroup.controllers ]; then
     done
     umount -l /sys/fs/cgroup
     mount --move /run/groups /sys/fs/cgroup
+else
+    mkdir -p "/sys/fs/cgroup/$1"
+    mount --bind "/sys/fs/cgroup/$1" /sys/fs/cgroup
 fi
 echo ready
 exec sleep infinity
@@ -97,6 +100,7 @@ impl Drop for Place {
         if let Err(error) = self.end() {
             eprintln!("{}: {error}", self.group);
         }
+        remove_groups(&Path::new("/sys/fs/cgroup").join(&self.group));
         for hierarchy in std::fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
             remove_groups(&hierarchy.path().join(&self.group));
         }

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keelson_process::VERSION;
 use rustls::CertificateError;
@@ -10,6 +10,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use super::pinned::fingerprint;
 use super::token::Token;
@@ -18,6 +19,8 @@ use crate::error::{Error, Result};
 use crate::pki::SigningRequest;
 use crate::servers::Server;
 
+/// The door closes for a moment when its supervisor takes up a new token.
+const REOPENING: Duration = Duration::from_secs(1);
 const REACHABLE: Duration = Duration::from_secs(10);
 
 /// What came of it.
@@ -31,8 +34,15 @@ pub struct Asked {
 
 /// `from` is this machine's address, if the user named one.
 pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, slot: u8) -> Result<Asked> {
-    let stream = connect(server, from).await?;
-    let address = stream.local_addr().map_err(|error| Error::tried("read this machine's address", error))?.ip();
+    let started = Instant::now();
+    let mut stream = loop {
+        match secure(server, token, from).await {
+            Err(_) if started.elapsed() < REOPENING => tokio::time::sleep(REOPENING / 4).await,
+            secured => break secured?,
+        }
+    };
+    let address =
+        stream.get_ref().0.local_addr().map_err(|error| Error::tried("read this machine's address", error))?.ip();
     let mut listeners = Vec::new();
     for port in reach::ports(Server { address, slot }, true) {
         // One that is taken has a listener already.
@@ -50,10 +60,6 @@ pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, 
         signing_request: request.pem,
         slot: Some(slot),
     };
-    let connector = TlsConnector::from(Arc::new(pinned::client(&token.authority)));
-    let server_name = ServerName::try_from(pinned::SERVER).expect("a name");
-    let secured = timeout(PATIENCE, connector.connect(server_name, stream)).await;
-    let mut stream = secured.unwrap_or_else(|late| Err(late.into())).map_err(|error| distrusted(server, &error))?;
     let spoken = async {
         send(&mut stream, &question).await?;
         receive::<Answer>(&mut stream).await
@@ -83,6 +89,13 @@ async fn reach_server(welcome: &Welcome) -> Result<()> {
             .hint("open that in the server's firewall, and type the command again")),
         None => Ok(()),
     }
+}
+
+async fn secure(server: &str, token: &Token, from: Option<IpAddr>) -> Result<TlsStream<TcpStream>> {
+    let connector = TlsConnector::from(Arc::new(pinned::client(&token.authority)));
+    let name = ServerName::try_from(pinned::SERVER).expect("a name");
+    let secured = timeout(PATIENCE, connector.connect(name, connect(server, from).await?)).await;
+    secured.unwrap_or_else(|late| Err(late.into())).map_err(|error| distrusted(server, &error))
 }
 
 fn distrusted(server: &str, error: &std::io::Error) -> Error {

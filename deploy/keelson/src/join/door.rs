@@ -37,15 +37,9 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
     if !cluster.is_server() || token::last_end(&layout).is_none() {
         return;
     }
-    let opened = async {
-        let acceptor = TlsAcceptor::from(Arc::new(pinned::server(&layout)?));
-        let listener =
-            TcpListener::bind(place).await.map_err(|error| Error::tried(format!("listen at {place}"), error))?;
-        Ok::<_, Error>((acceptor, listener))
-    };
-    let (acceptor, listener) = match opened.await {
-        Ok(opened) => opened,
-        Err(error) => return tracing::error!(%error, "no machine can join"),
+    let listener = match TcpListener::bind(place).await {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(%place, %error, "no machine can join"),
     };
     let shared = Arc::new((layout, cluster, facts));
     let places = Arc::new(Semaphore::new(AT_ONCE));
@@ -61,9 +55,9 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
             }
         };
         let Ok(place) = places.clone().acquire_owned().await else { return };
-        let (acceptor, shared) = (acceptor.clone(), shared.clone());
+        let shared = shared.clone();
         tokio::spawn(async move {
-            match timeout(PATIENCE, converse(&acceptor, stream, &shared)).await {
+            match timeout(PATIENCE, converse(stream, &shared)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::info!(%peer, %error, "a machine went away"),
                 Err(_) => tracing::warn!(%peer, "a machine said nothing"),
@@ -73,12 +67,10 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
     }
 }
 
-async fn converse(
-    acceptor: &TlsAcceptor,
-    stream: TcpStream,
-    (layout, cluster, facts): &(Layout, Cluster, plan::Facts),
-) -> std::io::Result<()> {
+async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster, plan::Facts)) -> std::io::Result<()> {
     let peer = stream.peer_addr()?.ip();
+    // Certificates are renewed while a token is good.
+    let acceptor = TlsAcceptor::from(Arc::new(pinned::server(layout).map_err(std::io::Error::other)?));
     let mut stream = acceptor.accept(stream).await?;
     let request: Request = receive(&mut stream).await?;
     let answer = match judge(layout, cluster, &request, peer).await {
