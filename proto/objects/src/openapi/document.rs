@@ -332,7 +332,7 @@ mod tests {
         deployments.subresources =
             vec![subresource("status", "apps", "v1", "Deployment"), subresource("scale", "autoscaling", "v1", "Scale")];
         let mut widgets = resource("example.com", "Widget", "widgets", true);
-        widgets.custom = Some(custom::Custom {
+        widgets.custom = Some(crate::openapi::Custom {
             list_kind: "WidgetList".to_owned(),
             schema: Arc::new(|| Some(json!({"type": "object", "properties": {"spec": {"type": "object"}}}))),
             digest: 1,
