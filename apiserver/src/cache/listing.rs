@@ -30,7 +30,8 @@ impl Listing {
             self.kind.api_version(),
             self.revision
         );
-        if !self.continue_token.is_empty() {
+        // Clients that page through custom objects look for an empty token.
+        if !self.continue_token.is_empty() || self.kind.form.is_some() {
             head.push_str(&format!(r#","continue":"{}""#, self.continue_token));
         }
         if let Some(remaining) = self.remaining.filter(|remaining| *remaining > 0) {

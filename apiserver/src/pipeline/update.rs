@@ -170,6 +170,12 @@ impl Pipeline {
         match style {
             Style::Main | Style::Scale(_) if kind.has_status() => keep_member(object, old, "status"),
             Style::Main | Style::Scale(_) => {}
+            // Of a custom object not even labels change this way.
+            Style::Status if kind.form.is_some() => {
+                keep_all_but_status(object, old);
+                keep_member(object, old, "metadata");
+                ownership::take(object);
+            }
             Style::Status => keep_all_but_status(object, old),
             Style::Variant(variant) => variant.prepare(&context, object, old),
         }

@@ -214,3 +214,44 @@ async fn a_definition_takes_its_objects_with_it() {
     define(&mut client, definition()).await;
     assert_eq!(get(&mut client, WIDGETS).await.1["items"], json!([]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn definitions_that_would_do_harm_are_refused() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    define(&mut client, definition()).await;
+    let with = |field: Value| {
+        let mut version = version("v1", true);
+        version["schema"]["openAPIV3Schema"]["properties"]["more"] = field;
+        json!({"versions": [version]})
+    };
+    let (costly, least) = (json!([{"rule": "self.all(x, self.all(y, x == y))"}]), json!([{"rule": "self > 3"}]));
+    for (spec, told) in [
+        (with(json!({})), "properties[more].type: Required value"),
+        (
+            with(json!({"type": "array", "items": {"type": "string"}, "x-kubernetes-validations": costly})),
+            "cost exceeds budget",
+        ),
+        (with(json!({"type": "integer", "default": 1, "x-kubernetes-validations": least})), "failed rule: self > 3"),
+        (json!({"scope": "Cluster"}), "field is immutable"),
+        (json!({"versions": [version("v2", true)]}), "status.storedVersions[0]: Invalid value"),
+    ] {
+        let (code, status) =
+            client.json(Method::PATCH, &format!("{DEFINITIONS}/widgets.example.com"), json!({"spec": spec})).await;
+        assert!(code == 422 && status["message"].as_str().is_some_and(|message| message.contains(told)), "{status}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_to_the_status_changes_nothing_else() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    define(&mut client, definition()).await;
+    client.json(Method::POST, WIDGETS, widget("a", "red")).await;
+    let change = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"color": "blue"}, "status": {"replicas": 2}});
+    let (_, now) = client.json(Method::PATCH, &format!("{WIDGETS}/a/status"), change).await;
+    assert_eq!(
+        json!([now["metadata"]["labels"], now["spec"]["color"], now["status"]["replicas"]]),
+        json!([null, "red", 2])
+    );
+}

@@ -243,3 +243,33 @@ async fn who_asks_for_it_sees_later_changes() {
     let (_, last) = asked.last().expect("a question");
     assert_eq!((&last["object"]["data"], &last["dryRun"]), (&json!({"made": "here"}), &json!(true)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_that_calls_back_into_itself_times_out_and_can_be_removed() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let (called, mut calls) = tokio::sync::mpsc::unbounded_channel();
+    let address = listen(&cluster, move |_, _| called.send(()).ok().and(None)).await;
+    configure(&mut client, "Validating", vec![hook(&cluster, address, "/again", json!({"timeoutSeconds": 3}))]).await;
+    // A read has the cache catch up.
+    client.json(Method::GET, MAPS, Value::Null).await;
+    // For each review it makes a ConfigMap, of which it gets a review.
+    let webhook = async {
+        while calls.recv().await.is_some() {
+            let mut own = cluster.rest(ADMIN).await;
+            tokio::spawn(async move { own.json(Method::POST, MAPS, map("inner")).await });
+        }
+    };
+    let user = async {
+        let (code, status) = client.json(Method::POST, MAPS, map("outer")).await;
+        assert!(code == 500 && status.to_string().contains("context deadline exceeded"), "{status}");
+        let configuration = format!("{GROUP}/validatingwebhookconfigurations/test");
+        assert_eq!(client.json(Method::DELETE, &configuration, Value::Null).await.0, 200);
+        assert_eq!(client.json(Method::GET, &format!("{MAPS}/outer"), Value::Null).await.0, 404);
+        assert_eq!(client.json(Method::POST, MAPS, map("outer")).await.0, 201);
+    };
+    tokio::select! {
+        () = webhook => unreachable!("the listener keeps its sender"),
+        () = user => {}
+    }
+}

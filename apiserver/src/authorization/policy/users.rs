@@ -21,8 +21,8 @@ pub(super) const ROLES: &[RoleTable] = &[
     part("system:aggregate-to-admin", "admin", ADMIN),
     part("system:aggregate-to-edit", "edit", EDIT),
     part("system:aggregate-to-view", "view", VIEW),
-    // Under the name that metrics-server has for it.
-    part("system:aggregated-metrics-reader", "view", &[allow(&["metrics.k8s.io"], &["nodes", "pods"], READ)]),
+    // Not under the name that metrics-server has for it: installing that would end in a conflict.
+    part("system:aggregate-metrics-to-view", "view", &[allow(&["metrics.k8s.io"], &["nodes", "pods"], READ)]),
     whole("admin", None),
     whole("edit", Some("admin")),
     whole("view", Some("edit")),

@@ -42,6 +42,16 @@ impl Rules {
     }
 }
 
+/// What the rules at and below a place have against its default. All defaults of a schema share one budget.
+pub fn judge_default(place: &Structural, default: &Json, path: &Path<'_>, budget: &mut u64) -> Vec<FieldError> {
+    let node = declare(place, place.is_embedded).and_then(|declared| compile(place, &declared.schema));
+    let Some(node) = node.filter(|_| *budget > 0) else { return Vec::new() };
+    let mut judge = Judge { verdict: Verdict::default(), budget: *budget };
+    let ended = judge.visit(&node, Some(path), Pair { new: default, old: None, above: None });
+    *budget = if ended.is_ok() { judge.budget } else { 0 };
+    judge.verdict.errors
+}
+
 /// No further rule is to run.
 struct Over;
 

@@ -15,6 +15,7 @@ use keelson_objects::structural::Schema as Structural;
 
 pub use check::check;
 use declare::declare;
+pub use judge::judge_default;
 use rule::Rule;
 
 /// The rules of a kind, compiled when its first object is judged.

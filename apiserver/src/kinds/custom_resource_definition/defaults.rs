@@ -3,24 +3,31 @@
 use keelson_objects::structural::Schema;
 use serde_json::Value;
 
+use crate::expressions::rules::judge_default;
 use crate::fields::Fields;
 use crate::validation::{Errors, Path};
 
 /// `schema` is structural.
 pub fn check(schema: &Value, path: &Path, errors: &mut Errors) {
+    let mut budget = keelson_cel::RUNTIME_BUDGET;
+    check_within(schema, path, &mut budget, errors);
+}
+
+fn check_within(schema: &Value, path: &Path, budget: &mut u64, errors: &mut Errors) {
     if let Some(default) = schema.get("default").filter(|default| !default.is_null()) {
         let path = path.child("default");
         let model = Schema::read(Some(schema));
         if !model.prune_value(&mut default.clone()).is_empty() {
             errors.invalid(&path, default.clone(), "must not have unknown fields");
         }
-        errors.extend(model.validate(default, None, &path.to_string()));
+        let found = model.validate(default, None, &path.to_string());
+        errors.extend(if found.is_empty() { judge_default(&model, default, &path, budget) } else { found });
     }
     let items = schema.sub("items");
     if items.is_object() {
-        check(items, &path.child("items"), errors);
+        check_within(items, &path.child("items"), budget, errors);
     }
     for (name, property) in schema.map("properties").into_iter().flatten() {
-        check(property, &path.child("properties").key(name), errors);
+        check_within(property, &path.child("properties").key(name), budget, errors);
     }
 }
