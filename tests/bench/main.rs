@@ -35,6 +35,7 @@ struct Options {
     /// Only rows whose group (api, watch, list, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `join`, and `killed` and `frozen`, which take etcd)
+    /// (and of custom kinds: `definitions`, `objects`, `rules`)
     #[arg(long)]
     only: Vec<String>,
     /// Nodes that the groups `placing` and `full` play; each of these runs only if named, and alone
