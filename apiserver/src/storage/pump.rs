@@ -79,13 +79,16 @@ pub(super) async fn run(mut calls: mpsc::Receiver<Pending>, endpoints: Arc<Endpo
             }
         };
         pause = FIRST_PAUSE;
+        let is_current = || endpoints.choice().current() == endpoint;
         let spoken = async {
             match line {
                 Line::Direct(line) => {
                     let (requests, answers) = line.split();
-                    pipelined(&mut calls, requests, answers).await
+                    pipelined(&mut calls, requests, answers, is_current).await
                 }
-                Line::Pipelined(requests, answers) => pipelined(&mut calls, PollSender::new(requests), answers).await,
+                Line::Pipelined(requests, answers) => {
+                    pipelined(&mut calls, PollSender::new(requests), answers, is_current).await
+                }
                 Line::Unary(channel) => unary_calls(&mut calls, channel).await,
             }
         };
@@ -160,6 +163,7 @@ async fn pipelined<Failed: Display>(
     calls: &mut mpsc::Receiver<Pending>,
     mut requests: impl Sink<PipelineRequest> + Unpin,
     mut answers: impl Stream<Item = Result<PipelineResponse, Failed>> + Unpin,
+    is_current: impl Fn() -> bool,
 ) -> End {
     let mut waiting: HashMap<u64, Reply> = HashMap::new();
     let mut next_id = 0u64;
@@ -187,6 +191,16 @@ async fn pipelined<Failed: Display>(
             taken = calls.recv_many(&mut batch, room), if is_clear && room > 0 => {
                 if taken == 0 {
                     return End::Finished;
+                }
+                // What is sent now would be cut off in a moment, and its outcome be in doubt.
+                if !is_current() {
+                    for pending in batch.drain(..) {
+                        let _ = pending.reply.send(Err(Error::Unreachable("its member is being left".to_owned())));
+                    }
+                    if waiting.is_empty() {
+                        return End::Lost;
+                    }
+                    continue;
                 }
                 if waiting.is_empty() {
                     heard = Instant::now();
@@ -294,7 +308,7 @@ mod tests {
         let line = Framed::new(ours, Messages::<PipelineRequest, PipelineResponse>::up_to(1 << 20));
         let (requests, answers) = line.split();
         let mut store = Framed::new(theirs, Messages::up_to(1 << 20));
-        let both = async { tokio::join!(pipelined(&mut queue, requests, answers), serve(&mut store)) };
+        let both = async { tokio::join!(pipelined(&mut queue, requests, answers, || true), serve(&mut store)) };
         tokio::select! {
             answered = join_all(replies) => answered.into_iter().map(|reply| reply.expect("an answer")).collect(),
             _ = both => panic!("somebody was not answered"),

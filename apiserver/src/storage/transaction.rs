@@ -137,11 +137,21 @@ impl Write {
             (Some(ours), Some(stored)) if stored.value == *ours && stored.revision > self.expected => {
                 Some(stored.revision)
             }
+            // A controller has changed it since, by way of another server.
+            (Some(ours), Some(stored))
+                if self.expected == 0 && uid(ours).is_some_and(|own| uid(&stored.value) == Some(own)) =>
+            {
+                Some(stored.create_revision)
+            }
             // The revision of the delete itself is unknown; the one before it is true and lower.
             (None, None) => Some(self.expected),
             _ => None,
         }
     }
+}
+
+fn uid(object: &[u8]) -> Option<String> {
+    serde_json::from_slice::<serde_json::Value>(object).ok()?["metadata"]["uid"].as_str().map(str::to_owned)
 }
 
 fn at_revision(key: Bytes, revision: i64) -> Compare {
@@ -211,6 +221,17 @@ mod tests {
         for (value, found, doubtful, expected) in table {
             let outcome = write(value).outcome(refused(&[found]), doubtful).map_err(|_| ());
             assert_eq!(outcome, expected, "{value:?} {found:?} {doubtful}");
+        }
+    }
+
+    #[test]
+    fn a_creation_whose_answer_was_lost_is_known_by_its_uid() {
+        let creation = Write { expected: 0, ..write(Some(r#"{"metadata":{"uid":"a"}}"#)) };
+        for (found, is_ours) in
+            [(r#"{"metadata":{"uid":"a"},"status":{}}"#, true), (r#"{"metadata":{"uid":"b"}}"#, false)]
+        {
+            let outcome = creation.outcome(refused(&[Some((found, 9))]), true);
+            assert_eq!(matches!(outcome, Ok(Outcome::Committed { .. })), is_ours, "{found}");
         }
     }
 
