@@ -147,10 +147,14 @@ pub fn grace_seconds(pod: &Pod, at_most: Option<i64>) -> i64 {
     at_most.map_or(wanted, |grace| grace.min(wanted)).max(1)
 }
 
-/// Without it the cluster does not work: the priority classes `system-cluster-critical` and above.
+/// The annotation of a pod that stands in a file on its node.
+pub const MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// Without it the cluster does not work: the priority classes `system-cluster-critical` and above, and static pods.
 pub fn is_critical(pod: &Pod) -> bool {
     const LOWEST: i32 = 2_000_000_000;
-    spec(pod).priority.is_some_and(|priority| priority >= LOWEST)
+    let is_static = pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MIRROR));
+    is_static || spec(pod).priority.is_some_and(|priority| priority >= LOWEST)
 }
 
 /// `name_namespace(uid)`, as upstream's messages name a pod.

@@ -287,6 +287,13 @@ async fn attaching_reaches_stdin_with_and_without_a_terminal() {
     let node = Node::start();
     let runtime = node.connect().await;
     let sandbox = runtime.create_sandbox(&node.sandbox_spec("attach")).await.expect("sandbox");
+    // The shim takes seconds to report the end of one whose stdin is open.
+    let mut brief = container_spec("brief", "echo said");
+    brief.stdin = true;
+    let brief = run(&runtime, &sandbox, &brief).await;
+    eventually("its process is gone", || std::fs::read_link(format!("/proc/{}/root", brief.pid)).is_err()).await;
+    assert!(runtime.attach(&brief.id, true).await.is_err(), "an attach that comes too late is an error");
+
     for tty in [false, true] {
         let mut spec = container_spec(
             if tty { "tty" } else { "plain" },

@@ -3,6 +3,7 @@
 //! The files are written beside their old versions and renamed over them, so a killed agent leaves the old or the new.
 
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
@@ -23,6 +24,8 @@ pub fn prepare(directory: &Path, pod: &Pod) -> io::Result<()> {
     for part in ["volumes", "containers", "plugins"] {
         std::fs::create_dir_all(directory.join(part))?;
     }
+    // Secrets lie below, with modes that are meant for the pod's users and not for the node's.
+    std::fs::set_permissions(directory, std::fs::Permissions::from_mode(0o750))?;
     write(&directory.join(POD), pod)
 }
 

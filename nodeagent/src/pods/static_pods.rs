@@ -18,11 +18,10 @@ use sha2::{Digest, Sha256};
 
 use super::memory::{NODE_SHUTDOWN, TERMINATED};
 use crate::context::Context;
-use crate::spec;
+use crate::spec::{self, MIRROR};
 use crate::watch_file::DirectoryWatch;
 
 const HASH: &str = "kubernetes.io/config.hash";
-const MIRROR: &str = "kubernetes.io/config.mirror";
 const SOURCE: &str = "kubernetes.io/config.source";
 /// Upstream's agent looks as often, beside being told of changes.
 const PERIOD: Duration = Duration::from_secs(20);
@@ -33,10 +32,7 @@ type Pods = BTreeMap<(String, String), Pod>;
 
 /// Runs until the process stops.
 pub async fn run(context: Context, pods: Informer<Pod>, directory: Option<PathBuf>) -> Result<(), BoxError> {
-    let Some(directory) = directory else {
-        context.process.shutdown.begun().await;
-        return Ok(());
-    };
+    // Also without a directory: a pod that only says that it is static would never be evicted.
     if !pods.synced().await {
         return Ok(());
     }
@@ -44,8 +40,8 @@ pub async fn run(context: Context, pods: Informer<Pod>, directory: Option<PathBu
     let mut refused = HashSet::new();
     loop {
         // There may be no such directory yet.
-        let watch = DirectoryWatch::new(&directory).ok();
-        let wanted = read(&directory, &context.node.name);
+        let watch = directory.as_ref().and_then(|directory| DirectoryWatch::new(directory).ok());
+        let wanted = directory.as_ref().map(|directory| read(directory, &context.node.name)).unwrap_or_default();
         settle(&context, &pods, wanted, &mut refused).await;
         let changed = async {
             match &watch {
