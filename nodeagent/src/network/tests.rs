@@ -133,6 +133,7 @@ async fn garbage_is_what_nobody_claims() {
     let netns = Path::new("/run/netns/none");
     network.add(&pod("kept", netns)).await.expect("ADD");
     network.add(&pod("lost", netns)).await.expect("ADD");
+    fs::create_dir(directory.path().join("cache/addresses")).expect("a plugin's own state");
     network.collect_garbage(&HashSet::from(["kept".to_string()])).await.expect("GC");
     assert!(network.addresses("lost").expect("cache").is_empty());
     let (_, command, input) = calls(directory.path()).pop().expect("a call");

@@ -1,36 +1,12 @@
 //! One execution of a probe's handler.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::execution::{Outcome, Target};
 use super::{exec, grpc, http, tcp};
-use crate::runtime::Runtime;
-
-/// What a single execution found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Success,
-    /// Counts as success; with the text for the ProbeWarning event.
-    Warning(String),
-    /// With the text for the Unhealthy event.
-    Failure(String),
-    /// The probe itself could not be run: counts as nothing.
-    Unknown(String),
-}
-
-/// Where the container is found.
-#[derive(Clone)]
-pub struct Target {
-    pub runtime: Runtime,
-    pub container_id: String,
-    pub pod_ip: Option<IpAddr>,
-    pub container: Container,
-    /// `namespace/name`, for messages.
-    pub pod: String,
-}
 
 pub async fn check(target: &Target, probe: &Probe, timeout: Duration) -> Outcome {
     if let Some(action) = &probe.exec {

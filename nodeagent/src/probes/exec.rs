@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ExecAction;
 
-use super::check::{Outcome, Target};
+use super::execution::{Outcome, Target};
 use crate::runtime::Error;
 
 pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> Outcome {

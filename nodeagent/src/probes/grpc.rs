@@ -9,7 +9,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
-use super::check::Outcome;
+use super::execution::Outcome;
 use super::tcp::join;
 
 #[derive(Clone, PartialEq, prost::Message)]

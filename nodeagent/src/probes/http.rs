@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::check::Outcome;
+use super::execution::Outcome;
 use super::redirect;
 use super::tcp::{connect, join};
 

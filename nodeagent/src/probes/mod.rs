@@ -2,6 +2,7 @@
 
 mod check;
 mod exec;
+mod execution;
 mod grpc;
 pub mod http;
 mod redirect;

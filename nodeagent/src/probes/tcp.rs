@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use super::check::Outcome;
+use super::execution::Outcome;
 
 pub async fn check(host: &str, port: u16, timeout: Duration) -> Outcome {
     match connect(host, port, timeout).await {

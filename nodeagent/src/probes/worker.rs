@@ -8,8 +8,9 @@ use k8s_openapi::api::core::v1::Probe;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-pub use super::check::Target;
-use super::check::{Outcome, check};
+use super::check::check;
+use super::execution::Outcome;
+pub use super::execution::Target;
 use super::thresholds::Thresholds;
 use crate::events::PodEvents;
 

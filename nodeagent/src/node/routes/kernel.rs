@@ -12,30 +12,11 @@ use netlink_packet_route::route::{
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
 
+use super::error::{Error, failed, is_missing};
 use super::{Routes, Uplink, Way, tunnel};
 
 /// Marks our routes in the kernel's table, so that those of a dead agent are found again (`proto 75`).
 pub const PROTOCOL: RouteProtocol = RouteProtocol::Other(75);
-
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("cannot open a netlink socket: {0}")]
-    Socket(#[from] std::io::Error),
-    #[error("cannot {action}: {source}")]
-    Netlink { action: String, source: rtnetlink::Error },
-    #[error("the link {0} went away as soon as it was made")]
-    Vanished(&'static str),
-}
-
-pub fn failed(action: String) -> impl FnOnce(rtnetlink::Error) -> Error {
-    move |source| Error::Netlink { action, source }
-}
-
-/// There is no such link, route or address (any more).
-pub fn is_missing(error: &rtnetlink::Error) -> bool {
-    let missing = [libc::ESRCH, libc::ENODEV, libc::ENOENT];
-    matches!(error, rtnetlink::Error::NetlinkError(message) if missing.contains(&-message.raw_code()))
-}
 
 /// Programs routes in the network namespace of the process.
 pub struct Programmer {

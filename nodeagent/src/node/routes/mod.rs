@@ -5,6 +5,7 @@
 //! (VXLAN-GPE): one device for all nodes, and each route says where its packets are sent, so nothing else has to be kept for
 //! a node.
 
+mod error;
 mod kernel;
 mod notices;
 mod tunnel;
@@ -15,7 +16,8 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 
-pub use kernel::{Error, Programmer};
+pub use error::Error;
+pub use kernel::Programmer;
 pub use notices::Notices;
 
 /// What a tunnel adds to each packet, at most: the figure that upstream's network plugins reckon with.

@@ -8,7 +8,7 @@ use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::{InfoVxlan, LinkAttribute, LinkFlags, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
 
-use super::kernel::{Error, failed, is_missing};
+use super::error::{Error, failed, is_missing};
 use super::{TUNNEL_OVERHEAD, Uplink};
 
 pub const NAME: &str = "keelson-vxlan";
