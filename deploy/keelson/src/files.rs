@@ -9,7 +9,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::error::{Error, Result};
 
-/// Writes a file whole. One that is right already stays, so that a cluster starts on a full disk.
+/// Writes a file whole. One that is right already stays, which needs no room on the disk.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<()> {
     let is_alike =
         path.symlink_metadata().is_ok_and(|old| old.len() == content.len() as u64 && old.mode() & 0o777 == mode);

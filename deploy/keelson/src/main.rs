@@ -23,6 +23,7 @@ mod person;
 mod pki;
 mod plan;
 mod progress;
+mod room;
 mod seal;
 mod servers;
 mod slot;

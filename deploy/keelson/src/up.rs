@@ -94,6 +94,7 @@ fn domain(text: &str) -> std::result::Result<String, String> {
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
     backup::refuse_half_restored(layout)?;
+    crate::room::warn(layout);
     let mut progress = Progress::new(8);
     let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
     let taken_up =
@@ -184,6 +185,10 @@ pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
 /// Lets members of the store on other machines reach those on this one. What an earlier call left undone is taken up.
 pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     let facts = machine::facts();
+    // The supervisor gives such a process no new flags.
+    if !cluster.open_store && upgrade::outdated(layout, cluster, &facts).iter().any(|process| process.is("raftstore")) {
+        return Err(Error::new("the store runs another program than is installed").hint("type `keelson upgrade` first"));
+    }
     let address = plan::host_address(cluster, &facts);
     (cluster.open_store, cluster.address) = (true, Some(address));
     cluster.save(layout)?;

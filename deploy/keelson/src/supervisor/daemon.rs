@@ -124,7 +124,7 @@ async fn chores(layout: Layout) {
             bound_log(&layout, NAME);
         }
     };
-    tokio::join!(backup::keep(&layout), own_log);
+    tokio::join!(backup::keep(&layout), crate::room::keep(&layout), own_log);
 }
 
 /// An agent finds the images of the directory there, or it would ask a registry for them.

@@ -62,7 +62,8 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
     supervisor::end_if_outdated(layout, process).await;
     loop {
         let Err(why) = in_time("reach it", ANSWER, is_well(layout, cluster, process)).await else { return Ok(()) };
-        if keeps_ending(layout, process) || started.elapsed() > LIMIT {
+        let is_hopeless = keeps_ending(layout, process) && Record::of_running(layout, &process.name).is_none();
+        if is_hopeless || started.elapsed() > LIMIT {
             let log = layout.log(&process.name);
             return Err(Error::new(format!("the new {} does not come up: {why}", process.name)).hint(format!(
                 "look into {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
