@@ -9,6 +9,7 @@ mod scale;
 mod schedule;
 mod servers;
 mod start;
+mod upgrade;
 
 use keelson_tests::harness::{Cluster, Registry, Result, busybox};
 use nix::sys::signal::Signal;
@@ -44,6 +45,9 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     }
     if wanted("memory") {
         table.add("control plane, idle", format!("{:.0} MB", megabytes(cluster, &CONTROL_PLANE)?), "501 MB");
+    }
+    if only.iter().any(|name| name == "upgrade") {
+        upgrade::measure(&mut table)?;
     }
     // Before the rows whose pods are still being deleted for a minute after them.
     if wanted("watch") {

@@ -46,6 +46,21 @@ impl Image {
         }))?;
         Ok(Self { layer, configuration, manifest })
     }
+
+    /// A tar of an OCI layout.
+    pub fn as_oci_layout(&self, name: &str) -> Result<Vec<u8>> {
+        let index = json!({ "schemaVersion": 2, "manifests": [{
+            "mediaType": MANIFEST_TYPE, "digest": digest(&self.manifest), "size": self.manifest.len(),
+            "annotations": { "org.opencontainers.image.ref.name": name },
+        }] });
+        let mut archive = Root::new();
+        for blob in [&self.layer, &self.configuration, &self.manifest] {
+            archive.file(&format!("blobs/{}", digest(blob).replace(':', "/")), blob, 0o644)?;
+        }
+        archive.file("index.json", index.to_string().as_bytes(), 0o644)?;
+        archive.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#, 0o644)?;
+        archive.finish()
+    }
 }
 
 pub fn digest(content: &[u8]) -> String {

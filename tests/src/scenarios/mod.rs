@@ -26,6 +26,7 @@ mod storage;
 mod walk;
 mod workloads;
 mod world;
+mod years;
 
 pub use life_cycle::test_flags;
 pub use world::World;
@@ -62,6 +63,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.push(Scenario::alone("purge", life_cycle::purge));
     scenarios.push(Scenario::apart("two-clusters-at-once", life_cycle::two_at_once));
     scenarios.extend(between_nodes::SCENARIOS);
+    scenarios.extend(years::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);

@@ -1,0 +1,83 @@
+//! Certificates grow old and the CA is changed, on two servers and a worker, and nothing notices.
+
+use std::fs;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+use serde_json::json;
+
+use super::{MAPS, assert_refused, call, load_image, path, pids, start_pod};
+use crate::harness::{Fleet, Machine, Result, eventually};
+
+fn pki(machine: &Machine, file: &str) -> Result<String> {
+    Ok(fs::read_to_string(machine.cluster.configuration().join("pki").join(file))?)
+}
+
+/// Replaces a node's certificate by one that has most of its life behind it, and answers that.
+fn age(server: &Machine, machine: &Machine, node: &str) -> Result<String> {
+    let issuer = Issuer::from_ca_cert_pem(&pki(server, "ca.crt")?, KeyPair::from_pem(&pki(server, "ca.key")?)?)?;
+    let mut old = CertificateParams::new([machine.address.clone()])?;
+    old.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
+    old.distinguished_name.push(DnType::OrganizationName, "system:nodes");
+    old.not_after = rcgen::date_time_ymd(i32::from(jiff::Zoned::now().year()) + 2, 1, 1);
+    let old = old.signed_by(&KeyPair::from_pem(&pki(machine, &format!("{node}.key"))?)?, &issuer)?.pem();
+    fs::write(path(machine, "old.crt"), &old)?;
+    fs::rename(path(machine, "old.crt"), path(machine, &format!("etc/keelson/pki/{node}.crt")))?;
+    Ok(old)
+}
+
+pub fn renewed_and_of_another_ca() -> Result<()> {
+    let fleet = Fleet::new()?;
+    let (first, second, worker) = (fleet.machine("alpha")?, fleet.machine("beta")?, fleet.machine("gamma")?);
+    first.up()?;
+    second.join(&first, "server")?;
+    worker.join(&first, "worker")?;
+    let kubectl = first.cluster.kubectl()?;
+    let watch = first.within(|| kubectl.background("get configmaps --watch"))?;
+    watch.until("kube-root-ca.crt")?;
+    let before = [pids(&first)?, pids(&second)?, pids(&worker)?];
+
+    let aged = [(&second, age(&first, &second, "beta")?), (&worker, age(&first, &worker, "gamma")?)];
+    for (machine, old) in aged {
+        eventually("an old certificate is renewed", || {
+            if pki(machine, &format!("{}.crt", machine.name))? == old {
+                Err(machine.name.clone().into())
+            } else {
+                Ok(())
+            }
+        })?;
+    }
+
+    assert_refused(first.keelson("certs", &["ca", "retire"]), "keelson certs ca add");
+    assert_refused(worker.keelson("certs", &["ca", "add"]), "is a worker");
+    let old_ca = pki(&first, "ca.crt")?;
+    first.keelson("certs", &["ca", "add"])?;
+    // It trusts both, and its own certificate is of the old one.
+    let between = path(&first, "between.kubeconfig");
+    fs::write(&between, first.keelson("kubeconfig", &[])?)?;
+    let by_the_old_ca = || first.within(|| kubectl.run(&format!("get --raw=/api/v1/nodes --kubeconfig={between}")));
+    second.keelson("certs", &["ca", "switch"])?;
+    by_the_old_ca()?;
+    first.keelson("certs", &["ca", "retire"])?;
+    assert!(by_the_old_ca().is_err(), "the old CA counts no more");
+    let new_ca = pki(&first, "ca.crt")?;
+    assert!(!new_ca.contains(&old_ca) && pki(&worker, "ca.crt")? == new_ca && pki(&second, "ca.crt")? == new_ca);
+    assert!(!worker.keelson("certs", &[])?.contains("unknown"));
+
+    call(&second, "POST", MAPS, Some(json!({ "metadata": { "name": "afterwards" } })))?;
+    watch.until("afterwards")?;
+    assert_eq!([pids(&first)?, pids(&second)?, pids(&worker)?], before, "no process was started anew");
+
+    // Those that stay have to make new connections now.
+    for (machine, process) in [(&first, "apiserver"), (&second, "apiserver"), (&second, "raftstore-beta")] {
+        kill(Pid::from_raw(machine.cluster.pid_of(process)?), Signal::SIGKILL)?;
+    }
+    load_image(&worker)?;
+    start_pod(&first, "gamma")?;
+    eventually("pods know the new CA", || {
+        let seen =
+            first.within(|| kubectl.run("exec steady -- cat /var/run/secrets/kubernetes.io/serviceaccount/ca.crt"))?;
+        if seen.trim() == new_ca.trim() { Ok(()) } else { Err(seen.into()) }
+    })
+}
