@@ -34,7 +34,7 @@ struct Options {
     secs: u64,
     /// Only rows whose group (api, watch, list, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
-    /// (also only if named: `join`, and `killed` and `frozen`, which take etcd)
+    /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     #[arg(long)]
     only: Vec<String>,
