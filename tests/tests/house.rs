@@ -49,7 +49,7 @@ fn manifests() -> BTreeMap<String, String> {
     packages.iter().map(|package| (text(&package["name"]), text(&package["manifest_path"]))).collect()
 }
 
-/// Our packages, each with those of ours that it depends on (not for its tests or its build).
+/// Our packages, each with those of ours that it depends on (not for its tests, its build or `cargo install`).
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let metadata = metadata();
     let packages = metadata["packages"].as_array().expect("there are packages");
@@ -59,6 +59,7 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
         let all = package["dependencies"].as_array().expect("a package has dependencies");
         all.iter()
             .filter(|dependency| dependency["kind"].is_null())
+            .filter(|dependency| package["name"] != "keelson" || dependency["optional"] == false)
             .map(name)
             .filter(|name| ours.contains(name))
             .collect()
