@@ -120,7 +120,7 @@ fn until_written(api: &Api) -> Result<Duration> {
     while lost.elapsed() < Duration::from_secs(30) {
         let (api, sender) = (api.clone(), sender.clone());
         std::thread::spawn(move || write(&api).map(|()| sender.send(lost.elapsed())));
-        if let Ok(time) = written.recv_timeout(Duration::from_millis(10).max(lost.elapsed() / 20)) {
+        if let Ok(time) = written.recv_timeout(Duration::from_millis(100).max(lost.elapsed() / 20)) {
             return Ok(time);
         }
     }
