@@ -7,7 +7,7 @@ use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Event, Informer, InformerOptions, Subscription};
 use keelson_client::leader::{self, LeaderOptions};
 use keelson_client::{Cached, Client, ObjectKey};
-use keelson_process::identity::{ClientAuth, TlsFiles};
+use keelson_process::identity::{self, ClientAuth, TlsFiles};
 use keelson_process::supervision::{Inbox, Spec, supervise};
 use keelson_process::{Process, Shutdown};
 use tokio::sync::{Notify, mpsc, watch};
@@ -24,8 +24,10 @@ use crate::service::{Caches, FLUSH, Mail, Scheduler, Turns};
 /// Why the scheduler ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    #[error("cannot use {path}: {source}")]
+    Certificate { path: String, source: std::io::Error },
     #[error("cannot serve health and metrics: {0}")]
-    Identity(#[from] keelson_process::identity::Error),
+    Identity(#[from] identity::Error),
     #[error("cannot listen at {address}: {source}")]
     Listen { address: SocketAddr, source: std::io::Error },
     #[error("cannot reach the cluster: {0}")]
@@ -180,7 +182,14 @@ async fn serve_health(options: &Options, process: &Process) -> Result<(), Error>
     }
     let tls = match (&options.tls_cert_file, &options.tls_private_key_file) {
         (Some(certificate), Some(key)) => {
-            Some(TlsFiles::new(certificate, certificate, key).server_config(ClientAuth::None)?)
+            Some(TlsFiles::new(certificate, certificate, key).server_config(ClientAuth::None).map_err(|error| {
+                match error {
+                    identity::Error::Read { path, source } => {
+                        Error::Certificate { path: path.display().to_string(), source }
+                    }
+                    other => other.into(),
+                }
+            })?)
         }
         _ => None,
     };
