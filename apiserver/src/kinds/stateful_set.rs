@@ -56,11 +56,6 @@ impl Strategy for StatefulSetStrategy {
 
     fn prepare_for_create(&self, _context: &Context<'_>, set: &mut Value) {
         set.put("status", json!({ "replicas": 0, "availableReplicas": 0 }));
-        drop_max_unavailable(set, None);
-    }
-
-    fn prepare_for_update(&self, _context: &Context<'_>, set: &mut Value, old: &Value) {
-        drop_max_unavailable(set, Some(old));
     }
 
     fn validate(&self, _context: &Context<'_>, set: &Value) -> Vec<FieldError> {
@@ -124,16 +119,6 @@ impl Strategy for StatefulSetStrategy {
             warnings.push(format!("{}: {detail}", path.child("revisionHistoryLimit")));
         }
         warnings
-    }
-}
-
-/// Upstream's MaxUnavailableStatefulSet is off in 1.36: the field is dropped, unless the stored object has it.
-fn drop_max_unavailable(set: &mut Value, old: Option<&Value>) {
-    const PLACE: &[&str] = &["spec", "updateStrategy", "rollingUpdate"];
-    let has = |set: &Value| set.at(PLACE).present("maxUnavailable");
-    if has(set) && !old.is_some_and(has) {
-        let strategy = set.object("spec").object("updateStrategy");
-        strategy.object("rollingUpdate").remove_field("maxUnavailable");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::objects::Namespace;
+use super::objects::{Namespace, claim_templates};
 use crate::harness::{Result, eventually};
 use crate::scenarios::World;
 
@@ -70,4 +70,31 @@ fn held_by_a_finalizer(here: &Namespace) -> Result<()> {
         if status.contains("example.com/nobody in 1 resource instances") { Ok(()) } else { Err(status.into()) }
     })?;
     hold(&[]).map(drop)
+}
+
+/// A StatefulSet whose class does not exist: its claim is made anew when deleted, and follows the retention policy.
+pub fn claims(world: &World) -> Result<()> {
+    const CLAIM: &str = "PersistentVolumeClaim";
+    let here = Namespace::new(world, "hopeless-claims")?;
+    let mut spec = here.lasting("db");
+    spec["volumeClaimTemplates"] = claim_templates("nowhere");
+    spec["updateStrategy"] = json!({ "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 2 } });
+    here.create("StatefulSet", "db", &spec)?;
+    here.shows("StatefulSet", "db", r#""maxUnavailable":2"#)?;
+    here.shows("Event", "data-db-0", "ProvisioningFailed")?;
+    here.shows("Pod", "db-0", "Unschedulable")?;
+
+    let metadata = || here.call("GET", CLAIM, "data-db-0", None).map(|mut claim| claim["metadata"].take());
+    let first = metadata()?;
+    here.call("DELETE", CLAIM, "data-db-0", None)?;
+    eventually("a new claim", || if metadata()?["uid"] == first["uid"] { Err("the old one".into()) } else { Ok(()) })?;
+    for (policy, owner) in [("Delete", Some("db")), ("Retain", None)] {
+        let patch = json!({ "spec": { "persistentVolumeClaimRetentionPolicy": { "whenDeleted": policy } } });
+        here.call("PATCH", "StatefulSet", "db", Some(&patch))?;
+        eventually(&format!("the claim follows {policy}"), || {
+            let owners = &metadata()?["ownerReferences"];
+            if owners[0]["name"].as_str() == owner { Ok(()) } else { Err(owners.to_string().into()) }
+        })?;
+    }
+    here.delete()
 }
