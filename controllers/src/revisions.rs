@@ -45,6 +45,8 @@ fn new<O: Object>(
     let hash = template::hash(template, collisions);
     let mut data = json!({"spec": {"template": template}});
     data["spec"]["template"]["$patch"] = "replace".into();
+    // kubectl finds the present revision by comparing bytes with what Go writes.
+    data.sort_all_objects();
     let mut labels = template.metadata.as_ref().and_then(|metadata| metadata.labels.clone()).unwrap_or_default();
     labels.insert(hash_label.to_owned(), hash.clone());
     let owner = owner.metadata();

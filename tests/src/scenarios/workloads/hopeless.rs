@@ -81,6 +81,7 @@ pub fn claims(world: &World) -> Result<()> {
     spec["updateStrategy"] = json!({ "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": 2 } });
     here.create("StatefulSet", "db", &spec)?;
     here.shows("StatefulSet", "db", r#""maxUnavailable":2"#)?;
+    here.shows("ControllerRevision", "db", r#""template":{"$patch":"replace","metadata""#)?;
     here.shows("Event", "data-db-0", "ProvisioningFailed")?;
     here.shows("Pod", "db-0", "Unschedulable")?;
 
