@@ -52,7 +52,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(operator::SCENARIOS);
     on_the_cluster.extend(bad_input::SCENARIOS);
     on_the_cluster.extend(faults::SCENARIOS);
-    on_the_cluster.extend(workloads::SCENARIOS);
+    on_the_cluster.extend(workloads::scenarios());
     on_the_cluster.push(Scenario::alone("down-and-up-again", life_cycle::down_and_up_again));
     on_the_cluster.extend(lost_quorum::SCENARIOS);
     // Those that run side by side come first: one that runs alone would part them.

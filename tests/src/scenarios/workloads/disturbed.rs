@@ -1,7 +1,7 @@
 //! A random workload runs twice: in peace, and while controllers, scheduler and agents are killed. After each round both
 //! must have the same objects, the same number of processes, and have run each Job's command equally often.
 //!
-//! `WORKLOAD_SEED` and `WORKLOAD_ROUNDS` choose another workload, and a longer one.
+//! `WORKLOAD_SEED` and `WORKLOAD_ROUNDS` choose the workload and its length.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

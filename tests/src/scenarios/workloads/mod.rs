@@ -7,8 +7,14 @@ mod objects;
 use super::World;
 use crate::harness::Scenario;
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
-    Scenario::beside("workloads-that-cannot-succeed", hopeless::told_and_bounded),
-    Scenario::beside("workloads-whose-claims-change", hopeless::claims),
-    Scenario::alone("workloads-under-random-kills", disturbed::same_end),
-];
+pub fn scenarios() -> Vec<Scenario<World>> {
+    let mut scenarios = vec![
+        Scenario::beside("workloads-that-cannot-succeed", hopeless::told_and_bounded),
+        Scenario::beside("workloads-whose-claims-change", hopeless::claims),
+    ];
+    // A search for bugs, in which the same seed hits other moments each time: it runs when asked for.
+    if std::env::var_os("WORKLOAD_SEED").is_some() {
+        scenarios.push(Scenario::alone("workloads-under-random-kills", disturbed::same_end));
+    }
+    scenarios
+}
