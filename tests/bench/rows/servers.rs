@@ -80,7 +80,7 @@ fn lose_leaders(
         );
         start(store, flags)
     };
-    let mut members = vec![member(0)?, member(1)?, member(2)?];
+    let mut members = [member(0)?, member(1)?, member(2)?];
     let (endpoints, pki) = (clients.join(","), cluster.configuration().join("pki").display().to_string());
     let flags = format!(
         "--etcd-servers={endpoints} --bind-address=127.0.0.1 --client-ca-file={pki}/ca.crt --tls-cert-file={pki}/apiserver.crt \
