@@ -57,8 +57,9 @@ impl Runtime {
             found.netns = Some(self.inner.namespaces.path(id));
             found.ips = self.inner.network.addresses(id).unwrap_or_default();
         }
-        // Without an address its network was never finished: it is to be made anew.
-        found.ready = pid.is_some() && (record.host_network || !found.ips.is_empty());
+        // Without an address, or the file that is written last, it was never finished: it is to be made anew.
+        let has_files = record.directory.join("resolv.conf").exists();
+        found.ready = pid.is_some() && has_files && (record.host_network || !found.ips.is_empty());
         found.pid = pid.unwrap_or_default();
         self.inner.table.put_sandbox(found);
     }
