@@ -51,13 +51,15 @@ pub fn applied(pod: &Arc<Pod>, allocation: &Allocation) -> Arc<Pod> {
     Arc::new(given)
 }
 
-/// Whether a container has to begin anew to get `now` in the place of `before`: its resize policy decides for each resource of
-/// which the kernel is told.
+/// Whether a container has to begin anew to get `now` in the place of `before`: its resize policy decides for each resource
+/// whose request or limit changes.
 pub fn needs_restart(container: &Container, before: &ResourceRequirements, now: &ResourceRequirements) -> bool {
     let cpu = |resources: &ResourceRequirements| {
         [&resources.requests, &resources.limits].map(|list| list.as_ref()?.get("cpu").map(quantity_milli))
     };
-    let memory = |resources: &ResourceRequirements| resources.limits.as_ref()?.get("memory").map(quantity_value);
+    let memory = |resources: &ResourceRequirements| {
+        [&resources.requests, &resources.limits].map(|list| list.as_ref()?.get("memory").map(quantity_value))
+    };
     container.resize_policy.iter().flatten().filter(|policy| policy.restart_policy == "RestartContainer").any(
         |policy| match policy.resource_name.as_str() {
             "cpu" => cpu(before) != cpu(now),
@@ -101,7 +103,7 @@ mod tests {
         let before = of("1", "1Gi", "2Gi");
         for (now, restarts) in [
             (of("2", "1Gi", "2Gi"), false),
-            (of("1", "512Mi", "2Gi"), false),
+            (of("1", "512Mi", "2Gi"), true),
             (of("1", "1Gi", "3Gi"), true),
             (of("1000m", "1Gi", "2048Mi"), false),
         ] {
