@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use keelson_client::storage::{claim_of, class_of_claim, is_kept_for, mismatches, volume_name, waits_for_consumer};
+use keelson_client::storage::{
+    capacity, claim_of, class_of_claim, is_kept_for, mismatches, request, volume_name, waits_for_consumer,
+};
 use keelson_objects::storage::SELECTED_NODE;
 
 use crate::meta;
@@ -108,6 +110,14 @@ pub fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>
         }
         _ => Step::Bind(volume.clone()),
     }
+}
+
+/// A bound claim asks for more than its volume has, and no resizer has taken that up.
+pub fn awaited_growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Notice> {
+    let status = claim.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"))?;
+    let is_taken_up = status.conditions.iter().flatten().any(|condition| condition.type_ == "Resizing");
+    (!is_taken_up && request(claim) > capacity(volume))
+        .then(|| Notice::normal("ExternalExpanding", "waiting for an external controller to expand this PVC"))
 }
 
 #[cfg(test)]

@@ -64,3 +64,19 @@ fn a_claim_gets_the_volume_that_it_names_or_hears_why_not() {
     assert_eq!(outcome(&keep(&own, Some(&kept("c", "2")))), "lose ClaimMisbound");
     assert_eq!(outcome(&keep(&own, None)), "lose ClaimLost");
 }
+
+#[test]
+fn a_claim_that_outgrows_its_volume_hears_what_it_waits_for() {
+    let small = json!({"metadata": {}, "spec": {"capacity": {"storage": "1Gi"}}});
+    let small: PersistentVolume = serde_json::from_value(small).expect("a volume");
+    for (size, status, expected) in [
+        ("2Gi", json!({"phase": "Bound"}), Some("ExternalExpanding")),
+        ("1024Mi", json!({"phase": "Bound"}), None),
+        ("2Gi", json!({"phase": "Pending"}), None),
+        ("2Gi", json!({"phase": "Bound", "conditions": [{"type": "Resizing", "status": "True"}]}), None),
+    ] {
+        let mut asking = claim(json!({}), json!({"resources": {"requests": {"storage": size}}}));
+        asking.status = serde_json::from_value(status).expect("a status");
+        assert_eq!(awaited_growth(&asking, &small).map(|notice| notice.reason), expected, "{asking:?}");
+    }
+}

@@ -63,7 +63,13 @@ impl Binder {
             self.seek(claim)
         };
         match step {
-            claims::Step::Bind(volume) => self.bind(&volume, claim).await?,
+            claims::Step::Bind(volume) => {
+                self.bind(&volume, claim).await?;
+                if let Some(notice) = claims::awaited_growth(claim, &volume) {
+                    self.tell(claim, &notice);
+                    return Ok(Some(REMINDER));
+                }
+            }
             claims::Step::Classify(class) => {
                 let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
                 api.patch(meta::name(&claim.metadata), &writes::class(claim, &class)).await?;
