@@ -334,6 +334,10 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
     let passing =
         run(&runtime, &sandbox, &container_spec("passing", "while [ ! -e /dev/shm/go ]; do sleep 0.02; done; exit 6"))
             .await;
+    // An agent that dies while a task is created leaves a log, and no task.
+    let unstarted = runtime.create_container(&sandbox, &container_spec("unstarted", "true")).await.expect("create");
+    fs::create_dir_all(unstarted.log_path.parent().expect("a directory")).expect("the log's directory");
+    fs::write(&unstarted.log_path, "").expect("the log");
     drop(runtime);
 
     // While no agent lives, one container logs on and the other ends.
@@ -355,6 +359,8 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
     assert!(age < PATIENCE);
     let found = runtime.container(&passing.id).await.expect("state").expect("known");
     assert_eq!(found.exit().map(|exit| exit.exit_code), Some(6), "{found:?}");
+    let found = runtime.container(&unstarted.id).await.expect("state").expect("known");
+    assert_eq!(found.state, ContainerState::Created);
 
     node.kill_containerd();
     let during = lines();

@@ -109,6 +109,7 @@ impl Runtime {
             let stored = Record::Container(record.clone())
                 .stored(&id, &image.reference, &inner.options.snapshotter, &oci, inner.options.runc_root.as_deref())
                 .map_err(|error| Error::InvalidSpec(error.to_string()))?;
+            logs::mark_unstarted(&inner.options, &id).map_err(Error::io("marking as not started", &id))?;
             let create = CreateContainerRequest { container: Some(stored) };
             containerd.containers().create(containerd.request(create)).await.map_err(failed("creating container"))?;
             Ok(record)
@@ -122,6 +123,7 @@ impl Runtime {
             }
             Err(error) => {
                 self.remove_snapshot(&id).await?;
+                logs::remove_streams(&inner.options, &id)?;
                 Err(error)
             }
         }
@@ -243,6 +245,7 @@ impl Runtime {
         if shifted.is_some() && pid != 0 {
             user_namespace::give_streams(pid).map_err(Error::io("giving away the streams of", id))?;
         }
+        logs::mark_started(&inner.options, id).map_err(Error::io("marking as started", id))?;
         let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
         let started = containerd.tasks().start(containerd.request(start)).await.map_err(oci_failure)?;
         Ok(started.into_inner().pid.max(pid))

@@ -98,7 +98,8 @@ impl Runtime {
             self.sandbox_ended(&id);
             return;
         }
-        if self.inner.table.row(&id).is_none() {
+        // A task that is removed before its start exits too, though the container never ran.
+        if super::logs::unstarted_mark(&self.inner.options, &id).exists() || self.inner.table.row(&id).is_none() {
             return;
         }
         let finished_at = event.exited_at.map(system_time).unwrap_or_else(SystemTime::now);

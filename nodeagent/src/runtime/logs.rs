@@ -88,7 +88,11 @@ pub fn link(options: &Options, id: &str, record: &ContainerRecord) -> io::Result
 }
 
 pub fn unlink(options: &Options, id: &str, record: &ContainerRecord) -> io::Result<()> {
-    match fs::remove_file(link_path(options, id, record)) {
+    remove_if_there(&link_path(options, id, record))
+}
+
+fn remove_if_there(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -113,6 +117,24 @@ pub fn remove_streams(options: &Options, id: &str) -> Result<(), Error> {
 
 pub fn directory(options: &Options, id: &str) -> PathBuf {
     options.state_dir.join("io").join(id)
+}
+
+/// A file that is there from the making of a container until its task is told to start. The log does not say whether a
+/// container ran: the logger makes it while the task is created.
+pub fn unstarted_mark(options: &Options, id: &str) -> PathBuf {
+    directory(options, id).join("unstarted")
+}
+
+pub fn mark_unstarted(options: &Options, id: &str) -> io::Result<()> {
+    fs::create_dir_all(directory(options, id))?;
+    fs::write(unstarted_mark(options, id), "")
+}
+
+pub fn mark_started(options: &Options, id: &str) -> io::Result<()> {
+    remove_if_there(&unstarted_mark(options, id))?;
+    // Refused where the container has pipes in it.
+    let _ = fs::remove_dir(directory(options, id));
+    Ok(())
 }
 
 pub fn fifo(directory: &Path, name: &str) -> Result<PathBuf, Error> {

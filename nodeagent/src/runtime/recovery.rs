@@ -85,6 +85,8 @@ impl Runtime {
             Some((_, Status::Stopped)) if ended => {
                 let _ = self.delete_task(id).await;
             }
+            // The creation of its task was cut short: it never ran, so it has not ended.
+            None | Some((_, Status::Stopped)) if super::logs::unstarted_mark(&self.inner.options, id).exists() => {}
             Some((task, Status::Stopped)) => {
                 let finished_at = task.exited_at.map(events::system_time).unwrap_or_else(SystemTime::now);
                 self.inner.table.change(id, |container| {
