@@ -51,7 +51,7 @@ fn replication_controller(world: &World) -> Result<()> {
     kubectl.run("scale replicationcontroller web --replicas=2")?;
     says(&kubectl, "get replicationcontroller web --output=jsonpath={.status.readyReplicas}", "2")?;
     kubectl.run("delete replicationcontroller web")?;
-    says(&kubectl, "get pods --ignore-not-found --output=jsonpath={.items[*].metadata.deletionTimestamp}|", "|")
+    says(&kubectl, "get pods --output=jsonpath=<{.items[*].metadata.name}>", "<>")
 }
 
 fn quotas_and_limits(world: &World) -> Result<()> {
