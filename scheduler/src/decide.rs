@@ -107,7 +107,9 @@ pub fn survey<'a>(cluster: &'a ClusterState, pod: &PodInfo, start: usize) -> Res
     for node in cluster.nodes_from(start) {
         match judge(node) {
             Ok(()) => feasible.push(node),
-            Err(rejection) => rejections.push((node, rejection)),
+            // Reasons are only wanted where no node does.
+            Err(rejection) if feasible.is_empty() => rejections.push((node, rejection)),
+            Err(_) => {}
         }
         if feasible.len() >= enough {
             break;

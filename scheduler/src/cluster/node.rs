@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Taint};
 use keelson_client::{ObjectKey, placement};
 
+use super::topology::domains;
 use super::{Domain, PodInfo, Resources, Topology};
 
 /// Amounts are kept as sums, so that adding and removing a pod costs the same however many there are.
@@ -21,6 +22,9 @@ pub struct NodeInfo {
     pub images: BTreeMap<String, i64>,
     /// Pods of it with required anti-affinity.
     pub anti_affine_pods: usize,
+    /// What every decision asks of the object stands here too: the way through its pointers takes longer than the filters.
+    is_tainted: bool,
+    is_unschedulable: bool,
     /// Its labels.
     pub(super) domains: Vec<(Topology, Domain)>,
 }
@@ -39,8 +43,10 @@ impl NodeInfo {
                 self.images.insert(name.clone(), image.size_bytes.unwrap_or_default());
             }
         }
-        let labels = node.metadata.labels.iter().flatten();
-        self.domains = labels.map(|(key, value)| (Topology::named(key), Domain::named(value))).collect();
+        self.domains = domains(node.metadata.labels.as_ref());
+        self.is_tainted =
+            node.spec.as_ref().and_then(|spec| spec.taints.as_ref()).is_some_and(|taints| !taints.is_empty());
+        self.is_unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default();
         self.node = Some(node);
     }
 
@@ -53,20 +59,19 @@ impl NodeInfo {
     }
 
     /// Whether it has all of the labels, and meets one of the affinity's terms.
-    pub fn is_selected(&self, labels: Option<&BTreeMap<String, String>>, affinity: Option<&NodeSelector>) -> bool {
+    pub fn is_selected(&self, labels: &[(Topology, Domain)], affinity: Option<&NodeSelector>) -> bool {
         let is_met = |term| placement::matches_term(term, Some(self.name()), |key| self.label(key));
-        labels.into_iter().flatten().all(|(key, value)| self.label(key) == Some(value))
+        labels.iter().all(|label| self.domains.contains(label))
             && affinity.is_none_or(|affinity| affinity.node_selector_terms.iter().any(is_met))
     }
 
     pub fn taints(&self) -> &[Taint] {
-        let spec = self.node.as_ref().and_then(|node| node.spec.as_ref());
+        let spec = self.node.as_ref().filter(|_| self.is_tainted).and_then(|node| node.spec.as_ref());
         spec.and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
     }
 
     pub fn is_unschedulable(&self) -> bool {
-        let spec = self.node.as_ref().and_then(|node| node.spec.as_ref());
-        spec.and_then(|spec| spec.unschedulable).unwrap_or_default()
+        self.is_unschedulable
     }
 
     /// Gives back what the pod was here before.
@@ -100,6 +105,8 @@ impl NodeInfo {
             score_requested: self.score_requested.clone(),
             pods: self.pods.clone(),
             images: BTreeMap::new(),
+            is_tainted: self.is_tainted,
+            is_unschedulable: self.is_unschedulable,
             domains: self.domains.clone(),
             anti_affine_pods: self.anti_affine_pods,
         };

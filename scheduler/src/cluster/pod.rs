@@ -11,7 +11,8 @@ use keelson_objects::selector::label::Selector;
 
 use super::affinity::{preferred, required};
 use super::resources::pod_requests;
-use super::{AffinityTerm, Pod, PodSpec, Resources, WeightedTerm};
+use super::topology::domains;
+use super::{AffinityTerm, Domain, Pod, PodSpec, Resources, Topology, WeightedTerm};
 use crate::profile::{DEFAULT_NAME, Profile};
 
 /// A port on the host that only one pod can have.
@@ -57,6 +58,7 @@ pub struct PodInfo {
     pub score_requests: Resources,
     pub host_ports: Vec<HostPort>,
     pub priority: i32,
+    pub node_selector: Vec<(Topology, Domain)>,
     pub affinity: Vec<AffinityTerm>,
     pub anti_affinity: Vec<AffinityTerm>,
     /// Preferred terms; those of anti-affinity have a negative weight.
@@ -89,6 +91,7 @@ impl PodInfo {
             requests: pod_requests(spec, false),
             score_requests: pod_requests(spec, true),
             host_ports: host_ports(spec),
+            node_selector: domains(spec.node_selector.as_ref()),
             priority: spec.priority.unwrap_or_default(),
             affinity: towards.map_or_else(Vec::new, |terms| {
                 required_terms(terms.required_during_scheduling_ignored_during_execution.as_ref())

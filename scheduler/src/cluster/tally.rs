@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{NodeSelector, Toleration};
 use keelson_client::placement::tolerates;
 use keelson_objects::selector::label::Selector;
 
-use super::{AffinityTerm, Counts, NodeInfo, PodInfo, SpreadConstraint, Topology};
+use super::{AffinityTerm, Counts, Domain, NodeInfo, PodInfo, SpreadConstraint, Topology};
 
 /// The labels of each namespace.
 pub type Namespaces = HashMap<String, BTreeMap<String, String>>;
@@ -31,7 +31,7 @@ pub struct Spread {
     selector: Selector,
     /// Only nodes that have the labels of all constraints are domains.
     topologies: Vec<Topology>,
-    node_selector: Option<BTreeMap<String, String>>,
+    node_selector: Vec<(Topology, Domain)>,
     node_affinity: Option<NodeSelector>,
     /// None: taints do not matter.
     tolerations: Option<Vec<Toleration>>,
@@ -45,7 +45,7 @@ impl Subject {
             namespace: pod.key.namespace.clone(),
             selector: constraint.selector.clone(),
             topologies: alike.map(|other| Topology::named(&other.topology_key)).collect(),
-            node_selector: spec.node_selector.as_ref().filter(|_| constraint.honors_affinity).cloned(),
+            node_selector: if constraint.honors_affinity { pod.node_selector.clone() } else { Vec::new() },
             node_affinity: pod.node_affinity().filter(|_| constraint.honors_affinity).cloned(),
             tolerations: constraint.honors_taints.then(|| spec.tolerations.clone().unwrap_or_default()),
         }))
@@ -69,7 +69,7 @@ impl Subject {
             repelling.all(|taint| tolerations.iter().any(|toleration| tolerates(toleration, taint)))
         };
         spread.topologies.iter().all(|topology| node.domain(*topology).is_some())
-            && node.is_selected(spread.node_selector.as_ref(), spread.node_affinity.as_ref())
+            && node.is_selected(&spread.node_selector, spread.node_affinity.as_ref())
             && spread.tolerations.as_ref().is_none_or(are_enough)
     }
 }

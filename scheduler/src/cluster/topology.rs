@@ -1,6 +1,6 @@
 //! Topology domains as numbers, since every decision looks up those of hundreds of nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::sync::LazyLock;
 
@@ -24,10 +24,8 @@ impl Topology {
     }
 }
 
-impl Domain {
-    pub fn named(value: &str) -> Domain {
-        Domain(number(value))
-    }
+pub(super) fn domains(labels: Option<&BTreeMap<String, String>>) -> Vec<(Topology, Domain)> {
+    labels.into_iter().flatten().map(|(key, value)| (Topology::named(key), Domain(number(value)))).collect()
 }
 
 /// How many of something each domain has. One that has none is not there.

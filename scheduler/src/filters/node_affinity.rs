@@ -7,7 +7,7 @@ use super::{Plugin, Rejection};
 use crate::cluster::{NodeInfo, PodInfo};
 
 pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    match node.is_selected(pod.spec().node_selector.as_ref(), pod.node_affinity()) {
+    match node.is_selected(&pod.node_selector, pod.node_affinity()) {
         true => Ok(()),
         false => Err(Rejection::new(Plugin::NodeAffinity, "node(s) didn't match Pod's node affinity/selector", false)),
     }
