@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::storage::ephemeral_claim;
@@ -12,6 +12,7 @@ use keelson_client::{Cached, Client, ObjectKey};
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
+use crate::slim::Pod;
 use crate::storage::CLAIM;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, ownership};

@@ -7,14 +7,19 @@ use std::any::{Any, TypeId};
 use std::collections::HashMap;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::api::core::v1::{Endpoints, Namespace, Node, Pod, ReplicationController, Service};
+use k8s_openapi::api::core::v1::{
+    Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, ReplicationController, Service,
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::informer::{Informer, InformerOptions, index};
+use keelson_client::storage::{claim_of, class_of_claim, class_of_volume, is_bound};
 use keelson_client::{Client, Object};
 use keelson_process::Shutdown;
 use parking_lot::Mutex;
 
-use crate::{meta, slices, storage, trim};
+use crate::slim::Pod;
+use crate::{meta, pods, slices, storage};
 
 /// The index of objects that nobody controls, by namespace.
 pub const ORPHANS: &str = "orphans";
@@ -32,6 +37,10 @@ pub trait Shared: Object {
 /// Indexed by controller, and by namespace where nobody controls them: what an owner needs to claim its own.
 pub fn claimable<K: Object>() -> InformerOptions<K> {
     InformerOptions::default().index(index::OWNER, index::controller_uid).index(ORPHANS, orphans)
+}
+
+fn node(pod: &Pod) -> Vec<String> {
+    Some(pods::node_name(pod)).into_iter().filter(|node| !node.is_empty()).map(str::to_owned).collect()
 }
 
 fn orphans<K: Object>(object: &K) -> Vec<String> {
@@ -61,16 +70,36 @@ impl Shared for ReplicationController {
 
 impl Shared for Pod {
     fn options() -> InformerOptions<Self> {
-        claimable()
-            .index(index::NODE, index::node_name)
-            .index(storage::CLAIM, storage::claims_of_pod)
-            .transform(trim::pod)
+        claimable().index(index::NODE, node).index(storage::CLAIM, storage::claims_of_pod).transform(Pod::trim)
     }
 }
 
 impl Shared for EndpointSlice {
     fn options() -> InformerOptions<Self> {
         InformerOptions::default().index(SERVICE, |slice| slices::service_key(slice).into_iter().collect())
+    }
+}
+
+impl Shared for StorageClass {}
+
+impl Shared for PersistentVolume {
+    fn options() -> InformerOptions<Self> {
+        let class = |volume: &Self| match claim_of(volume) {
+            Some(_) => Vec::new(),
+            None => vec![class_of_volume(volume).to_owned()],
+        };
+        InformerOptions::default()
+            .index(storage::FREE, class)
+            .index(storage::CLAIM, |volume| storage::claim_key(volume).into_iter().collect())
+    }
+}
+
+impl Shared for PersistentVolumeClaim {
+    fn options() -> InformerOptions<Self> {
+        InformerOptions::default().index(storage::WAITING, |claim| match is_bound(claim) {
+            true => Vec::new(),
+            false => vec![class_of_claim(claim).unwrap_or_default().to_owned()],
+        })
     }
 }
 

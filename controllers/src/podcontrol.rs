@@ -5,12 +5,13 @@ use std::future::Future;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{ObjectReference, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::events::EventRecorder;
 use keelson_client::{Client, DeleteOptions, Error, Object};
 
 use crate::expectations::Expectations;
+use crate::slim::Pod;
 use crate::{meta, ownership};
 
 /// More pods than this are not made or deleted in one go.
@@ -51,11 +52,14 @@ where
     outcomes
 }
 
+/// A pod that is to be made, with all its fields.
+pub type NewPod = k8s_openapi::api::core::v1::Pod;
+
 /// The pod that a template describes, with a generated name, controlled by `owner`.
-pub fn new_pod<O: Object>(template: &PodTemplateSpec, owner: &O) -> Pod {
+pub fn new_pod<O: Object>(template: &PodTemplateSpec, owner: &O) -> NewPod {
     let of_template = template.metadata.as_ref();
     let owner = owner.metadata();
-    Pod {
+    NewPod {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", meta::name(owner))),
             namespace: owner.namespace.clone(),
@@ -91,14 +95,14 @@ impl PodControl {
     }
 
     /// Makes these pods for `owner`, whose expectations are kept under `key`.
-    pub async fn create(&self, key: &str, owner: &ObjectReference, pods: Vec<Arc<Pod>>) -> Outcome {
+    pub async fn create(&self, key: &str, owner: &ObjectReference, pods: Vec<Arc<NewPod>>) -> Outcome {
         let wanted = pods.len();
         if wanted == 0 {
             return Outcome::default();
         }
         self.expectations.expect_creations(key, wanted);
-        let api = self.client.namespaced::<Pod>(owner.namespace.as_deref().unwrap_or_default());
-        let create = |pod: Arc<Pod>| {
+        let api = self.client.namespaced::<NewPod>(owner.namespace.as_deref().unwrap_or_default());
+        let create = |pod: Arc<NewPod>| {
             let api = api.clone();
             async move { api.create(&pod).await }
         };

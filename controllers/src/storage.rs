@@ -2,14 +2,12 @@
 
 use std::fmt;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use keelson_client::ObjectKey;
-use keelson_client::informer::InformerOptions;
-use keelson_client::storage::{claim_behind, claim_of, class_of_claim, class_of_volume, is_bound};
+use keelson_client::storage::{claim_behind, claim_of};
 
-use crate::informers::Shared;
 use crate::meta;
+use crate::slim::Pod;
 
 /// The index of volumes that nobody has, by their class.
 pub const FREE: &str = "free";
@@ -18,29 +16,8 @@ pub const WAITING: &str = "waiting";
 /// The index of volumes by the claim that they are for, and of pods by the claims that they use, as keys.
 pub const CLAIM: &str = "claim";
 
-impl Shared for StorageClass {}
-
-impl Shared for PersistentVolume {
-    fn options() -> InformerOptions<Self> {
-        let class = |volume: &Self| match claim_of(volume) {
-            Some(_) => Vec::new(),
-            None => vec![class_of_volume(volume).to_owned()],
-        };
-        InformerOptions::default().index(FREE, class).index(CLAIM, |volume| claim_key(volume).into_iter().collect())
-    }
-}
-
-impl Shared for PersistentVolumeClaim {
-    fn options() -> InformerOptions<Self> {
-        InformerOptions::default().index(WAITING, |claim| match is_bound(claim) {
-            true => Vec::new(),
-            false => vec![class_of_claim(claim).unwrap_or_default().to_owned()],
-        })
-    }
-}
-
 /// The key of the claim that the volume is for.
-fn claim_key(volume: &PersistentVolume) -> Option<String> {
+pub fn claim_key(volume: &PersistentVolume) -> Option<String> {
     let claim = claim_of(volume)?;
     Some(meta::join_key(claim.namespace.as_deref()?, claim.name.as_deref()?))
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
@@ -12,6 +11,7 @@ use keelson_client::{Cached, ObjectKey};
 
 use crate::expectations::Expectations;
 use crate::informers::Shared;
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// A kind that controls pods.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use keelson_client::informer::{Event, index};
 use keelson_client::reference;
@@ -11,6 +11,7 @@ use keelson_client::workqueue::WorkQueue;
 
 use super::plan;
 use super::reconcile::{Attachments, Item, NODE};
+use crate::slim::Pod;
 use crate::storage::{CLAIM, claims_of_pod};
 use crate::{meta, pods};
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::plan;
 use crate::context::Context;
+use crate::slim::Pod;
 use crate::storage::CLAIM;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, pods};

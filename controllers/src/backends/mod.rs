@@ -8,10 +8,11 @@ mod triggers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use keelson_client::informer::Snapshot;
 
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 pub use pump::follow_pods;
@@ -133,10 +134,9 @@ fn number(port: &ServicePort, pod: &Pod) -> Option<i32> {
         Some(IntOrString::Int(number)) => return Some(*number),
         Some(IntOrString::String(name)) => name,
     };
-    let spec = pod.spec.as_ref()?;
-    let sidecars = spec.init_containers.iter().flatten().filter(|one| one.restart_policy.as_deref() == Some("Always"));
-    let containers = spec.containers.iter().chain(sidecars);
-    containers
+    pod.spec
+        .as_ref()?
+        .lasting_containers()
         .flat_map(|container| container.ports.iter().flatten())
         .find(|one| one.name.as_deref() == Some(name) && one.protocol.as_deref().unwrap_or("TCP") == protocol(port))
         .map(|one| one.container_port)

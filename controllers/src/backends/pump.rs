@@ -1,11 +1,12 @@
 //! Which Services a change of a pod concerns.
 
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, ObjectKey};
 
 use super::{addresses, selects};
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// Queues the Services that select a pod, or did, when anything changes that they show of it.

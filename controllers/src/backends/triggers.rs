@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use keelson_client::ObjectKey;
 use parking_lot::Mutex;
 
 use crate::pods;
+use crate::slim::Pod;
 
 pub const ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 

@@ -11,13 +11,14 @@ mod view;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use keelson_client::informer::Informer;
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::informers::Shared;
+use crate::slim::Pod;
 use crate::workloads::{self, Workload};
 use reconcile::DaemonSets;
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
-    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodTemplateSpec, Taint, Toleration,
+    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodSpec, PodTemplateSpec, Taint, Toleration,
 };
 use keelson_client::placement;
 
-use crate::podcontrol::new_pod;
+use crate::podcontrol::{NewPod, new_pod};
+use crate::slim::Pod;
 use crate::{meta, nodes, revisions};
 
 const GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -102,7 +103,7 @@ pub fn of_pod(pod: &Pod) -> Option<&str> {
 }
 
 /// The DaemonSet's pod for a node. The scheduler binds it; its affinity leaves no other node to choose.
-pub fn pod(set: &DaemonSet, template: &PodTemplateSpec, hash: &str, node: &str) -> Arc<Pod> {
+pub fn pod(set: &DaemonSet, template: &PodTemplateSpec, hash: &str, node: &str) -> Arc<NewPod> {
     let mut pod = new_pod(template, set);
     let labels = pod.metadata.labels.get_or_insert_default();
     labels.insert(revisions::OF_POD.to_owned(), hash.to_owned());
@@ -178,6 +179,7 @@ mod tests {
     fn a_pod_is_made_for_one_node() {
         let template = template(|spec| spec.affinity = Some(Affinity::default()));
         let pod = pod(&DaemonSet::default(), &template, "abc", "n1");
+        let pod: Pod = serde_json::from_value(serde_json::json!(*pod)).expect("a pod");
         assert_eq!(of_pod(&pod), Some("n1"));
         let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_ref()).map(Vec::len);
         assert_eq!(tolerations, Some(TOLERATED.len() - 1));

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
-
 use super::node::Verdict;
 use super::rollout;
 use super::view::{Plan, View};
 use crate::podcontrol::BURST;
 use crate::pods;
+use crate::slim::Pod;
 
 /// What is wrong comes first; when every node has what it should, outdated pods are replaced.
 pub fn plan(view: &View<'_>) -> Plan {

@@ -1,11 +1,12 @@
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, RollingUpdateDaemonSet};
-use k8s_openapi::api::core::v1::{Node, NodeSpec, PodCondition, PodSpec, PodStatus, PodTemplateSpec, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeSpec, PodTemplateSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::super::status::status;
 use super::*;
+use crate::slim::{PodCondition, PodSpec, PodStatus};
 use crate::{meta, revisions};
 
 fn now() -> Timestamp {
@@ -51,7 +52,7 @@ fn pod(index: usize, word: &str) -> Arc<Pod> {
 fn spec(max_surge: i32, max_unavailable: i32) -> DaemonSetSpec {
     DaemonSetSpec {
         selector: LabelSelector::default(),
-        template: PodTemplateSpec { spec: Some(PodSpec::default()), metadata: None },
+        template: PodTemplateSpec { spec: Some(Default::default()), metadata: None },
         update_strategy: Some(DaemonSetUpdateStrategy {
             type_: Some("RollingUpdate".into()),
             rolling_update: Some(RollingUpdateDaemonSet {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus};
-use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use k8s_openapi::api::core::v1::{Node, ObjectReference};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, reference, trace};
@@ -19,6 +19,7 @@ use super::{node, plan, status};
 use crate::context::Context;
 use crate::podcontrol::PodControl;
 use crate::revisions::{self, History, Settled};
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{claims, meta, patching, pods};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{DaemonSetSpec, RollingUpdateDaemonSet};
-use k8s_openapi::api::core::v1::Pod;
 
 use super::node::Verdict;
 use super::view::{Plan, View};
 use crate::scaled;
+use crate::slim::Pod;
 
 fn strategy(spec: &DaemonSetSpec) -> Option<&RollingUpdateDaemonSet> {
     spec.update_strategy.as_ref()?.rolling_update.as_ref()

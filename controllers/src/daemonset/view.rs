@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSetSpec;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 
 use super::node::{self, Verdict};
+use crate::slim::Pod;
 use crate::{meta, pods, revisions};
 
 /// All that a plan looks at.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::informer::{Event, Informer, index};
 use keelson_client::workqueue::WorkQueue;
@@ -11,6 +10,7 @@ use keelson_client::{Cached, ObjectKey};
 
 use super::read;
 use crate::meta;
+use crate::slim::Pod;
 
 fn add_all(deployments: &Informer<Deployment>, queue: &WorkQueue<ObjectKey>) {
     deployments.store().iter().for_each(|(key, _)| queue.add(key.clone()));

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, index};
 use keelson_client::{Client, DeleteOptions, ObjectKey, Patch, reference, trace};
@@ -18,6 +17,7 @@ use super::rollout::Step;
 use super::strategies::PodsBySet;
 use super::{CONTROLLER, annotations, read, status};
 use crate::context::Context;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{claims, meta, patching, template};
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::Pod;
 
 use super::read;
 use super::rollout::Rollout;
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// The pods of each ReplicaSet, by the ReplicaSet's uid.

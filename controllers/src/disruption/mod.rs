@@ -7,7 +7,6 @@ mod stale;
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::workqueue::WorkQueue;
@@ -15,6 +14,7 @@ use keelson_client::{Cached, ObjectKey, reference};
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
+use crate::slim::Pod;
 use crate::{follow, meta, pods};
 use reconcile::Budgets;
 use stale::Stale;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
@@ -14,6 +13,7 @@ use keelson_objects::selector::label::Selector;
 use super::plan;
 use super::size::{self, Sizes};
 use crate::context::Context;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, patching, scales};
 

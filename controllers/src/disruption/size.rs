@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
-use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use keelson_client::informer::Informer;
 
@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::informers::Shared;
 use crate::meta;
 use crate::scales::{self, Scales, Target};
+use crate::slim::Pod;
 
 /// Why the size is not known.
 #[derive(Debug, thiserror::Error)]

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, ObjectKey, Patch};
 use serde_json::json;
 
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, pods};
 
@@ -79,9 +79,9 @@ pub async fn follow_pods(pods: Informer<Pod>, queue: WorkQueue<ObjectKey>) {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 
     use super::*;
+    use crate::slim::{PodCondition, PodStatus};
 
     #[test]
     fn a_disruption_that_does_not_come_is_forgotten() {

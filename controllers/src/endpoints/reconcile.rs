@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Endpoints, Pod, Service};
+use k8s_openapi::api::core::v1::{Endpoints, Service};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, DeleteOptions, ObjectKey, reference};
@@ -10,6 +10,7 @@ use keelson_client::{Client, DeleteOptions, ObjectKey, reference};
 use super::plan;
 use crate::backends::{self, Triggers};
 use crate::context::Context;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 
 pub struct Keeper {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, ObjectReference, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -14,6 +14,7 @@ use super::hints::{self, Mode};
 use super::topology::Zones;
 use crate::backends::{self, Family, HEADLESS};
 use crate::slices::{self, Changes, PortSet};
+use crate::slim::Pod;
 use crate::{meta, nodes, ownership, pods};
 
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";

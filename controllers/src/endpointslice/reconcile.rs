@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::expectations::EXPIRY;
 use crate::informers::SERVICE;
 use crate::slices::{self, Writer};
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 
 pub struct EndpointSlices {

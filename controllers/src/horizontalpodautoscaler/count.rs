@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
 
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// What a pod uses, in thousandths.
@@ -194,10 +194,10 @@ fn times(ratio: f64, pods: usize) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
     use super::*;
+    use crate::slim::{PodCondition, PodStatus};
 
     const PATIENCE: Patience = Patience {
         cpu_initialization: Duration::from_secs(300),

@@ -7,7 +7,6 @@ use k8s_openapi::api::autoscaling::v2::{
     ExternalMetricSource, ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget,
     MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource, PodsMetricStatus,
 };
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use keelson_client::Client;
 use keelson_objects::quantity::Quantity;
@@ -16,6 +15,7 @@ use super::adapters::Metric;
 use super::count::{self, Aim, Patience};
 use super::status;
 use super::usage::{self, Measured};
+use crate::slim::Pod;
 
 /// What is scaled, as it is now.
 pub struct Scaled<'a> {

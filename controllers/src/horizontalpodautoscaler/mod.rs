@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, ObjectKey};
@@ -20,6 +19,7 @@ use keelson_client::{Cached, ObjectKey};
 use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::options::Autoscaling;
+use crate::slim::Pod;
 use reconcile::Autoscalers;
 
 const CONTROLLER: &str = "horizontal-pod-autoscaler-controller";

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::ObjectReference;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, reference};
@@ -21,6 +21,7 @@ use super::metrics::{self, Proposal, Scaled};
 use super::status::{ABLE, ACTIVE, LIMITED, Report};
 use crate::context::Context;
 use crate::scales::{Scale, Scales, Target};
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, patching};
 

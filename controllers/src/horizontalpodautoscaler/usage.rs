@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::{Client, ListOptions, Resource};
 use keelson_objects::durations;
 use keelson_objects::quantity::Quantity;
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::count::{Sample, Samples};
 use crate::meta;
+use crate::slim::{Pod, PodSpec, Resources};
 
 /// metrics.k8s.io/v1beta1 PodMetrics.
 #[derive(Debug, Deserialize, Serialize)]
@@ -85,20 +85,23 @@ fn milli(amounts: &BTreeMap<String, String>, resource: &str) -> Option<i64> {
     amounts.get(resource)?.parse::<Quantity>().ok().map(|amount| amount.milli_value())
 }
 
-/// What each pod requests, in thousandths. All containers that count have to say it.
+/// What each pod requests, in thousandths. It says so as a whole, or all containers that count have to.
 pub fn requests(pods: &[Arc<Pod>], measured: Measured<'_>) -> Result<BTreeMap<String, i64>, String> {
+    let asked = |of: &Resources| Some(of.request(measured.resource)?.parse::<Quantity>().ok()?.milli_value());
     let mut requests = BTreeMap::new();
     for pod in pods {
         let name = meta::name(&pod.metadata);
+        let whole = pod.spec.as_ref().filter(|_| measured.container.is_none()).and_then(|spec| asked(&spec.resources));
+        if let Some(whole) = whole {
+            requests.insert(name.to_owned(), whole);
+            continue;
+        }
         let mut sum = 0;
-        for container in pod.spec.iter().flat_map(|spec| &spec.containers) {
+        for container in pod.spec.iter().flat_map(PodSpec::lasting_containers) {
             if measured.container.is_some_and(|wanted| wanted != container.name) {
                 continue;
             }
-            let requests = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-            let request = requests.and_then(|requests| requests.get(measured.resource));
-            let request = request.and_then(|request| request.0.parse::<Quantity>().ok());
-            sum += request.map(|request| request.milli_value()).ok_or_else(|| {
+            sum += asked(&container.resources).ok_or_else(|| {
                 format!("missing request for {} in container {} of Pod {name}", measured.resource, container.name)
             })?;
         }
@@ -132,6 +135,20 @@ mod tests {
         assert_eq!((log["a"].value, log["b"].value), (5, 5));
         let none = samples(&items, Measured { resource: "cpu", container: Some("x") }).expect_err("no such container");
         assert!(none.ends_with("container x not present in metrics for pod ns/a"), "{none}");
+    }
+
+    #[test]
+    fn sidecars_count_and_a_request_of_the_whole_pod_counts_instead() {
+        let asks = |cpu| json!({"requests": {"cpu": cpu}});
+        let mut pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [{"resources": asks("200m")}],
+            "initContainers": [{"resources": asks("1")}, {"resources": asks("50m"), "restartPolicy": "Always"}]}});
+        let of = |pod: &serde_json::Value| {
+            let pods = [Arc::new(serde_json::from_value(pod.clone()).expect("a pod"))];
+            requests(&pods, Measured { resource: "cpu", container: None }).expect("requests")["a"]
+        };
+        assert_eq!(of(&pod), 250);
+        pod["spec"]["resources"] = asks("2");
+        assert_eq!(of(&pod), 2000);
     }
 
     #[test]

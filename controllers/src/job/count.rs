@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobCondition, JobStatus};
-use k8s_openapi::api::core::v1::Pod;
 
 use super::facts::{Facts, View};
 use super::plan::End;
 use super::pod;
 use super::policy::Failure;
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// More uids are not kept in the status at once.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use k8s_openapi::api::core::v1::Pod;
 
 use super::indexes::Indexes;
 use super::pod;
 use super::policy::{self, Failure};
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// All that a plan looks at.

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use k8s_openapi::api::core::v1::Pod;
 
 use super::pod;
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// How long a first failure delays the next pod. It doubles with each further one.

@@ -13,13 +13,13 @@ mod reconcile;
 use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use keelson_client::informer::{Informer, InformerOptions, index};
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::informers::Shared;
+use crate::slim::Pod;
 use crate::workloads::{self, Workload};
 use orphans::Orphans;
 use reconcile::Jobs;

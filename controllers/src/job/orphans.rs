@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::informer::{Event, Informer, index};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, ObjectKey};
@@ -12,6 +11,7 @@ use super::reconcile::{is_ours, release};
 use super::{finished, pod};
 use crate::context::Context;
 use crate::meta;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 
 /// The Job that the pod names as its controller.

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::Pod;
 
 use super::facts::{ByIndex, Facts, View};
 use super::memory::rest_of_backoff;
 use super::pod;
 use super::policy::{self, Failure};
 use crate::podcontrol::BURST;
+use crate::podcontrol::NewPod;
 use crate::pods;
 use crate::replicaset::rank::{self, Colocated};
+use crate::slim::Pod;
 
 /// How a Job ends.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -108,7 +109,7 @@ pub fn completion(view: &View<'_>, facts: &Facts, active: usize) -> Option<End> 
 #[derive(Debug, PartialEq)]
 pub enum Order {
     None,
-    Create(Vec<Arc<Pod>>),
+    Create(Vec<Arc<NewPod>>),
     /// Pods that are not needed. They do not count as failed.
     Delete(Vec<Arc<Pod>>),
     /// Pods are missing, and have to wait after a failure.

@@ -2,13 +2,14 @@ use std::collections::{BTreeMap, HashSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus, SuccessPolicy, SuccessPolicyRule, UncountedTerminatedPods};
-use k8s_openapi::api::core::v1::{PodCondition, PodStatus, PodTemplateSpec};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::super::count;
 use super::super::facts::gather;
 use super::super::memory::Memory;
 use super::*;
 use crate::meta;
+use crate::slim::{PodCondition, PodStatus};
 
 fn now() -> Timestamp {
     Timestamp::from_second(1_700_000_000).expect("a time within range")
@@ -90,7 +91,8 @@ fn planned(spec: &JobSpec, status: JobStatus, pods: &str) -> String {
                 pods.iter().map(|pod| format!("-{}", meta::name(&pod.metadata))).collect::<Vec<_>>().join(" ")
             }
             Order::Create(pods) => {
-                let indexes: Vec<_> = pods.iter().filter_map(|pod| pod::index(pod, 100)).collect();
+                let seen = pods.iter().map(|pod| Pod { metadata: pod.metadata.clone(), ..Pod::default() });
+                let indexes: Vec<_> = seen.filter_map(|pod| pod::index(&pod, 100)).collect();
                 match indexes.is_empty() {
                     true => format!("+{}", pods.len()),
                     false => format!("+{}", indexes.iter().map(u32::to_string).collect::<Vec<_>>().join(",")),

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
+use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, ObjectFieldSelector};
 
-use crate::podcontrol::new_pod;
+use crate::podcontrol::{NewPod, new_pod};
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// Holds a pod that ended until it was counted.
@@ -67,7 +68,7 @@ pub fn failures(pod: &Pod) -> (u32, u32) {
 }
 
 /// The Job's pod; for an Indexed Job that of this index, whose earlier failures it carries on if they limit it.
-pub fn new(job: &Job, spec: &JobSpec, index: Option<u32>, failures: Option<(u32, u32)>) -> Arc<Pod> {
+pub fn new(job: &Job, spec: &JobSpec, index: Option<u32>, failures: Option<(u32, u32)>) -> Arc<NewPod> {
     let mut pod = new_pod(&spec.template, job);
     let finalizers = pod.metadata.finalizers.get_or_insert_default();
     if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {

@@ -1,9 +1,9 @@
 //! What a Job says of its pods' failures, and of what is enough for its success.
 
 use k8s_openapi::api::batch::v1::{PodFailurePolicyRule, SuccessPolicy};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use super::indexes::Indexes;
+use crate::slim::{ContainerStatus, Pod};
 use crate::{meta, pods};
 
 /// What a failed pod means.
@@ -74,9 +74,9 @@ mod tests {
     use k8s_openapi::api::batch::v1::{
         PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern, SuccessPolicyRule,
     };
-    use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, PodCondition, PodStatus};
 
     use super::*;
+    use crate::slim::{ContainerState, ContainerStateTerminated, PodCondition, PodStatus};
 
     fn failed(code: i32) -> Pod {
         let terminated = ContainerStateTerminated { exit_code: code, ..Default::default() };

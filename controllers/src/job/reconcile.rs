@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::ObjectReference;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, Patch, reference, trace};
@@ -22,6 +22,7 @@ use super::plan::{self, End, Order};
 use super::{count, finished, pod};
 use crate::context::Context;
 use crate::podcontrol::PodControl;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{claims, meta, patching, pods};
 

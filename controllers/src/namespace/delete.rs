@@ -1,11 +1,11 @@
 //! One pass over a namespace's content: delete what is there, and count what is left.
 
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::{Client, DeleteOptions, Error, ListOptions, PartialObject, Propagation};
 
 use super::plan::{self, Pass};
 use crate::dynamic::{self, ResourceType, Survey};
+use crate::slim::Pod;
 
 /// Kinds that are deleted at once.
 const CONCURRENCY: usize = 8;

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition, Pod};
+use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 
 use crate::dynamic::ResourceType;
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// The finalizer that this controller serves.
@@ -192,10 +193,11 @@ fn set(
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{NamespaceSpec, NamespaceStatus, PodSpec};
+    use k8s_openapi::api::core::v1::{NamespaceSpec, NamespaceStatus};
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
     use super::*;
+    use crate::slim::PodSpec;
 
     fn now() -> Timestamp {
         Timestamp::from_second(1_700_000_000).expect("a time within range")

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Pod, Taint};
+use k8s_openapi::api::core::v1::Taint;
 use keelson_client::placement::tolerates;
 
 use super::taints::NO_EXECUTE;
+use crate::slim::Pod;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Stay {
@@ -40,9 +41,10 @@ pub fn judge(pod: &Pod, taints: &[Taint]) -> Stay {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{PodSpec, Toleration};
+    use k8s_openapi::api::core::v1::Toleration;
 
     use super::*;
+    use crate::slim::PodSpec;
 
     fn toleration(key: &str, operator: &str, seconds: Option<i64>) -> Toleration {
         Toleration {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Event, Informer, index};
 use keelson_client::workqueue::WorkQueue;
@@ -17,6 +17,7 @@ use super::EVICTION_CONTROLLER;
 use super::eviction::{self, Stay};
 use super::taints;
 use crate::context::Context;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, pods};
 

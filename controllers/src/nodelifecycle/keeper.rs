@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, index};
 use keelson_client::{Client, ObjectKey, Patch, reference};
@@ -19,6 +19,7 @@ use super::zones::{self, Pacer, Zones};
 use super::{CONTROLLER, LEASE_NAMESPACE, Settings};
 use crate::context::Context;
 use crate::nodeipam::node_reference;
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, pods};
 

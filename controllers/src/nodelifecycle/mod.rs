@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use keelson_client::ObjectKey;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::workqueue::WorkQueue;
@@ -19,6 +19,7 @@ use keelson_client::workqueue::WorkQueue;
 use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::options::Nodes;
+use crate::slim::Pod;
 use crate::{follow, meta};
 use evictor::Evictor;
 use keeper::Keeper;

@@ -29,7 +29,7 @@ async fn start(context: &Context) {
     claims.synced().await;
     volumes.synced().await;
     classes.synced().await;
-    context.informer::<k8s_openapi::api::core::v1::Pod>().synced().await;
+    context.informer::<crate::slim::Pod>().synced().await;
     context.start_workers(ENTRY.name, 1, &queue, binder);
     context.spawn_vital(ENTRY.name, pump::follow_claims(claims.clone(), volumes.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, pump::follow_volumes(volumes, claims.clone(), queue.clone()));

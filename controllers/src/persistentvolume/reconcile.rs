@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
@@ -15,6 +15,7 @@ use keelson_objects::storage::BIND_COMPLETED;
 use super::claims::{self, Wish};
 use super::{volumes, writes};
 use crate::context::Context;
+use crate::slim::Pod;
 use crate::storage::{CLAIM, FREE, Item, Notice};
 use crate::workers::{Error, Reconciler};
 use crate::{meta, patching, pods};

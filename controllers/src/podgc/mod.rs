@@ -6,13 +6,14 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, DeleteOptions, Error, Patch};
 use serde_json::json;
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
+use crate::slim::Pod;
 use crate::{meta, pods};
 use plan::Why;
 

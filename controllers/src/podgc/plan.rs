@@ -3,8 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
-
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// Why a pod is collected.
@@ -54,9 +53,9 @@ pub fn unknown_nodes<'a>(pods: &'a [Arc<Pod>], known: &HashSet<String>) -> HashS
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
 
     use super::*;
+    use crate::slim::{PodSpec, PodStatus};
 
     fn pod(name: &str, node: &str, phase: &str, reason: Option<&str>) -> Arc<Pod> {
         let mut pod = Pod::default();

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodSpec, PodStatus, PodTemplateSpec};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, Time};
 
+use crate::slim::{ContainerStatus, Pod, PodCondition, PodSpec, PodStatus};
 use crate::{meta, ownership};
 
 pub fn now() -> Timestamp {
@@ -97,7 +98,7 @@ impl Sketch {
 pub fn replica_set(wanted: i32, min_ready_seconds: i32) -> ReplicaSet {
     let template = PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(labels()), ..Default::default() }),
-        spec: Some(PodSpec::default()),
+        spec: Some(Default::default()),
     };
     let owner = ObjectMeta { name: Some("web".into()), uid: Some("web-uid".into()), ..Default::default() };
     ReplicaSet {

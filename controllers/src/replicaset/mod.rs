@@ -10,12 +10,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use keelson_client::informer::Informer;
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
+use crate::slim::Pod;
 use crate::workloads::{self, Workload};
 use reconcile::ReplicaSets;
 

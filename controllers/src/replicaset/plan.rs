@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
-use k8s_openapi::api::core::v1::Pod;
 
 use super::rank::{self, Colocated};
 use crate::podcontrol::BURST;
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
 
+use crate::slim::Pod;
 use crate::{meta, pods};
 
 /// A pod's own word on how costly its deletion is; zero when it says nothing.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::Pod;
 use keelson_client::informer::{Informer, index};
 use keelson_client::{Client, ObjectKey, reference, trace};
 use keelson_process::traced;
@@ -16,6 +15,7 @@ use super::plan::{self, Change};
 use super::rank::{self, Colocated};
 use crate::context::Context;
 use crate::podcontrol::{self, PodControl};
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{claims, meta, patching, pods};
 

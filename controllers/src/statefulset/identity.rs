@@ -1,10 +1,12 @@
 //! Who a pod of a StatefulSet is: its name with its ordinal, what follows from it, and its revision.
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
-use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::storage;
-use crate::podcontrol::new_pod;
+use crate::podcontrol::{NewPod, new_pod};
+use crate::slim::Pod;
 use crate::{meta, revisions};
 
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
@@ -31,14 +33,14 @@ pub fn revision(pod: &Pod) -> &str {
 }
 
 /// The pod of this ordinal as the revision describes it.
-pub fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, revision: &ControllerRevision) -> Pod {
+pub fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, revision: &ControllerRevision) -> NewPod {
     let mut pod = new_pod(template, set);
     let name = pod_name(set, ordinal);
     pod.metadata.generate_name = None;
     pod.metadata.name = Some(name.clone());
     let labels = pod.metadata.labels.get_or_insert_default();
     labels.insert(revisions::OF_POD.to_owned(), meta::name(&revision.metadata).to_owned());
-    mark(&mut pod, &name, ordinal);
+    mark(&mut pod.metadata, &name, ordinal);
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(name);
     spec.subdomain = set.spec.as_ref().and_then(|spec| spec.service_name.clone()).filter(|name| !name.is_empty());
@@ -46,8 +48,8 @@ pub fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, revision
     pod
 }
 
-fn mark(pod: &mut Pod, name: &str, ordinal: i32) {
-    let labels = pod.metadata.labels.get_or_insert_default();
+fn mark(pod: &mut ObjectMeta, name: &str, ordinal: i32) {
+    let labels = pod.labels.get_or_insert_default();
     labels.insert(POD_NAME.to_owned(), name.to_owned());
     labels.insert(POD_INDEX.to_owned(), ordinal.to_string());
 }
@@ -59,7 +61,7 @@ pub fn repaired(pod: &Pod, ordinal: i32) -> Option<Pod> {
     let is_marked = labels.and_then(|labels| labels.get(POD_NAME)).is_some_and(|label| label == name);
     (!is_marked).then(|| {
         let mut repaired = pod.clone();
-        mark(&mut repaired, name, ordinal);
+        mark(&mut repaired.metadata, name, ordinal);
         repaired
     })
 }

@@ -8,7 +8,7 @@ mod storage;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
@@ -17,6 +17,7 @@ use keelson_client::{Cached, ObjectKey};
 use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::informers::Shared;
+use crate::slim::Pod;
 use crate::workloads::{self, Workload};
 use reconcile::StatefulSets;
 

@@ -12,17 +12,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{
     ControllerRevision, RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec, StatefulSetStatus,
 };
-use k8s_openapi::api::core::v1::Pod;
 
 use super::identity;
 use crate::podcontrol::BURST;
+use crate::podcontrol::NewPod;
+use crate::slim::Pod;
 use crate::{meta, pods, revisions, scaled};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Create {
         ordinal: i32,
-        pod: Arc<Pod>,
+        pod: Arc<NewPod>,
     },
     /// `condemned` pods go because the set shrinks, others to be made anew.
     Delete {

@@ -1,13 +1,14 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::{StatefulSetOrdinals, StatefulSetUpdateStrategy};
-use k8s_openapi::api::core::v1::{PodCondition, PodStatus, PodTemplateSpec};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::json;
 
 use super::*;
+use crate::slim::{PodCondition, PodStatus};
 
 fn now() -> Timestamp {
     Timestamp::from_second(1_700_000_000).expect("a time within range")
@@ -73,7 +74,9 @@ fn planned(spec: &StatefulSetSpec, pods: &str) -> (String, StatefulSetStatus) {
     let (current, update) = (revision("a"), revision("b"));
     let plan = plan(&View { set: &set, spec, pods: &pods, current: &current, update: &update, now: now() });
     let word = |step: &Step| match step {
-        Step::Create { ordinal, pod } => format!("+{ordinal}{}", identity::revision(pod)),
+        Step::Create { ordinal, pod } => {
+            format!("+{ordinal}{}", pod.metadata.labels.as_ref().expect("labels")[crate::revisions::OF_POD])
+        }
         Step::Delete { pod, .. } => format!("-{}", identity::ordinal(&set, pod).expect("an ordinal")),
         Step::Update(pod) => format!("~{}", identity::ordinal(&set, pod).expect("an ordinal")),
     };

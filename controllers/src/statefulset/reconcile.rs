@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetStatus};
-use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, DeleteOptions, ObjectKey, Patch, reference, trace};
@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::expectations::Expectations;
 use crate::podcontrol::slowly;
 use crate::revisions::{self, History, Settled};
+use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{claims, meta, patching, pods};
 
@@ -81,13 +82,13 @@ impl StatefulSets {
         let (verb, pod, outcome) = match step {
             Step::Create { ordinal, pod } => {
                 let outcome = match self.ensure_claims(set, about, *ordinal).await {
-                    Ok(()) => api.create(pod).await.map(drop),
+                    Ok(()) => self.client.namespaced(meta::namespace(&set.metadata)).create(&**pod).await.map(drop),
                     Err(error) => Err(error),
                 };
                 if outcome.as_ref().is_err_and(|error| error.is_already_exists()) {
                     return outcome;
                 }
-                ("Create", pod, outcome)
+                ("Create", &pod.metadata, outcome)
             }
             Step::Delete { pod, condemned } => {
                 if *condemned {
@@ -100,16 +101,16 @@ impl StatefulSets {
                         self.expectations.deletion_observed(&meta::key(&set.metadata), meta::uid(&pod.metadata));
                         return Ok(());
                     }
-                    outcome => ("Delete", pod, outcome),
+                    outcome => ("Delete", &pod.metadata, outcome),
                 }
             }
             Step::Update(pod) => {
                 let metadata = json!({"labels": pod.metadata.labels, "resourceVersion": pod.metadata.resource_version});
                 let patch = Patch::Merge(json!({ "metadata": metadata }));
-                ("Update", pod, api.patch(meta::name(&pod.metadata), &patch).await.map(drop))
+                ("Update", &pod.metadata, api.patch(meta::name(&pod.metadata), &patch).await.map(drop))
             }
         };
-        let (pod, set) = (meta::name(&pod.metadata), meta::name(&set.metadata));
+        let (pod, set) = (meta::name(pod), meta::name(&set.metadata));
         self.tell(about, verb, &outcome, |end| format!("{verb} Pod {pod} in StatefulSet {set} {end}"), "successful");
         outcome
     }
@@ -200,7 +201,9 @@ impl StatefulSets {
     fn waits_for_a_claim(&self, set: &StatefulSet, step: &Step) -> bool {
         let Step::Create { ordinal, pod } = step else { return false };
         let cached = self.cached_claims(set, *ordinal);
-        let Some(claim) = cached.iter().flatten().find(|claim| storage::is_leaving(set, &claim.metadata, pod)) else {
+        let Some(claim) =
+            cached.iter().flatten().find(|claim| storage::is_leaving(set, &claim.metadata, &pod.metadata))
+        else {
             return false;
         };
         let [pod, name, claim] = [&pod.metadata, &set.metadata, &claim.metadata].map(meta::name);

@@ -1,11 +1,12 @@
 //! The PersistentVolumeClaims that a pod of a StatefulSet has for itself.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodSpec, Volume};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::meta;
 use crate::ownership::controller_reference;
+use crate::slim::Pod;
 
 fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
     set.spec.as_ref().and_then(|spec| spec.volume_claim_templates.as_deref()).unwrap_or_default()
@@ -78,11 +79,10 @@ fn deletes(set: &StatefulSet, when: When) -> bool {
 
 /// Whether the claim is on its way out, by itself or after an earlier pod of this one's name: the pod has to wait for a
 /// new one.
-pub fn is_leaving(set: &StatefulSet, claim: &ObjectMeta, pod: &Pod) -> bool {
+pub fn is_leaving(set: &StatefulSet, claim: &ObjectMeta, pod: &ObjectMeta) -> bool {
     let mut owners = claim.owner_references.iter().flatten();
     claim.deletion_timestamp.is_some()
-        || (deletes(set, When::Scaled)
-            && owners.any(|owner| owner.kind == "Pod" && owner.name == meta::name(&pod.metadata)))
+        || (deletes(set, When::Scaled) && owners.any(|owner| owner.kind == "Pod" && owner.name == meta::name(pod)))
 }
 
 /// The owners that the retention policy gives a claim of the pod, if it has others now. A claim that somebody else
@@ -144,7 +144,7 @@ mod tests {
             let pod = Pod { metadata: named("pod"), ..Default::default() };
             let claim = ObjectMeta { owner_references: Some(owners(before)), ..Default::default() };
             assert_eq!(new_owners(&set, &claim, &pod, condemned), after.map(owners), "{deleted} {scaled} {before}");
-            assert_eq!(is_leaving(&set, &claim, &pod), before == "pod");
+            assert_eq!(is_leaving(&set, &claim, &pod.metadata), before == "pod");
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Client, ListOptions, ObjectKey};
@@ -12,6 +12,7 @@ use keelson_objects::storage::CLAIM_PROTECTION;
 use super::{Step, patch, plan};
 use crate::context::Context;
 use crate::entry::{self, Entry};
+use crate::slim::Pod;
 use crate::storage::{CLAIM, claims_of_pod};
 use crate::workers::{Error, Reconciler};
 use crate::{follow, meta, pods};

@@ -30,7 +30,7 @@ pub use client::{Client, ClientOptions};
 pub use error::Error;
 pub use key::ObjectKey;
 pub use kubeconfig::{Kubeconfig, KubeconfigError};
-pub use object::{Cached, Object, PartialObject, Resource, is_later, key_of, reference};
+pub use object::{Cached, Object, PartialObject, Resource, is_later, key_of, reference, slim_metadata};
 pub use options::{DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
 pub use watch::{WatchEvent, WatchStream};
 

@@ -1,9 +1,11 @@
 //! What the client asks of the types that it carries.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta, OwnerReference, Time};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::ObjectKey;
 
@@ -79,6 +81,31 @@ impl<K: Object> Cached for K {
     fn slim(&mut self) {
         self.metadata_mut().managed_fields = None;
     }
+}
+
+/// Reads metadata and passes over its managed fields, which take longer to build than the rest of a pod.
+pub fn slim_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(remote = "ObjectMeta", rename_all = "camelCase")]
+    struct Slim {
+        annotations: Option<BTreeMap<String, String>>,
+        creation_timestamp: Option<Time>,
+        deletion_grace_period_seconds: Option<i64>,
+        deletion_timestamp: Option<Time>,
+        finalizers: Option<Vec<String>>,
+        generate_name: Option<String>,
+        generation: Option<i64>,
+        labels: Option<BTreeMap<String, String>>,
+        #[serde(skip)]
+        managed_fields: Option<Vec<ManagedFieldsEntry>>,
+        name: Option<String>,
+        namespace: Option<String>,
+        owner_references: Option<Vec<OwnerReference>>,
+        resource_version: Option<String>,
+        self_link: Option<String>,
+        uid: Option<String>,
+    }
+    Slim::deserialize(deserializer)
 }
 
 /// Whether one resource version of a kind is later than another: they are decimal numbers (KEP-5504). None is earlier than any.
