@@ -1,6 +1,7 @@
 //! The decision for one pod: filter, score, choose. Pure, but for the dice that break ties.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::filters::{self, Plugin, Rejection};
@@ -13,7 +14,7 @@ const LOOK_AT_LEAST: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfit {
     /// The nodes that were looked at, with what they lack.
-    pub rejections: Vec<(String, Rejection)>,
+    pub rejections: Vec<(Arc<str>, Rejection)>,
     /// What the pod lacks wherever it is, so that no node was looked at.
     pub everywhere: Option<Rejection>,
     pub nodes: usize,
@@ -22,7 +23,10 @@ pub struct Unfit {
 impl Unfit {
     pub fn plugins(&self) -> BTreeSet<Plugin> {
         let rejections = self.rejections.iter().map(|(_, rejection)| rejection);
-        rejections.chain(&self.everywhere).map(|rejection| rejection.plugin).collect()
+        // Collecting would sort them all first.
+        let mut plugins = BTreeSet::new();
+        plugins.extend(rejections.chain(&self.everywhere).map(|rejection| rejection.plugin));
+        plugins
     }
 
     /// Upstream's text, without the part on preemption.
@@ -34,7 +38,7 @@ impl Unfit {
             return format!("0/{} nodes are available: {}.", self.nodes, rejection.reasons.join(", "));
         }
         let reasons = self.rejections.iter().flat_map(|(_, rejection)| &rejection.reasons);
-        histogram(self.nodes, reasons.map(String::as_str))
+        histogram(self.nodes, reasons.map(AsRef::as_ref))
     }
 }
 
@@ -98,12 +102,12 @@ pub fn survey<'a>(cluster: &'a ClusterState, pod: &PodInfo, start: usize) -> Res
         None => filters::filter(cluster, &prepared, pod, node),
     };
     // Room was made there for this pod.
-    let promised = pod.pod.status.nominated_node_name.as_deref().and_then(|name| cluster.node(name));
+    let promised = cluster.promised(pod);
     if let Some(node) = promised.filter(|node| judge(node).is_ok()) {
         return Ok(vec![(node, 0)]);
     }
     let mut rejections = Vec::new();
-    let mut feasible = Vec::new();
+    let mut feasible = Vec::with_capacity(enough);
     for node in cluster.nodes_from(start) {
         match judge(node) {
             Ok(()) => feasible.push(node),
@@ -117,7 +121,7 @@ pub fn survey<'a>(cluster: &'a ClusterState, pod: &PodInfo, start: usize) -> Res
     }
     match feasible.as_slice() {
         [] => {
-            let named = rejections.into_iter().map(|(node, rejection)| (node.name().to_owned(), rejection));
+            let named = rejections.into_iter().map(|(node, rejection)| (node.name.clone(), rejection));
             return Err(unfit(named.collect(), None));
         }
         [only] => return Ok(vec![(*only, 0)]),

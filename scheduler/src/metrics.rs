@@ -34,7 +34,7 @@ impl Counts {
         Counts {
             attempts: metrics.register("schedule_attempts", "Attempts to schedule a pod by result", Family::default()),
             pending: metrics.register("pending_pods", "Pods that wait by queue", Family::default()),
-            deciding: metrics.register("deciding_seconds", "Time to choose a node for a pod", seconds()),
+            deciding: metrics.register("deciding_seconds", "Time to choose a node, or victims, for a pod", seconds()),
             binding: metrics.register("binding_seconds", "Time to bind a pod to its node", seconds()),
         }
     }

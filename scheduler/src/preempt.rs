@@ -12,7 +12,7 @@ use keelson_client::ObjectKey;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::decide::{Unfit, histogram};
-use crate::filters::{self, Prepared, Rejection};
+use crate::filters::{self, Prepared, Reasons, Rejection};
 
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
@@ -45,7 +45,7 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
     let mut prepared = filters::prepare(cluster, pod)
         .map_err(|_| histogram(unfit.nodes, std::iter::repeat_n(NOT_HELPFUL, unfit.nodes)))?;
     let mut candidates: Vec<Candidate> = Vec::new();
-    let mut reasons: Vec<String> = Vec::new();
+    let mut reasons = Vec::new();
     for (name, rejection) in &unfit.rejections {
         let node = cluster.node(name).filter(|_| rejection.resolvable);
         let Some(node) = node else { continue };
@@ -58,15 +58,14 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
         }
     }
     let judged = unfit.rejections.iter().filter(|(_, rejection)| rejection.resolvable).count();
-    reasons.extend((judged..unfit.nodes).map(|_| NOT_HELPFUL.to_owned()));
+    reasons.extend((judged..unfit.nodes).map(|_| NOT_HELPFUL.into()));
     let best = candidates.into_iter().min_by_key(rank);
-    best.ok_or_else(|| histogram(unfit.nodes, reasons.iter().map(String::as_str)))
+    best.ok_or_else(|| histogram(unfit.nodes, reasons.iter().map(AsRef::as_ref)))
 }
 
 /// The pod was promised a node, and pods of lower priority are leaving it.
 fn waits_for_victims(cluster: &ClusterState, pod: &PodInfo) -> bool {
-    let nominated = pod.pod.status.nominated_node_name.as_deref();
-    let node = nominated.and_then(|name| cluster.node(name));
+    let node = cluster.promised(pod);
     node.is_some_and(|node| node.pods.values().any(|other| other.is_terminating() && other.priority < pod.priority))
 }
 
@@ -108,11 +107,11 @@ fn victims(
     node: &NodeInfo,
     rivals: &BTreeSet<ObjectKey>,
     prepared: &mut Prepared,
-) -> Result<Candidate, Vec<String>> {
+) -> Result<Candidate, Reasons> {
     let mut lower: Vec<Arc<PodInfo>> =
         node.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
     if lower.is_empty() {
-        return Err(vec![NO_VICTIMS.to_owned()]);
+        return Err([NO_VICTIMS.into()].into());
     }
     // Room that is promised to others is not there for this pod.
     let crowded = cluster.with_nominated(node, pod).unwrap_or_else(|| node.without([]));

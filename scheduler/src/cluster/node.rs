@@ -12,6 +12,7 @@ use super::{Domain, PodInfo, Resources, Topology};
 /// Amounts are kept as sums, so that adding and removing a pod costs the same however many there are.
 #[derive(Debug, Default)]
 pub struct NodeInfo {
+    pub name: Arc<str>,
     /// `None` while pods are known on a node that is not.
     pub node: Option<Arc<Node>>,
     pub allocatable: Resources,
@@ -31,10 +32,11 @@ pub struct NodeInfo {
 
 impl NodeInfo {
     pub fn name(&self) -> &str {
-        self.node.as_ref().and_then(|node| node.metadata.name.as_deref()).unwrap_or_default()
+        &self.name
     }
 
     pub fn set_node(&mut self, node: Arc<Node>) {
+        self.name = node.metadata.name.as_deref().unwrap_or_default().into();
         let status = node.status.as_ref();
         self.allocatable = Resources::of(status.and_then(|status| status.allocatable.as_ref()));
         self.images.clear();
@@ -99,6 +101,7 @@ impl NodeInfo {
     /// A copy to try things on: without some of the pods.
     pub fn without<'a>(&self, pods: impl IntoIterator<Item = &'a ObjectKey>) -> NodeInfo {
         let mut copy = NodeInfo {
+            name: self.name.clone(),
             node: self.node.clone(),
             allocatable: self.allocatable.clone(),
             requested: self.requested.clone(),

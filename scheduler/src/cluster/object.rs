@@ -14,14 +14,20 @@ use keelson_client::{Cached, ObjectKey, Resource, key_of};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::Resources;
+use super::resources::pod_requests;
+
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct Pod {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "keelson_client::slim_metadata")]
     pub metadata: ObjectMeta,
     #[serde(default)]
     pub spec: PodSpec,
     #[serde(default)]
     pub status: PodStatus,
+    /// Of a bound pod in the cache, in the place of its containers' resources: what [`Pod::requests`] answers.
+    #[serde(skip)]
+    summed: Option<[Resources; 2]>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -124,6 +130,11 @@ impl Pod {
         }
     }
 
+    /// What it asks for, and the same with the floor that scores count.
+    pub fn requests(&self) -> [Resources; 2] {
+        self.summed.clone().unwrap_or_else(|| [false, true].map(|floor| pod_requests(&self.spec, floor)))
+    }
+
     /// It takes nothing of its node any more.
     pub fn is_finished(&self) -> bool {
         matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
@@ -147,7 +158,6 @@ impl Cached for Pod {
         self.count_resize();
         self.status.container_statuses = None;
         self.spec.containers.iter_mut().for_each(|container| container.name = None);
-        self.metadata.managed_fields = None;
         self.spec.volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
         self.spec.volumes.shrink_to_fit();
         // A list that was read has room for four.
@@ -160,6 +170,11 @@ impl Cached for Pod {
             self.spec.node_selector = None;
             self.spec.topology_spread_constraints = None;
             self.status.conditions = None;
+            self.summed = Some(self.requests());
+            for containers in self.spec.init_containers.iter_mut().chain([&mut self.spec.containers]) {
+                containers.retain(|container| container.ports.iter().flatten().any(|port| port.host_port.is_some()));
+                containers.shrink_to_fit();
+            }
         }
     }
 }

@@ -10,7 +10,6 @@ use keelson_client::{Cached, ObjectKey};
 use keelson_objects::selector::label::Selector;
 
 use super::affinity::{preferred, required};
-use super::resources::pod_requests;
 use super::topology::domains;
 use super::{AffinityTerm, Domain, Pod, PodSpec, Resources, Topology, WeightedTerm};
 use crate::profile::{DEFAULT_NAME, Profile};
@@ -86,10 +85,11 @@ impl PodInfo {
             preferred_affinity.extend(preferred(&pod, terms, -1));
         }
         let required_terms = |terms| required(&pod, terms);
+        let [requests, score_requests] = pod.requests();
         PodInfo {
             key: pod.key(),
-            requests: pod_requests(spec, false),
-            score_requests: pod_requests(spec, true),
+            requests,
+            score_requests,
             host_ports: host_ports(spec),
             node_selector: domains(spec.node_selector.as_ref()),
             priority: spec.priority.unwrap_or_default(),

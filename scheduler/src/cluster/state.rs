@@ -57,6 +57,11 @@ impl ClusterState {
         self.nominees.entry(node.to_owned()).or_default().push(pod);
     }
 
+    /// The node on which room is made for the pod. Its status says so only later, but also to the next leader.
+    pub fn promised(&self, pod: &PodInfo) -> Option<&NodeInfo> {
+        self.node(self.nominated.get(&pod.key).or(pod.pod.status.nominated_node_name.as_ref())?)
+    }
+
     pub fn set_budget(&mut self, key: &ObjectKey, budget: Option<Budget>) {
         match budget {
             Some(budget) => self.budgets.insert(key.clone(), budget),

@@ -17,9 +17,11 @@ pub use taints::tolerates;
 pub use volume_limits::filter as attachable;
 pub use volume_restrictions::rivals;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use keelson_client::ObjectKey;
+use smallvec::{SmallVec, smallvec};
 
 use crate::cluster::{ClusterState, NodeInfo, PodChange, PodInfo};
 
@@ -41,23 +43,27 @@ pub enum Plugin {
     Extender,
 }
 
+/// Mostly one fixed text, which takes no allocation: a pod may be rejected by thousands of nodes.
+pub type Reasons = SmallVec<[Cow<'static, str>; 1]>;
+
 /// Why a node does not do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     pub plugin: Plugin,
-    pub reasons: Vec<String>,
+    pub reasons: Reasons,
     /// Whether removing pods from the node could change it.
     pub resolvable: bool,
 }
 
 impl Rejection {
-    pub fn new(plugin: Plugin, reason: impl Into<String>, resolvable: bool) -> Rejection {
-        Rejection { plugin, reasons: vec![reason.into()], resolvable }
+    pub fn new(plugin: Plugin, reason: impl Into<Cow<'static, str>>, resolvable: bool) -> Rejection {
+        Rejection { plugin, reasons: smallvec![reason.into()], resolvable }
     }
 }
 
 /// What is computed once for a pod before nodes are looked at.
 pub struct Prepared {
+    local: Vec<Local>,
     rivals: BTreeSet<ObjectKey>,
     volumes: volumes::Prepared,
     spread: topology_spread::Prepared,
@@ -75,7 +81,7 @@ impl Prepared {
 /// The filters that count other pods.
 pub fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     let is_used = |plugin| pod.profile().uses(plugin);
-    if is_used(Plugin::PodTopologySpread) {
+    if !pod.spread.is_empty() && is_used(Plugin::PodTopologySpread) {
         topology_spread::filter(&prepared.spread, node)?;
     }
     if is_used(Plugin::InterPodAffinity) {
@@ -87,6 +93,7 @@ pub fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<()
 /// Looks at the whole cluster, if the pod or a pod in it asks for that. An error: no node can do.
 pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared, Rejection> {
     Ok(Prepared {
+        local: local_filters(pod).collect(),
         rivals: rivals(cluster, pod),
         volumes: volumes::prepare(cluster, pod)?,
         spread: topology_spread::prepare(cluster, pod),
@@ -96,7 +103,9 @@ pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared, Reject
 
 /// The first plugin that rejects the node.
 pub fn filter(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    local(pod, node)?;
+    for filter in &prepared.local {
+        filter(pod, node)?;
+    }
     if pod.claims.is_empty() {
         return company(prepared, pod, node);
     }
@@ -110,19 +119,29 @@ pub fn filter(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: 
     company(prepared, pod, node)
 }
 
-/// The filters that look at the node alone.
+type Local = fn(&PodInfo, &NodeInfo) -> Result<(), Rejection>;
+type Concerns = fn(&PodInfo) -> bool;
+
+/// The filters that look at the node alone, each with the pods that it may reject.
+const LOCAL: [(Plugin, Concerns, Local); 6] = [
+    (Plugin::NodeUnschedulable, |_| true, node_unschedulable::filter),
+    (Plugin::NodeName, |pod| pod.node_name().is_some(), node_name::filter),
+    (Plugin::TaintToleration, |_| true, taints::filter),
+    (Plugin::NodeAffinity, |pod| !pod.node_selector.is_empty() || pod.node_affinity().is_some(), node_affinity::filter),
+    (Plugin::NodePorts, |pod| !pod.host_ports.is_empty(), node_ports::filter),
+    (Plugin::NodeResourcesFit, |_| true, fit::filter),
+];
+
+fn local_filters(pod: &PodInfo) -> impl Iterator<Item = Local> {
+    LOCAL
+        .iter()
+        .filter(|(plugin, concerns, _)| concerns(pod) && pod.profile().uses(*plugin))
+        .map(|(.., filter)| *filter)
+}
+
+/// The first of the filters that look at the node alone to reject it.
 pub fn local(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    type Filter = fn(&PodInfo, &NodeInfo) -> Result<(), Rejection>;
-    const IN_ORDER: [(Plugin, Filter); 6] = [
-        (Plugin::NodeUnschedulable, node_unschedulable::filter),
-        (Plugin::NodeName, node_name::filter),
-        (Plugin::TaintToleration, taints::filter),
-        (Plugin::NodeAffinity, node_affinity::filter),
-        (Plugin::NodePorts, node_ports::filter),
-        (Plugin::NodeResourcesFit, fit::filter),
-    ];
-    let without = &pod.profile().without;
-    IN_ORDER.iter().filter(|(plugin, _)| !without.contains(plugin)).try_for_each(|(_, filter)| filter(pod, node))
+    local_filters(pod).try_for_each(|filter| filter(pod, node))
 }
 
 /// The filters that look at the pod's claims, as if these pods had left.

@@ -26,7 +26,7 @@ impl Scheduler {
         let decision = span.in_scope(|| survey(&self.cluster, &pod, self.start));
         // The next pod chooses among the next nodes.
         self.start = self.start.wrapping_add(enough(self.cluster.node_count(), pod.profile().enough) + 1);
-        self.counts.deciding.observe(started.elapsed().as_secs_f64());
+        let mut spent = started.elapsed();
         match decision {
             Ok(choices) if self.extenders.iter().any(|extender| extender.is_concerned(&pod)) => {
                 self.consult(
@@ -42,8 +42,10 @@ impl Scheduler {
             Err(unfit) => {
                 self.counts.attempt("unschedulable");
                 self.leave(pod, unfit);
+                spent = started.elapsed();
             }
         }
+        self.counts.deciding.observe(spent.as_secs_f64());
     }
 
     fn place(&mut self, pod: Arc<PodInfo>, attempts: u32, node: String, span: Span, changes: &mut Changes) {
@@ -85,8 +87,8 @@ impl Scheduler {
             }
         };
         if choices.is_empty() {
-            let rejected = |(node, why)| (node, Rejection::new(Plugin::Extender, why, false));
-            let rejections: Vec<(String, Rejection)> = rejections.into_iter().map(rejected).collect();
+            let rejected = |(node, why): (String, String)| (node.into(), Rejection::new(Plugin::Extender, why, false));
+            let rejections = rejections.into_iter().map(rejected).collect();
             self.counts.attempt("unschedulable");
             return self.leave(pod, Unfit { nodes: self.cluster.node_count(), everywhere: None, rejections });
         }
