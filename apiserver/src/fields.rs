@@ -3,6 +3,7 @@
 //! The decoder has checked types against the schema before a strategy sees an object, so a field of the wrong type
 //! reads as absent here instead of being an error a second time.
 
+use keelson_objects::value::member;
 use serde_json::{Map, Value};
 
 static NULL: Value = Value::Null;
@@ -38,31 +39,31 @@ pub trait Fields {
 
 impl Fields for Value {
     fn sub(&self, name: &str) -> &Value {
-        self.get(name).unwrap_or(&NULL)
+        member(self, name).unwrap_or(&NULL)
     }
 
     fn text(&self, name: &str) -> &str {
-        self.get(name).and_then(Value::as_str).unwrap_or("")
+        member(self, name).and_then(Value::as_str).unwrap_or("")
     }
 
     fn int(&self, name: &str) -> Option<i64> {
-        self.get(name).and_then(Value::as_i64)
+        member(self, name).and_then(Value::as_i64)
     }
 
     fn flag(&self, name: &str) -> Option<bool> {
-        self.get(name).and_then(Value::as_bool)
+        member(self, name).and_then(Value::as_bool)
     }
 
     fn items(&self, name: &str) -> &[Value] {
-        self.get(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+        member(self, name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
     }
 
     fn map(&self, name: &str) -> Option<&Map<String, Value>> {
-        self.get(name).and_then(Value::as_object)
+        member(self, name).and_then(Value::as_object)
     }
 
     fn present(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| !value.is_null())
+        member(self, name).is_some_and(|value| !value.is_null())
     }
 
     fn at(&self, path: &[&str]) -> &Value {
@@ -128,8 +129,8 @@ impl FieldsMut for Value {
 pub fn same(left: &Value, right: &Value) -> bool {
     match (left, right) {
         (Value::Object(a), Value::Object(b)) => {
-            a.iter().all(|(key, value)| same(value, b.get(key).unwrap_or(&NULL)))
-                && b.iter().all(|(key, value)| a.contains_key(key) || is_empty(value))
+            a.iter().all(|(key, value)| same(value, right.sub(key)))
+                && b.iter().all(|(key, value)| member(left, key).is_some() || is_empty(value))
         }
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
         (a, b) => a == b || (is_empty(a) && is_empty(b)),

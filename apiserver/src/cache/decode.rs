@@ -12,7 +12,7 @@ use serde::{
 };
 use serde_json::{Map, Value, value::RawValue};
 
-use super::{Entry, entry::Foreign, trace};
+use super::{Entry, encode::encode, entry::Foreign, outline::Outline, trace};
 use crate::registry::Kind;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -81,7 +81,7 @@ pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<En
     if stored.starts_with(PROTOBUF_MAGIC) {
         let object =
             keelson_objects::protobuf::decode(stored).map_err(|error| Malformed::Protobuf(error.to_string()))?;
-        return decode_json(kind, key, &without_version(object), revision);
+        return decode_json(kind, key, &encode(&object), revision);
     }
     if let Some(form) = &kind.form {
         let mut object: Value = serde_json::from_slice(stored)?;
@@ -98,17 +98,12 @@ pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<En
     decode_json(kind, key, stored, revision)
 }
 
-fn without_version(mut object: Value) -> Vec<u8> {
-    keelson_objects::meta::set_resource_version(&mut object, "");
-    serde_json::to_vec(&object).expect("a JSON value always serializes")
-}
-
 fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<Entry, Malformed> {
     let shell: Shell<'_> = serde_json::from_slice(stored)?;
     let raw = shell.metadata.get();
     let metadata: Metadata = serde_json::from_str(raw)?;
     if metadata.resource_version.is_some() {
-        return decode_json(kind, key, &without_version(serde_json::from_slice(stored)?), revision);
+        return decode_json(kind, key, &encode(&serde_json::from_slice(stored)?), revision);
     }
     if !stored.starts_with(kind.opening.as_bytes()) {
         return decode_json(kind, key, &opened(kind, serde_json::from_slice(stored)?), revision);
@@ -120,7 +115,7 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
     let fields = if kind.selectable_fields.is_empty() {
         Box::default()
     } else {
-        let object: Value = serde_json::from_slice(stored)?;
+        let Outline(object) = serde_json::from_slice(stored)?;
         kind.selectable_fields.iter().map(|field| field.read(&object).into_boxed_str()).collect()
     };
     Ok(Entry {
@@ -149,14 +144,6 @@ fn splice(stored: &[u8], brace: usize, revision: i64) -> (Bytes, (u32, u32)) {
     json.put_slice(if empty { b"\"" } else { b"\"," });
     json.put_slice(&stored[brace..]);
     (json.freeze(), (from, to))
-}
-
-/// An object as it is stored: JSON without resourceVersion.
-pub fn encode(object: &Value) -> Bytes {
-    match object["metadata"].get("resourceVersion") {
-        Some(_) => without_version(object.clone()).into(),
-        None => serde_json::to_vec(object).expect("a JSON value always serializes").into(),
-    }
 }
 
 /// The bytes of an object that was just stored, as its writer answers them.

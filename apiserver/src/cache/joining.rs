@@ -14,21 +14,6 @@ use crate::{
 
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A change that came before the kind could take it.
-pub(super) struct Missed {
-    pub key: Box<str>,
-    /// None: deleted.
-    pub stored: Option<Box<[u8]>>,
-    pub revision: i64,
-}
-
-/// How far a kind is filled.
-pub(super) enum Filling {
-    Missing(Vec<Missed>),
-    /// It holds everything up to here, and takes what comes after.
-    Done(i64),
-}
-
 impl Cache {
     /// Adds kinds, and comes back when they are filled.
     pub async fn add(&self, store: &Store, kinds: &[Arc<Kind>]) {

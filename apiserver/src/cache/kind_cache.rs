@@ -18,7 +18,6 @@ use super::{
     Entry, Event, Snapshot,
     decode::decode,
     head::Heads,
-    joining::{Filling, Missed},
     listeners::{Listener, Listening},
 };
 use crate::registry::Kind;
@@ -40,6 +39,21 @@ pub(super) struct KindCache {
     filling: Mutex<Filling>,
     /// It is served no more.
     is_retired: AtomicBool,
+}
+
+/// A change that came before the kind could take it.
+pub(super) struct Missed {
+    pub key: Box<str>,
+    /// None: deleted.
+    pub stored: Option<Box<[u8]>>,
+    pub revision: i64,
+}
+
+/// How far a kind is filled.
+enum Filling {
+    Missing(Vec<Missed>),
+    /// It holds everything up to here, and takes what comes after.
+    Done(i64),
 }
 
 struct Ring {

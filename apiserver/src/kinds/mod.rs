@@ -3,6 +3,7 @@
 //! A module says what is special about its kind: names as upstream's discovery shows them, columns, selectable fields,
 //! and a strategy with defaults, preparation and rules. Error texts are upstream's.
 
+mod admission_checks;
 mod admission_policy;
 pub mod api_service;
 mod binding;
@@ -44,6 +45,7 @@ mod persistent_volume_claim;
 pub mod pod;
 mod pod_disruption_budget;
 mod pod_template;
+mod policy_checks;
 pub mod priority_class;
 mod priority_level_configuration;
 mod replica_set;

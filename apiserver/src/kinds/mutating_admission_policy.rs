@@ -6,10 +6,11 @@ use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::admission_policy;
+use super::{admission_checks, policy_checks};
 use crate::expressions::{Compiler, Names};
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
-use crate::validation::{Errors, Path, admission, policies};
+use crate::validation::{Errors, Path};
 
 /// Nothing else has an object that could be changed.
 const OPERATIONS: &[&str] = &["CREATE", "UPDATE"];
@@ -35,8 +36,8 @@ impl Strategy for PolicyStrategy {
 
 fn judge(spec: &Value, errors: &mut Errors) {
     let path = Path::root("spec");
-    let known = Names { patches: true, ..policies::names_of(spec) };
-    let variables = policies::policy(spec, known, &path, errors);
+    let known = Names { patches: true, ..policy_checks::names_of(spec) };
+    let variables = policy_checks::policy(spec, known, &path, errors);
     only_writes(spec.sub("matchConstraints"), &path.child("matchConstraints"), errors);
     let compiler = variables.known_to(Compiler::new(known));
     let mutations = path.child("mutations");
@@ -47,7 +48,7 @@ fn judge(spec: &Value, errors: &mut Errors) {
         judge_mutation(mutation, &compiler, &mutations.index(index), errors);
     }
     let policy = spec.text("reinvocationPolicy");
-    errors.one_of(&path.child("reinvocationPolicy"), policy, admission::REINVOCATION_POLICIES);
+    errors.one_of(&path.child("reinvocationPolicy"), policy, admission_checks::REINVOCATION_POLICIES);
 }
 
 pub fn only_writes(criteria: &Value, path: &Path, errors: &mut Errors) {
@@ -72,7 +73,7 @@ fn judge_mutation(mutation: &Value, compiler: &Compiler, path: &Path, errors: &m
     } else if expression.is_empty() {
         errors.required(&expression_path, "");
     } else {
-        admission::expression_of(compiler, expression, &[result_of(patch_type)], &expression_path, errors);
+        admission_checks::expression_of(compiler, expression, &[result_of(patch_type)], &expression_path, errors);
     }
     if mutation.present(other) {
         let detail = format!("must not be specified when patchType is {patch_type}");

@@ -3,10 +3,11 @@
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
+use super::policy_checks;
 use super::{admission_policy, mutating_admission_policy::only_writes};
 use crate::fields::Fields;
 use crate::registry::{Context, Kind, Strategy};
-use crate::validation::{Errors, Path, policies};
+use crate::validation::{Errors, Path};
 
 pub fn kind() -> Kind {
     admission_policy::binding_of("MutatingAdmissionPolicyBinding", "mutatingadmissionpolicybindings")
@@ -19,7 +20,7 @@ impl Strategy for BindingStrategy {
     fn validate(&self, _context: &Context<'_>, binding: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (binding.sub("spec"), Path::root("spec"));
-        policies::binding(spec, &path, &mut errors);
+        policy_checks::binding(spec, &path, &mut errors);
         only_writes(spec.sub("matchResources"), &path.child("matchResources"), &mut errors);
         errors.into_vec()
     }

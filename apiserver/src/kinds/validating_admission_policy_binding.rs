@@ -7,9 +7,10 @@ use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::admission_policy;
+use super::policy_checks;
 use crate::fields::Fields;
 use crate::registry::{Context, Kind, Strategy};
-use crate::validation::{Errors, Path, policies};
+use crate::validation::{Errors, Path};
 
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
 
@@ -24,7 +25,7 @@ impl Strategy for BindingStrategy {
     fn validate(&self, _context: &Context<'_>, binding: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (binding.sub("spec"), Path::root("spec"));
-        policies::binding(spec, &path, &mut errors);
+        policy_checks::binding(spec, &path, &mut errors);
         actions(spec, &path.child("validationActions"), &mut errors);
         errors.into_vec()
     }

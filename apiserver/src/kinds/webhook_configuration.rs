@@ -5,11 +5,12 @@ use std::collections::HashSet;
 use keelson_objects::{field::FieldError, names};
 use serde_json::Value;
 
+use super::admission_checks;
 use crate::expressions::Names;
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
-use crate::validation::{Errors, Path, admission, selectors, webhooks};
+use crate::validation::{Errors, Path, selectors, webhooks};
 
 const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 /// What a webhook of v1 may have: those of v1beta1 could have more.
@@ -69,24 +70,30 @@ fn webhook(hook: &Value, path: &Path, errors: &mut Errors) {
     }
     let rules = path.child("rules");
     for (index, rule) in hook.items("rules").iter().enumerate() {
-        admission::rule(rule, &rules.index(index), errors);
+        admission_checks::rule(rule, &rules.index(index), errors);
     }
-    admission::one_of_if_present(hook, "failurePolicy", admission::FAILURE_POLICIES, path, errors);
-    admission::one_of_if_present(hook, "matchPolicy", admission::MATCH_POLICIES, path, errors);
+    admission_checks::one_of_if_present(hook, "failurePolicy", admission_checks::FAILURE_POLICIES, path, errors);
+    admission_checks::one_of_if_present(hook, "matchPolicy", admission_checks::MATCH_POLICIES, path, errors);
     if !hook.present("sideEffects") {
         errors.required(&path.child("sideEffects"), format!("must specify one of {}", SIDE_EFFECTS.join(", ")));
     }
-    admission::one_of_if_present(hook, "sideEffects", SIDE_EFFECTS, path, errors);
+    admission_checks::one_of_if_present(hook, "sideEffects", SIDE_EFFECTS, path, errors);
     if let Some(timeout) = hook.int("timeoutSeconds").filter(|timeout| !(1..=30).contains(timeout)) {
         errors.invalid(&path.child("timeoutSeconds"), timeout, "the timeout value must be between 1 and 30 seconds");
     }
     for field in ["namespaceSelector", "objectSelector"] {
         selectors::validate(hook.sub(field), &path.child(field), errors);
     }
-    admission::one_of_if_present(hook, "reinvocationPolicy", admission::REINVOCATION_POLICIES, path, errors);
+    admission_checks::one_of_if_present(
+        hook,
+        "reinvocationPolicy",
+        admission_checks::REINVOCATION_POLICIES,
+        path,
+        errors,
+    );
     webhooks::client_config(hook.sub("clientConfig"), &path.child("clientConfig"), errors);
     let conditions = hook.items("matchConditions");
-    admission::match_conditions(conditions, Names::MATCH_CONDITIONS, &path.child("matchConditions"), errors);
+    admission_checks::match_conditions(conditions, Names::MATCH_CONDITIONS, &path.child("matchConditions"), errors);
 }
 
 fn review_versions(hook: &Value, path: &Path, errors: &mut Errors) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use keelson_objects::{
     meta,
     status::{GroupResource, StatusError},
+    value::equal,
 };
 use serde_json::Value;
 
@@ -38,7 +39,7 @@ impl Pipeline {
                 current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
-            if object == current.value {
+            if equal(&object, &current.value) {
                 if current.exact {
                     return Ok(current.json);
                 }

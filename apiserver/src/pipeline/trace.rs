@@ -2,7 +2,7 @@
 //!
 //! Other requests are not sampled; a trace is about one object's way through the cluster.
 
-use keelson_objects::meta;
+use keelson_objects::value::equal;
 use serde_json::Value;
 use tracing::Span;
 
@@ -30,15 +30,9 @@ pub(super) fn span(request: &Request) -> Option<Span> {
     Some(span)
 }
 
-/// The object as it is stored: with this request's trace if it is new or its spec was changed, else with the one that it had.
-pub(super) fn stamped(request: &Request, object: &Value, old: Option<&Value>, old_trace: Option<&str>) -> Value {
+/// The trace that an object is stored with: this request's if it is new or its spec was changed, else the one that it had.
+pub(super) fn of(request: &Request, object: &Value, old: Option<&Value>, old_trace: Option<&str>) -> Option<String> {
     let may_ask = matches!(request.subresource.as_str(), "" | "scale");
-    let begins = old.is_none_or(|old| may_ask && old.get("spec") != object.get("spec"));
-    let own = begins.then(keelson_process::telemetry::current_traceparent).flatten();
-    let mut object = object.clone();
-    meta::set_resource_version(&mut object, "");
-    if let Some(traceparent) = own.as_deref().or(old_trace) {
-        meta::set_annotation(&mut object, meta::TRACEPARENT, traceparent);
-    }
-    object
+    let begins = old.is_none_or(|old| may_ask && !equal(&old["spec"], &object["spec"]));
+    begins.then(keelson_process::telemetry::current_traceparent).flatten().or_else(|| old_trace.map(str::to_owned))
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_objects::{meta, status::StatusError, time};
+use keelson_objects::{meta, status::StatusError, time, value::equal};
 use serde_json::Value;
 
 use super::{
@@ -103,7 +103,7 @@ impl Pipeline {
                 differs => differs,
             };
             // A verdict, and that nothing changes, holds for the object as it was seen. Webhooks are not asked twice about it.
-            if judged.is_err() || (object == current.value && !current.is_outdated) {
+            if judged.is_err() || (equal(&object, &current.value) && !current.is_outdated) {
                 let newest = match current.exact {
                     true => None,
                     false => Some(self.exact(kind, namespace, name).await?.ok_or_else(missing)?),
@@ -281,9 +281,15 @@ fn keep_member(object: &mut Value, old: &Value, member: &str) {
 }
 
 fn keep_all_but_status(object: &mut Value, old: &Value) {
-    let mut kept = old.clone();
-    for member in ["metadata", "status"] {
-        keep_member(&mut kept, object, member);
+    let (Some(members), Some(old)) = (object.as_object_mut(), old.as_object()) else { return };
+    let is_written = |name: &str| matches!(name, "metadata" | "status");
+    let mut sent = std::mem::take(members);
+    for (name, kept) in old {
+        let value = match sent.swap_remove(name) {
+            sent if is_written(name) => sent,
+            sent => sent.filter(|sent| equal(sent, kept)).or_else(|| Some(kept.clone())),
+        };
+        members.extend(value.map(|value| (name.clone(), value)));
     }
-    *object = kept;
+    members.extend(sent.into_iter().filter(|(name, _)| is_written(name)));
 }

@@ -76,9 +76,9 @@ impl Pipeline {
     ) -> Result<Written, StatusError> {
         let expected = before.map_or(0, |before| before.revision);
         let (old, old_trace) = (before.map(|before| &before.value), before.and_then(|before| before.trace.as_deref()));
-        let stamped = value.filter(|_| kind.traced).map(|value| trace::stamped(request, value, old, old_trace));
-        let (shown, stored) = match stamped.as_ref().or(value) {
-            Some(value) => Some(converted::written(kind, value).await?).unzip(),
+        let trace = value.filter(|_| kind.traced).and_then(|value| trace::of(request, value, old, old_trace));
+        let (shown, stored) = match value {
+            Some(value) => Some(converted::written(kind, value, trace.as_deref()).await?).unzip(),
             None => (None, None),
         };
         let guard = self.guard_condition(request.guard.as_ref(), false).await?;

@@ -28,7 +28,7 @@ pub enum Scope {
 #[derive(Clone)]
 pub struct SelectableField {
     pub name: Text,
-    /// None: the name says where the value is.
+    /// Is shown the object without its lists. None: the name says where the value is.
     pub read: Option<fn(&Value) -> String>,
 }
 

@@ -1,6 +1,5 @@
 //! The ground that all kinds' rules stand on: where (paths), what (errors), and the rules that several kinds share.
 
-pub mod admission;
 pub mod devices;
 mod errors;
 pub mod files;
@@ -10,7 +9,6 @@ pub mod meta;
 pub mod names;
 mod path;
 pub mod percent;
-pub mod policies;
 pub mod ports;
 pub mod quantities;
 pub mod references;

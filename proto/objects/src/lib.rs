@@ -21,4 +21,5 @@ pub mod status;
 pub mod storage;
 pub mod structural;
 pub mod time;
+pub mod value;
 pub mod versions;

@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::value::member;
+
 /// The annotation that carries an object's W3C trace context.
 pub const TRACEPARENT: &str = "keelson.dev/traceparent";
 
@@ -12,7 +14,7 @@ pub const FOREGROUND_DELETION: &str = "foregroundDeletion";
 pub const ORPHAN_DEPENDENTS: &str = "orphan";
 
 fn text<'a>(object: &'a Value, field: &str) -> &'a str {
-    object.get("metadata").and_then(|metadata| metadata.get(field)).and_then(Value::as_str).unwrap_or_default()
+    member(object, "metadata").and_then(|metadata| member(metadata, field)).and_then(Value::as_str).unwrap_or_default()
 }
 
 pub fn kind(object: &Value) -> &str {
@@ -53,15 +55,18 @@ pub fn deletion_timestamp(object: &Value) -> Option<&str> {
 }
 
 pub fn deletion_grace_period_seconds(object: &Value) -> Option<i64> {
-    object.get("metadata")?.get("deletionGracePeriodSeconds")?.as_i64()
+    member(object, "metadata")?.get("deletionGracePeriodSeconds")?.as_i64()
 }
 
 pub fn generation(object: &Value) -> i64 {
-    object.get("metadata").and_then(|metadata| metadata.get("generation")).and_then(Value::as_i64).unwrap_or_default()
+    member(object, "metadata")
+        .and_then(|metadata| member(metadata, "generation"))
+        .and_then(Value::as_i64)
+        .unwrap_or_default()
 }
 
 pub fn labels(object: &Value) -> Option<&Map<String, Value>> {
-    object.get("metadata")?.get("labels")?.as_object()
+    member(object, "metadata")?.get("labels")?.as_object()
 }
 
 pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
@@ -69,7 +74,7 @@ pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 }
 
 pub fn annotations(object: &Value) -> Option<&Map<String, Value>> {
-    object.get("metadata")?.get("annotations")?.as_object()
+    member(object, "metadata")?.get("annotations")?.as_object()
 }
 
 pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
@@ -77,14 +82,14 @@ pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 }
 
 pub fn finalizers(object: &Value) -> impl Iterator<Item = &str> {
-    let list = object.get("metadata").and_then(|metadata| metadata.get("finalizers")).and_then(Value::as_array);
+    let list = member(object, "metadata").and_then(|metadata| member(metadata, "finalizers")).and_then(Value::as_array);
     list.into_iter().flatten().filter_map(Value::as_str)
 }
 
 pub fn owner_references(object: &Value) -> &[Value] {
     object
         .get("metadata")
-        .and_then(|metadata| metadata.get("ownerReferences"))
+        .and_then(|metadata| member(metadata, "ownerReferences"))
         .and_then(Value::as_array)
         .map_or(&[], Vec::as_slice)
 }

@@ -9,10 +9,11 @@ use keelson_objects::{field::FieldError, meta};
 use serde_json::Value;
 
 use super::admission_policy;
+use super::{admission_checks, policy_checks};
 use crate::expressions::{Compiler, Names};
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
-use crate::validation::{Errors, Path, admission, names, policies};
+use crate::validation::{Errors, Path, names};
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
 const MOST_ANNOTATIONS: usize = 20;
@@ -55,8 +56,8 @@ impl Strategy for PolicyStrategy {
 
 fn judge(policy: &Value, errors: &mut Errors) {
     let (spec, path) = (policy.sub("spec"), Path::root("spec"));
-    let known = policies::names_of(spec);
-    let variables = policies::policy(spec, known, &path, errors);
+    let known = policy_checks::names_of(spec);
+    let variables = policy_checks::policy(spec, known, &path, errors);
     let compiler = variables.known_to(Compiler::new(known));
     let of_messages = variables.known_to(Compiler::new(Names { authorizer: false, ..known }));
 
@@ -88,11 +89,11 @@ fn judge_validation(validation: &Value, compiler: &Compiler, of_messages: &Compi
     if expression.trim().is_empty() {
         errors.required(&expression_path, "expression is not specified");
     } else {
-        admission::expression_of(compiler, expression, &[Type::Bool], &expression_path, errors);
+        admission_checks::expression_of(compiler, expression, &[Type::Bool], &expression_path, errors);
     }
     let (expression, expression_path) = (validation.text("messageExpression"), path.child("messageExpression"));
     if !expression.trim().is_empty() {
-        admission::expression_of(of_messages, expression, &[Type::String], &expression_path, errors);
+        admission_checks::expression_of(of_messages, expression, &[Type::String], &expression_path, errors);
     } else if !expression.is_empty() {
         errors.invalid(&expression_path, expression, "must be non-empty if specified");
     }
@@ -102,7 +103,7 @@ fn judge_validation(validation: &Value, compiler: &Compiler, of_messages: &Compi
     } else if message.trim().contains(['\n', '\r']) {
         errors.invalid(&path.child("message"), message, "message must not contain line breaks");
     }
-    admission::one_of_if_present(validation, "reason", REASONS, path, errors);
+    admission_checks::one_of_if_present(validation, "reason", REASONS, path, errors);
 }
 
 fn judge_annotation(annotation: &Value, policy: &str, compiler: &Compiler, path: &Path, errors: &mut Errors) {
@@ -117,7 +118,13 @@ fn judge_annotation(annotation: &Value, policy: &str, compiler: &Compiler, path:
     match expression.trim().len() {
         0 => errors.required(&expression_path, "valueExpression is not specified"),
         1..=LONGEST_ANNOTATION => {
-            admission::expression_of(compiler, expression, &[Type::String, Type::Null], &expression_path, errors);
+            admission_checks::expression_of(
+                compiler,
+                expression,
+                &[Type::String, Type::Null],
+                &expression_path,
+                errors,
+            );
         }
         _ => errors.required(&expression_path, format!("must not exceed {LONGEST_ANNOTATION} bytes in length")),
     }

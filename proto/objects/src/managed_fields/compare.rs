@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::field_set::{FieldSet, Node};
 use super::place::{Form, Place};
 use super::{Malformed, PathElement, list};
+use crate::value::equal;
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Changes {
@@ -17,7 +18,7 @@ pub(super) struct Changes {
 
 pub(super) fn compare(place: Place<'_>, old: &Value, new: &Value) -> Result<Changes, Malformed> {
     let mut changes = (Node::default(), Node::default());
-    if old != new {
+    if !equal(old, new) {
         walk(place, Some(old), Some(new), &mut changes)?;
     }
     Ok(Changes { set: changes.0.below, removed: changes.1.below })
@@ -73,7 +74,7 @@ fn members(
     let gone = old_members.keys().filter(|name| !new_members.contains_key(*name));
     for name in new_members.keys().chain(gone) {
         let (mut before, mut after) = (old_members.get(name), new_members.get(name));
-        if before == after {
+        if before.zip(after).is_some_and(|(before, after)| equal(before, after)) {
             continue;
         }
         let (place, _) = place.member(name);

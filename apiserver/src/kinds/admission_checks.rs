@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use keelson_cel::Type;
 use serde_json::Value;
 
-use super::{Errors, Path, names};
 use crate::expressions::{Compiler, Names};
 use crate::fields::Fields;
+use crate::validation::{Errors, Path, names};
 
 pub const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 pub const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];

@@ -5,9 +5,10 @@ use std::collections::HashSet;
 use keelson_cel::is_identifier;
 use serde_json::Value;
 
-use super::{Errors, Path, admission, names, selectors};
+use super::admission_checks;
 use crate::expressions::{Compiler, Names, Variables};
 use crate::fields::Fields;
+use crate::validation::{Errors, Path, names, selectors};
 
 const NOT_FOUND_ACTIONS: &[&str] = &["Allow", "Deny"];
 
@@ -18,7 +19,7 @@ pub fn names_of(spec: &Value) -> Names {
 
 /// Everything in a policy but what it is there for. Answers the variables, for the expressions of that.
 pub fn policy(spec: &Value, names: Names, path: &Path, errors: &mut Errors) -> Variables {
-    errors.one_of(&path.child("failurePolicy"), spec.text("failurePolicy"), admission::FAILURE_POLICIES);
+    errors.one_of(&path.child("failurePolicy"), spec.text("failurePolicy"), admission_checks::FAILURE_POLICIES);
     if spec.present("paramKind") {
         parameter_kind(spec.sub("paramKind"), &path.child("paramKind"), errors);
     }
@@ -33,7 +34,7 @@ pub fn policy(spec: &Value, names: Names, path: &Path, errors: &mut Errors) -> V
     }
     // They are asked first, and know no variables.
     let known = Names { patches: false, ..names };
-    admission::match_conditions(spec.items("matchConditions"), known, &path.child("matchConditions"), errors);
+    admission_checks::match_conditions(spec.items("matchConditions"), known, &path.child("matchConditions"), errors);
     let variables = Variables::compile(Compiler::new(names), spec.items("variables"));
     let path = path.child("variables");
     for (index, (name, expression)) in variables.iter().enumerate() {
@@ -71,7 +72,7 @@ pub fn binding(spec: &Value, path: &Path, errors: &mut Errors) {
 
 /// MatchResources.
 fn resources(criteria: &Value, path: &Path, errors: &mut Errors) {
-    errors.one_of(&path.child("matchPolicy"), criteria.text("matchPolicy"), admission::MATCH_POLICIES);
+    errors.one_of(&path.child("matchPolicy"), criteria.text("matchPolicy"), admission_checks::MATCH_POLICIES);
     for field in ["namespaceSelector", "objectSelector"] {
         if criteria.present(field) {
             selectors::validate(criteria.sub(field), &path.child(field), errors);
@@ -91,7 +92,7 @@ fn resources(criteria: &Value, path: &Path, errors: &mut Errors) {
                     errors.duplicate(&path, name);
                 }
             }
-            admission::rule(rule, &path, errors);
+            admission_checks::rule(rule, &path, errors);
         }
     }
 }
