@@ -52,14 +52,16 @@ fn load(profile: &str) -> Result<(), String> {
     }
 }
 
-/// A container may do what its capabilities and namespaces let it, but not turn the machine's own knobs.
+/// A container may do what its capabilities and namespaces let it, but not turn the machine's own knobs. Since AppArmor 4
+/// runc has a profile of its own, and could not stop a container that takes no signal from that.
 fn default() -> String {
     format!(
         "#include <tunables/global>\n\
          profile {DEFAULT} flags=(attach_disconnected,mediate_deleted) {{\n\
            #include <abstractions/base>\n\
            network,\n  capability,\n  file,\n  umount,\n\
-           signal (receive) peer=unconfined,\n  signal (send,receive) peer={DEFAULT},\n\
+           signal (receive) peer=unconfined,\n  signal (receive) peer=runc,\n\
+           signal (send,receive) peer={DEFAULT},\n\
            ptrace (trace,read,tracedby,readby) peer={DEFAULT},\n\
            deny mount,\n\
            deny @{{PROC}}/{{[^1-9],[^1-9][^0-9],[^1-9s][^0-9y][^0-9s],[^1-9][^0-9][^0-9][^0-9]*}}/** w,\n\
