@@ -35,6 +35,7 @@ struct Options {
     /// Only rows whose group (api, watch, list, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
+    /// (`upstream`: the groups watch, api and list on the `kube-apiserver` and `etcd` of the PATH)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     #[arg(long)]
     only: Vec<String>,

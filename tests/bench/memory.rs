@@ -15,7 +15,8 @@ pub fn megabytes(cluster: &Cluster, prefixes: &[&str]) -> Result<f64> {
     Ok(kilobytes as f64 / 1024.0)
 }
 
-fn resident(pid: i32) -> Result<u64> {
+/// In kB.
+pub fn resident(pid: i32) -> Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = text.lines().find(|line| line.starts_with("VmRSS:")).ok_or("a process has a VmRSS line")?;
     Ok(line.split_whitespace().nth(1).ok_or("VmRSS has a value")?.parse()?)

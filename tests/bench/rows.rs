@@ -10,6 +10,7 @@ mod schedule;
 mod servers;
 mod start;
 mod upgrade;
+mod upstream;
 
 use keelson_tests::harness::{Cluster, Registry, Result, busybox};
 use nix::sys::signal::Signal;
@@ -48,6 +49,10 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     }
     if only.iter().any(|name| name == "upgrade") {
         upgrade::measure(&mut table)?;
+    }
+    // While the cluster beside it has nothing to do.
+    if only.iter().any(|name| name == "upstream") {
+        upstream::measure(cluster, seconds, &mut table).await?;
     }
     // Before the rows whose pods are still being deleted for a minute after them.
     if wanted("watch") {

@@ -9,12 +9,14 @@ pub struct Row {
 #[derive(Default)]
 pub struct Table {
     rows: Vec<Row>,
+    /// What the next rows begin with.
+    pub about: &'static str,
 }
 
 impl Table {
     /// Adds a row, and prints it at once so that long runs show progress.
     pub fn add(&mut self, what: impl Into<String>, here: impl Into<String>, upstream: &'static str) {
-        let row = Row { what: what.into(), here: here.into(), upstream };
+        let row = Row { what: format!("{}{}", self.about, what.into()), here: here.into(), upstream };
         println!("{}: {} (upstream {})", row.what, row.here, row.upstream);
         self.rows.push(row);
     }

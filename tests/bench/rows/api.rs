@@ -19,11 +19,12 @@ pub async fn namespace(server: &Server, name: &str) -> Result<Connection> {
     let mut connection = server.connect().await?;
     let body = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }).to_string();
     connection.call(Method::POST, "/api/v1/namespaces", body).await?;
-    let account = format!("/api/v1/namespaces/{name}/serviceaccounts/default");
-    while connection.attempt(Method::GET, &account, "application/json", Bytes::new()).await?.0 != 200 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+    // Pods need it. A controller may be quicker, or there may be none.
+    let path = format!("/api/v1/namespaces/{name}/serviceaccounts");
+    match connection.attempt(Method::POST, &path, "application/json", r#"{"metadata":{"name":"default"}}"#).await?.0 {
+        201 | 409 => Ok(connection),
+        code => Err(format!("{path}: {code}").into()),
     }
-    Ok(connection)
 }
 
 fn config_map(name: &str) -> Bytes {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use keelson_tests::harness::{Cluster, Result};
+use keelson_tests::harness::{Cluster, Result, run};
 use serde_json::{Value, json};
 
 use super::super::api::namespace;
@@ -90,17 +90,35 @@ pub async fn measure(
         vec![Write::Create(path.clone(), pod)]
     };
     let is_bound = |pod: &Value| pod["metadata"]["labels"]["app"] == "measured" && pod["spec"]["nodeName"].is_string();
+    let decided = deciding_time(cluster)?;
     let (begin, before) = (Instant::now(), processor_time(cluster, "scheduler")?);
     let placing = async { tokio::try_join!(crowd::write(server, 0..pods, make), watch.until(pods, is_bound)) };
     tokio::select! {
         placed = placing => placed.map(drop)?,
         failed = churn(server, nodes), if shape.beside == Beside::Churn => failed?,
     }
-    let times = [processor_time(cluster, "scheduler")?.saturating_sub(before), begin.elapsed()];
-    let [own, whole] = times.map(|time| pods as f64 / time.as_secs_f64());
-    let text = format!("{own:.0} in a second of the scheduler's processor time, {whole:.0} in one of the clock");
+    let times = [
+        processor_time(cluster, "scheduler")?.saturating_sub(before),
+        begin.elapsed(),
+        deciding_time(cluster)?.saturating_sub(decided),
+    ];
+    let [own, whole, deciding] = times.map(|time| pods as f64 / time.as_secs_f64());
+    let text = format!(
+        "{deciding:.0} in a second of deciding, {own:.0} in one of the scheduler's processor time, {whole:.0} in one of the clock"
+    );
     table.add(format!("pods bound, {}, {nodes} nodes", shape.name), text, "-");
     Ok(())
+}
+
+/// What the scheduler has taken to choose nodes and victims, by its own clock.
+fn deciding_time(cluster: &Cluster) -> Result<Duration> {
+    let port = match cluster.slot()? {
+        0 => 10_259,
+        slot => 21_003 + slot * 100,
+    };
+    let page = run("curl", &["--silent", &format!("http://127.0.0.1:{port}/metrics")], None)?.stdout;
+    let sum = page.lines().find_map(|line| line.split_once("deciding_seconds_sum "));
+    Ok(Duration::from_secs_f64(sum.ok_or("the scheduler tells no time of deciding")?.1.parse()?))
 }
 
 /// Until it fails. The measured pods do not select the node, so none is lost with it.

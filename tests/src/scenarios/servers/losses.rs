@@ -4,7 +4,8 @@ use nix::sys::signal::Signal;
 
 use super::means::{IMAGE, create, deployment, get, load_image, on_machines, pods_answer, refused, until};
 use super::writers::Writers;
-use crate::harness::{Fleet, Machine, Result, eventually};
+use crate::harness::{Fleet, Installed, Machine, Result, eventually};
+use crate::scenarios::years::upgrades::{has_oldest_data, lay_oldest_data};
 
 /// Three servers, then workers, all through the first; returns when each knows all servers.
 fn assemble(fleet: &Fleet, machines: &[Machine]) -> Result<Writers> {
@@ -75,9 +76,11 @@ pub fn hang_move_and_leave() -> Result<()> {
     })
 }
 
-/// Three servers, two workers and 30 pods. The first server is destroyed and replaced, then all lose their power at once.
+/// Three servers, two workers and 30 pods, on the data of the first release. The first server is destroyed and replaced, all lose their
+/// power at once, and each gets new programs.
 pub fn five_machines() -> Result<()> {
     on_machines(["alpha", "beta", "gamma", "delta", "epsilon", "zeta"], |fleet, machines| {
+        lay_oldest_data(&machines[0])?;
         let writers = assemble(fleet, &machines[..5])?;
         let [first, second, .., new] = machines;
         create(first, &deployment(30))?;
@@ -95,8 +98,16 @@ pub fn five_machines() -> Result<()> {
         rest.iter_mut().try_for_each(|machine| fleet.boot(machine))?;
         side_by_side(rest, |machine| machine.up().map(drop))?;
         writers.go_on(&[1, 2])?;
-        let [.., new] = rest;
+        let [second, third, fourth, fifth, new] = &*rest;
         pods_run(new, 30)?;
+
+        let programs = Installed::new()?;
+        for machine in [second, third, new, fourth, fifth] {
+            programs.keelson(machine, "upgrade")?;
+            writers.go_on(&[1, 2])?;
+        }
+        pods_run(new, 30)?;
+        has_oldest_data(new)?;
         until(5, " Ready ", || new.kubectl("get nodes"))?;
 
         // Its disk turns up again.

@@ -3,7 +3,7 @@
 mod backups;
 mod certificates;
 mod disks;
-mod upgrades;
+pub mod upgrades;
 
 use serde_json::{Value, json};
 

@@ -10,7 +10,13 @@ use crate::harness::{Fleet, Installed, Machine, Result, eventually, run};
 /// See tests/README.md.
 const FORMAT_4: &[u8] = include_bytes!("../../../data/format-4.tar.gz");
 
-fn has_its_data(machine: &Machine) -> Result<()> {
+pub fn lay_oldest_data(machine: &Machine) -> Result<()> {
+    fs::write(path(machine, "old.tar.gz"), FORMAT_4)?;
+    assert!(run("tar", &["-xf", &path(machine, "old.tar.gz"), "-C", &path(machine, "")], None)?.succeeded());
+    Ok(())
+}
+
+pub fn has_oldest_data(machine: &Machine) -> Result<()> {
     for name in ["settled", "in-the-log"] {
         assert_eq!(call(machine, "GET", &format!("{MAPS}/{name}"), None)?["data"], json!({ "format": "4" }));
     }
@@ -27,10 +33,9 @@ fn program_of(machine: &Machine, process: &str) -> Result<String> {
 pub fn from_the_oldest_data_forth_and_back() -> Result<()> {
     let fleet = Fleet::new()?;
     let mut machine = fleet.machine("alpha")?;
-    fs::write(path(&machine, "old.tar.gz"), FORMAT_4)?;
-    assert!(run("tar", &["-xf", &path(&machine, "old.tar.gz"), "-C", &path(&machine, "")], None)?.succeeded());
+    lay_oldest_data(&machine)?;
     machine.up()?;
-    has_its_data(&machine)?;
+    has_oldest_data(&machine)?;
     load_image(&machine)?;
     let container = start_pod(&machine, "node-1")?;
     assert_refused(machine.keelson("upgrade", &["--back"]), "no earlier programs");
@@ -64,5 +69,5 @@ pub fn from_the_oldest_data_forth_and_back() -> Result<()> {
     new.keelson(&machine, "up")?;
     assert!(!program_of(&machine, "nodeagent-node-1")?.contains("previous"));
     container_after(&machine, &container)?;
-    has_its_data(&machine)
+    has_oldest_data(&machine)
 }
