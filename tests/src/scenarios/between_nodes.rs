@@ -30,6 +30,7 @@ fn story(world: &World) -> Result<()> {
     pair.ip(1, "route flush proto 75")?;
     pair.is_served()?;
     pair.without_api_server_and_agent()?;
+    pair.through_a_tunnel_on_request()?;
     pair.through_a_tunnel()?;
     pair.with_another_subnet()?;
     pair.beside_bad_input()
@@ -79,6 +80,23 @@ impl Pair<'_> {
         self.is_served()
     }
 
+    fn until_way(&self, node: u8, device: &str) -> Result<()> {
+        eventually(&format!("the way to the other node is {device}"), || {
+            let routes = self.ip(node, "route show proto 75")?;
+            routes.contains(device).then_some(()).ok_or_else(|| routes.into())
+        })
+    }
+
+    /// One node's label counts for both ends.
+    fn through_a_tunnel_on_request(&self) -> Result<()> {
+        for (label, device) in [("keelson.dev/tunnel=always", "keelson-vxlan"), ("keelson.dev/tunnel-", "eth0")] {
+            self.kubectl.run(&format!("label node node-2 {label}"))?;
+            (1..=2).try_for_each(|node| self.until_way(node, device))?;
+            self.is_served()?;
+        }
+        Ok(())
+    }
+
     /// With addresses that have no network around them, the nodes share no link.
     fn through_a_tunnel(&self) -> Result<()> {
         let gateway = self.world.cluster.gateway()?;
@@ -87,10 +105,7 @@ impl Pair<'_> {
             self.ip(node, &format!("route add 172.29.{}.0/24 dev eth0 metric 1", self.world.cluster.slot()?))?;
             self.ip(node, &format!("address delete {address}/24 dev eth0"))?;
             self.ip(node, &format!("route replace default via {gateway}"))?;
-            eventually("the way to the other node is a tunnel", || {
-                let routes = self.ip(node, "route show proto 75")?;
-                routes.contains("keelson-vxlan").then_some(()).ok_or_else(|| routes.into())
-            })?;
+            self.until_way(node, "keelson-vxlan")?;
         }
         self.is_served()
     }

@@ -1,6 +1,6 @@
 //! The ways to the pods of other nodes: by a plain route to a node on the same link, through a tunnel to one elsewhere.
 //!
-//! Which one it is follows from addresses alone, so both ends of a pair come to the same answer: two nodes share a link if
+//! Which one it is follows from addresses and a label, so both ends of a pair come to the same answer: two nodes share a link if
 //! the one's address lies in the network of the interface that has the other's. The tunnel is VXLAN in its form for IP packets
 //! (VXLAN-GPE): one device for all nodes, and each route says where its packets are sent, so nothing else has to be kept for
 //! a node.
@@ -24,6 +24,9 @@ pub use notices::Notices;
 const TUNNEL_OVERHEAD: u32 = 50;
 /// Of interfaces that carry more than any Ethernet does, such as loopback.
 const LARGEST_MTU: u32 = 9000;
+
+/// With the value `always` on either of two nodes: their link drops packets from addresses that it has not given out, as clouds' do.
+const TUNNEL_LABEL: &str = "keelson.dev/tunnel";
 
 /// The interface that has the node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +54,9 @@ pub fn wanted<'a>(
     nodes: impl Iterator<Item = &'a Node>,
 ) -> Routes {
     let mut routes = Routes::new();
-    for node in nodes.filter(|node| node.metadata.name.as_deref() != Some(own_name)) {
+    let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name.as_deref() == Some(own_name));
+    let own_wish = own.into_iter().any(wants_tunnels);
+    for node in others {
         let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
         let internal: Vec<IpAddr> = addresses
             .filter(|address| address.type_ == "InternalIP")
@@ -62,13 +67,18 @@ pub fn wanted<'a>(
             // A node at our own address is this machine under another name: there is no way to route to it.
             if let Some(ip) = ip.filter(|ip| !own_ips.contains(ip)) {
                 let is_near = uplink.is_none_or(|uplink| {
-                    uplink.network.addr().is_ipv4() != ip.is_ipv4() || uplink.network.contains(ip)
+                    uplink.network.addr().is_ipv4() != ip.is_ipv4()
+                        || (uplink.network.contains(ip) && !own_wish && !wants_tunnels(node))
                 });
                 routes.insert(subnet, if is_near { Way::Link(*ip) } else { Way::Tunnel(*ip) });
             }
         }
     }
     routes
+}
+
+fn wants_tunnels(node: &Node) -> bool {
+    node.metadata.labels.as_ref().and_then(|labels| labels.get(TUNNEL_LABEL)).is_some_and(|value| value == "always")
 }
 
 /// Where a node's pods have their addresses.
