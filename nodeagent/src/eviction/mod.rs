@@ -25,7 +25,7 @@ use crate::pods::mail::Mail;
 use crate::pods::memory::{EVICTED, PodVerdict};
 use crate::pods::state_file;
 use crate::runtime::{Container, ContainerFilter, Space};
-use crate::spec;
+use crate::{spec, volumes};
 use ranking::Candidate;
 pub use soft::Soft;
 
@@ -105,7 +105,8 @@ impl Evictor {
 
     async fn is_one_leaving(&mut self) -> Result<bool, BoxError> {
         let Some((uid, since)) = &self.leaving else { return Ok(false) };
-        let is_there = since.elapsed() < PATIENCE && !self.running(uid).await?.is_empty();
+        let has_files = volumes::empty_dirs(&state_file::directory(&self.context.node.root_dir, uid)).exists();
+        let is_there = since.elapsed() < PATIENCE && (has_files || !self.running(uid).await?.is_empty());
         if !is_there {
             self.leaving = None;
         }
@@ -199,7 +200,7 @@ impl Evictor {
     /// The emptyDirs that lie on the disk and the volumes that images declare, but not what drivers have mounted.
     async fn volumes(&self, pod: &Pod) -> Result<Space, BoxError> {
         let directory: PathBuf = state_file::directory(&self.context.node.root_dir, spec::uid(pod));
-        let own = ["volumes/kubernetes.io~empty-dir", "containers"].map(|part| directory.join(part));
+        let own = [volumes::empty_dirs(&directory), directory.join("containers")];
         let measure = move || own.iter().map(|part| Space::below(part)).sum::<std::io::Result<Space>>();
         Ok(tokio::task::spawn_blocking(measure).await??)
     }

@@ -258,9 +258,19 @@ impl Runtime {
             self.stop_container(id, Duration::ZERO).await?;
         }
         let containerd = &self.inner.containerd;
-        self.delete_task(id).await?;
+        self.discard_files(id).await?;
         let delete = DeleteContainerRequest { id: id.to_string() };
         missing_is_fine(containerd.containers().delete(containerd.request(delete)).await, "removing container")?;
+        logs::remove_streams(&self.inner.options, id)?;
+        logs::unlink(&self.inner.options, id, &row.record).map_err(Error::io("removing the log's link of", id))?;
+        self.inner.table.remove(id);
+        Ok(())
+    }
+
+    /// Frees what a container that has ended wrote to its root and to its image's volumes. How it ended and its log stay.
+    pub async fn discard_files(&self, id: &str) -> Result<(), Error> {
+        let Some(row) = self.inner.table.row(id) else { return Ok(()) };
+        self.delete_task(id).await?;
         self.remove_snapshot(id).await?;
         if let Some(home) = &row.record.volumes {
             match fs::remove_dir_all(home) {
@@ -270,9 +280,6 @@ impl Runtime {
                 _ => {}
             }
         }
-        logs::remove_streams(&self.inner.options, id)?;
-        logs::unlink(&self.inner.options, id, &row.record).map_err(Error::io("removing the log's link of", id))?;
-        self.inner.table.remove(id);
         Ok(())
     }
 

@@ -31,6 +31,8 @@ use directories::Directories;
 /// Below a pod's `volumes`: links to the volumes that claims and drivers give it.
 const CLAIMS: &str = "keelson.dev~claim";
 
+const EMPTY_DIRS: &str = "kubernetes.io~empty-dir";
+
 /// A volume that cannot be set up now; the text is that of upstream's FailedMount event.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -55,7 +57,7 @@ pub enum Error {
 /// The plugin part of a volume's directory, as upstream's kubelet names them.
 fn plugin(volume: &Volume) -> Option<&'static str> {
     if volume.empty_dir.is_some() {
-        Some("kubernetes.io~empty-dir")
+        Some(EMPTY_DIRS)
     } else if volume.config_map.is_some() {
         Some("kubernetes.io~configmap")
     } else if volume.secret.is_some() {
@@ -82,6 +84,11 @@ pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
         return Some(path);
     }
     Some(pod_directory.join("volumes").join(plugin(volume)?).join(&volume.name))
+}
+
+/// Where all emptyDirs of a pod lie.
+pub fn empty_dirs(pod_directory: &Path) -> PathBuf {
+    pod_directory.join("volumes").join(EMPTY_DIRS)
 }
 
 /// Secrets never touch the disk.

@@ -13,6 +13,19 @@ use crate::spec;
 use crate::volumes;
 
 impl Job {
+    /// Removes what a pod that has ended wrote, but for its logs: without that an eviction would relieve no disk.
+    pub(super) async fn free_room(&self) -> Result<(), Failure> {
+        let runtime = &self.context.runtime;
+        let filter = ContainerFilter { pod_uid: Some(spec::uid(&self.pod).to_owned()), ..ContainerFilter::default() };
+        for container in runtime.containers(&filter).await?.iter().filter(|container| container.exit().is_some()) {
+            runtime.discard_files(&container.id).await?;
+        }
+        let directory = volumes::empty_dirs(&self.directory);
+        let remove = move |()| volumes::tear_down(&directory).and_then(|()| remove_tree(&directory));
+        let removed = self.turns.take(|| (), remove).await?;
+        removed.map_err(|error| Failure::new(format!("cannot remove the pod's emptyDirs: {error}")))
+    }
+
     /// Removes containers, sandboxes, logs, mounts and directories.
     pub(super) async fn clean_up(&self) -> Result<Done, Failure> {
         let runtime = &self.context.runtime;

@@ -65,8 +65,11 @@ impl Job {
                 _ => {}
             }
         }
-        // A pod that has ended may stay for long, and its volumes are wanted elsewhere.
+        // A pod that has ended may stay for long, and its volumes and its room are wanted elsewhere.
         self.release_volumes().await?;
+        if !spec::is_deleted(&self.pod) {
+            self.free_room().await?;
+        }
         Ok(Done::SandboxGone(id))
     }
 
