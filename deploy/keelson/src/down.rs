@@ -181,7 +181,7 @@ fn end_shims(socket: &Path) {
 
 async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {
     network::remove(cluster).await?;
-    unmount_below(&[layout.state(), layout.runtime()])?;
+    unmount(layout, cluster)?;
     for node in cluster.node_names() {
         remove_group(&cluster.cgroup_root(&node));
     }
@@ -201,14 +201,20 @@ fn remove_group(group: &str) {
     }
 }
 
-/// Unmounts everything below the directories, the newest mount first.
-fn unmount_below(directories: &[PathBuf]) -> Result<()> {
+/// Unmounts what is below the cluster's directories, the newest mount first. Disks that somebody has given to the store, to a node or to
+/// all of it stay, to be emptied: else their data would outlive the purge.
+fn unmount(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let directories = [layout.state(), layout.runtime()];
+    let images: Vec<_> = cluster.node_names().iter().map(|node| layout.node_state(node).join("containerd")).collect();
+    let is_disk = |target: &Path| {
+        target.starts_with(layout.state().join("store")) || images.iter().any(|images| images.starts_with(target))
+    };
     let mounts = Path::new("/proc/self/mounts");
     let text = std::fs::read_to_string(mounts).map_err(|error| Error::file("read", mounts, error))?;
     for line in text.lines().rev() {
         let Some(target) = line.split(' ').nth(1) else { continue };
         let target = PathBuf::from(target.replace("\\040", " "));
-        if directories.iter().any(|directory| target.starts_with(directory)) {
+        if directories.iter().any(|directory| target.starts_with(directory)) && !is_disk(&target) {
             umount2(&target, MntFlags::MNT_DETACH)
                 .map_err(|error| Error::tried(format!("unmount {}", target.display()), error))?;
         }

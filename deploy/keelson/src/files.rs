@@ -101,13 +101,30 @@ pub fn lock(path: &Path) -> Result<Flock<File>> {
 /// Removes a file or a tree if it is there.
 pub fn remove(path: &Path) -> Result<()> {
     let removed = match std::fs::symlink_metadata(path) {
-        Ok(metadata) if metadata.is_dir() => std::fs::remove_dir_all(path),
+        Ok(metadata) if metadata.is_dir() => remove_directory(path),
         Ok(_) => std::fs::remove_file(path),
         Err(error) => Err(error),
     };
     match removed {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", path, error)),
         _ => Ok(()),
+    }
+}
+
+/// A mount point cannot go: it stays empty, and so do the directories above it.
+fn remove_directory(path: &Path) -> std::io::Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy => {
+            std::fs::read_dir(path)?.try_for_each(|entry| {
+                let entry = entry?;
+                if entry.file_type()?.is_dir() {
+                    remove_directory(&entry.path())
+                } else {
+                    std::fs::remove_file(entry.path())
+                }
+            })
+        }
+        removed => removed,
     }
 }
 

@@ -1,8 +1,8 @@
-//! The store's disk fills up, and somebody makes room.
+//! Disks of the store's own and of a node's own: they fill up, and are emptied.
 
 use serde_json::json;
 
-use super::{MAPS, call, path};
+use super::{IMAGE, MAPS, POD, call, load_image, path, start_pod};
 use crate::harness::{Fleet, Result, eventually};
 
 pub fn full_and_free_again() -> Result<()> {
@@ -19,4 +19,56 @@ pub fn full_and_free_again() -> Result<()> {
     })?;
     machine.shell(&format!("mount -o remount,size=1g {disk}"))?;
     eventually("writes go on", write).map(drop)
+}
+
+pub fn emptied_by_a_purge() -> Result<()> {
+    let fleet = Fleet::new()?;
+    let machine = fleet.machine("alpha")?;
+    let disks = ["etc/keelson", "var/lib/keelson", "var/lib/keelson/store", "var/log/keelson"];
+    let disks = disks.map(|below| path(&machine, below)).join(" ");
+    machine.shell(&format!("for disk in {disks}; do mkdir -p $disk; mount -t tmpfs -o size=1g none $disk; done"))?;
+    machine.up()?;
+    machine.keelson("down", &["--purge"])?;
+    assert_eq!(machine.shell(&format!("for disk in {disks}; do mountpoint -q $disk; find $disk ! -type d; done"))?, "");
+    machine.up().map(drop)
+}
+
+pub fn out_of_space() -> Result<()> {
+    the_greedy_pod_goes("ephemeral-storage", "dd if=/dev/zero of=big bs=1M count=48")
+}
+
+pub fn out_of_inodes() -> Result<()> {
+    the_greedy_pod_goes("inodes", "seq 700 | xargs touch")
+}
+
+fn the_greedy_pod_goes(resource: &str, filling: &str) -> Result<()> {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let fleet = Fleet::new()?;
+    let machine = fleet.machine("alpha")?;
+    let disk = path(&machine, "var/lib/keelson/nodes/node-1/agent");
+    machine.shell(&format!("mkdir -p {disk}; mount -t tmpfs -o size=64m,nr_inodes=1000 none {disk}"))?;
+    machine
+        .shell(&machine.starting("up")?.replace("nodefs.available<1%", "nodefs.available<50%,nodefs.inodesFree<50%"))?;
+    load_image(&machine)?;
+    start_pod(&machine, "node-1")?;
+    let container = json!({ "name": "main", "image": IMAGE, "command": ["sh", "-c", format!("touch /greed; cd /scratch; {filling}; sleep 1d")],
+        "volumeMounts": [{ "name": "scratch", "mountPath": "/scratch" }] });
+    let spec = json!({ "containers": [container], "volumes": [{ "name": "scratch", "emptyDir": {} }] });
+    call(&machine, "POST", PODS, Some(json!({ "metadata": { "name": "greedy" }, "spec": spec })))?;
+    eventually("the pod is evicted, and its files are gone", || {
+        let status = call(&machine, "GET", &format!("{PODS}/greedy"), None)?["status"].take();
+        let is_told = status["message"].to_string().contains(&format!("low on resource: {resource}."));
+        let left = machine.shell(&format!("find {disk}/.. -name big -o -name 700 -o -name greed"))?;
+        if status["reason"] == "Evicted" && is_told && left.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{status} {left}").into())
+        }
+    })?;
+    eventually("the node takes no more pods", || {
+        let taints = call(&machine, "GET", "/api/v1/nodes/node-1", None)?["spec"]["taints"].to_string();
+        if taints.contains("disk-pressure") { Ok(()) } else { Err(taints.into()) }
+    })?;
+    assert_eq!(call(&machine, "GET", POD, None)?["status"]["phase"], "Running");
+    Ok(())
 }
