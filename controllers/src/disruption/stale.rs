@@ -94,7 +94,6 @@ mod tests {
                     status: status.to_owned(),
                     reason: Some(reason.to_owned()),
                     last_transition_time: Some(meta::time(at(100))),
-                    ..Default::default()
                 }]),
                 ..Default::default()
             }),

@@ -80,7 +80,7 @@ mod tests {
 
     fn failed(code: i32) -> Pod {
         let terminated = ContainerStateTerminated { exit_code: code, ..Default::default() };
-        let state = ContainerState { terminated: Some(terminated), ..Default::default() };
+        let state = ContainerState { terminated: Some(terminated) };
         let disrupted = PodCondition { type_: "DisruptionTarget".into(), status: "True".into(), ..Default::default() };
         let mut pod = Pod::default();
         pod.metadata.name = Some("work-1".into());

@@ -116,7 +116,9 @@ fn deciding_time(cluster: &Cluster) -> Result<Duration> {
         0 => 10_259,
         slot => 21_003 + slot * 100,
     };
-    let page = run("curl", &["--silent", &format!("http://127.0.0.1:{port}/metrics")], None)?.stdout;
+    let authority = cluster.configuration().join("pki/ca.crt").display().to_string();
+    let page =
+        run("curl", &["--silent", "--cacert", &authority, &format!("https://127.0.0.1:{port}/metrics")], None)?.stdout;
     let sum = page.lines().find_map(|line| line.split_once("deciding_seconds_sum "));
     Ok(Duration::from_secs_f64(sum.ok_or("the scheduler tells no time of deciding")?.1.parse()?))
 }
