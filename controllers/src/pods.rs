@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::slim::{Pod, PodCondition};
+use crate::slim::{Pod, PodCondition, PodSpec};
 
 pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
@@ -76,10 +76,7 @@ pub fn most_restarts(pod: &Pod) -> (i32, i32) {
 }
 
 fn is_restartable_init(pod: &Pod, container: &str) -> bool {
-    pod.spec
-        .iter()
-        .flat_map(|spec| spec.init_containers.iter().flatten())
-        .any(|one| one.name == container && one.restart_policy.as_deref() == Some("Always"))
+    pod.spec.iter().flat_map(PodSpec::sidecars).any(|one| one.name == container)
 }
 
 pub fn node_name(pod: &Pod) -> &str {

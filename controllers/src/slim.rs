@@ -37,8 +37,11 @@ pub struct PodSpec {
 impl PodSpec {
     /// The containers that run as long as the pod: the regular ones, then sidecars.
     pub fn lasting_containers(&self) -> impl Iterator<Item = &Container> {
-        let init = self.init_containers.iter().flatten();
-        self.containers.iter().chain(init.filter(|one| one.restart_policy.as_deref() == Some("Always")))
+        self.containers.iter().chain(self.sidecars())
+    }
+
+    pub fn sidecars(&self) -> impl Iterator<Item = &Container> {
+        self.init_containers.iter().flatten().filter(|one| one.restart_policy.as_deref() == Some("Always"))
     }
 }
 
