@@ -1,7 +1,6 @@
 //! The decision for one pod: filter, score, choose. Pure, but for the dice that break ties.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::filters::{self, Plugin, Rejection};
@@ -14,7 +13,7 @@ const LOOK_AT_LEAST: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfit {
     /// The nodes that were looked at, with what they lack.
-    pub rejections: Vec<(Arc<str>, Rejection)>,
+    pub rejections: Vec<(String, Rejection)>,
     /// What the pod lacks wherever it is, so that no node was looked at.
     pub everywhere: Option<Rejection>,
     pub nodes: usize,
@@ -38,7 +37,7 @@ impl Unfit {
             return format!("0/{} nodes are available: {}.", self.nodes, rejection.reasons.join(", "));
         }
         let reasons = self.rejections.iter().flat_map(|(_, rejection)| &rejection.reasons);
-        histogram(self.nodes, reasons.map(AsRef::as_ref))
+        histogram(self.nodes, reasons.map(String::as_str))
     }
 }
 
@@ -121,7 +120,7 @@ pub fn survey<'a>(cluster: &'a ClusterState, pod: &PodInfo, start: usize) -> Res
     }
     match feasible.as_slice() {
         [] => {
-            let named = rejections.into_iter().map(|(node, rejection)| (node.name.clone(), rejection));
+            let named = rejections.into_iter().map(|(node, rejection)| (node.name().to_owned(), rejection));
             return Err(unfit(named.collect(), None));
         }
         [only] => return Ok(vec![(*only, 0)]),

@@ -12,7 +12,7 @@ use keelson_client::ObjectKey;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::decide::{Unfit, histogram};
-use crate::filters::{self, Prepared, Reasons, Rejection};
+use crate::filters::{self, Prepared, Rejection};
 
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
@@ -45,7 +45,7 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
     let mut prepared = filters::prepare(cluster, pod)
         .map_err(|_| histogram(unfit.nodes, std::iter::repeat_n(NOT_HELPFUL, unfit.nodes)))?;
     let mut candidates: Vec<Candidate> = Vec::new();
-    let mut reasons = Vec::new();
+    let mut reasons: Vec<String> = Vec::new();
     for (name, rejection) in &unfit.rejections {
         let node = cluster.node(name).filter(|_| rejection.resolvable);
         let Some(node) = node else { continue };
@@ -58,9 +58,9 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
         }
     }
     let judged = unfit.rejections.iter().filter(|(_, rejection)| rejection.resolvable).count();
-    reasons.extend((judged..unfit.nodes).map(|_| NOT_HELPFUL.into()));
+    reasons.extend((judged..unfit.nodes).map(|_| NOT_HELPFUL.to_owned()));
     let best = candidates.into_iter().min_by_key(rank);
-    best.ok_or_else(|| histogram(unfit.nodes, reasons.iter().map(AsRef::as_ref)))
+    best.ok_or_else(|| histogram(unfit.nodes, reasons.iter().map(String::as_str)))
 }
 
 /// The pod was promised a node, and pods of lower priority are leaving it.
@@ -107,11 +107,11 @@ fn victims(
     node: &NodeInfo,
     rivals: &BTreeSet<ObjectKey>,
     prepared: &mut Prepared,
-) -> Result<Candidate, Reasons> {
+) -> Result<Candidate, Vec<String>> {
     let mut lower: Vec<Arc<PodInfo>> =
         node.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
     if lower.is_empty() {
-        return Err([NO_VICTIMS.into()].into());
+        return Err(vec![NO_VICTIMS.to_owned()]);
     }
     // Room that is promised to others is not there for this pod.
     let crowded = cluster.with_nominated(node, pod).unwrap_or_else(|| node.without([]));

@@ -12,7 +12,7 @@ use super::{Domain, PodInfo, Resources, Topology};
 /// Amounts are kept as sums, so that adding and removing a pod costs the same however many there are.
 #[derive(Debug, Default)]
 pub struct NodeInfo {
-    pub name: Arc<str>,
+    name: Arc<str>,
     /// `None` while pods are known on a node that is not.
     pub node: Option<Arc<Node>>,
     pub allocatable: Resources,

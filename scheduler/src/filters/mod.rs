@@ -17,11 +17,9 @@ pub use taints::tolerates;
 pub use volume_limits::filter as attachable;
 pub use volume_restrictions::rivals;
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use keelson_client::ObjectKey;
-use smallvec::{SmallVec, smallvec};
 
 use crate::cluster::{ClusterState, NodeInfo, PodChange, PodInfo};
 
@@ -43,21 +41,18 @@ pub enum Plugin {
     Extender,
 }
 
-/// Mostly one fixed text, which takes no allocation: a pod may be rejected by thousands of nodes.
-pub type Reasons = SmallVec<[Cow<'static, str>; 1]>;
-
 /// Why a node does not do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
     pub plugin: Plugin,
-    pub reasons: Reasons,
+    pub reasons: Vec<String>,
     /// Whether removing pods from the node could change it.
     pub resolvable: bool,
 }
 
 impl Rejection {
-    pub fn new(plugin: Plugin, reason: impl Into<Cow<'static, str>>, resolvable: bool) -> Rejection {
-        Rejection { plugin, reasons: smallvec![reason.into()], resolvable }
+    pub fn new(plugin: Plugin, reason: impl Into<String>, resolvable: bool) -> Rejection {
+        Rejection { plugin, reasons: vec![reason.into()], resolvable }
     }
 }
 

@@ -87,7 +87,7 @@ impl Scheduler {
             }
         };
         if choices.is_empty() {
-            let rejected = |(node, why): (String, String)| (node.into(), Rejection::new(Plugin::Extender, why, false));
+            let rejected = |(node, why)| (node, Rejection::new(Plugin::Extender, why, false));
             let rejections = rejections.into_iter().map(rejected).collect();
             self.counts.attempt("unschedulable");
             return self.leave(pod, Unfit { nodes: self.cluster.node_count(), everywhere: None, rejections });
