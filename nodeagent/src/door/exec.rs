@@ -6,10 +6,10 @@ use async_stream::stream;
 use futures::Stream;
 use keelson_wire::node::{ExecInput, ExecOutput, exec_input, exec_output};
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 
-use crate::runtime::{Output, Session, TerminalSize};
+use crate::runtime::{Output, Resizer, Session, TerminalSize};
 
 /// When a session ends with its input, what the process still says in this time is handed over.
 const LAST_WORDS: Duration = Duration::from_secs(1);
@@ -23,10 +23,8 @@ pub fn stream(
     inputs: Streaming<ExecInput>,
 ) -> impl Stream<Item = Result<ExecOutput, Status>> + Send {
     let stdin = session.stdin.take();
-    let resizer = session.resizer();
-    let (sizes, mut wanted) = watch::channel(None);
     let (closed, closing) = oneshot::channel();
-    let input = AbortOnDrop(tokio::spawn(feed(inputs, stdin, sizes, closed)));
+    let input = AbortOnDrop(tokio::spawn(feed(inputs, stdin, session.resizer(), closed)));
     let ends_with_input = session.ends_with_input;
     let mut over = Box::pin(async move {
         if !ends_with_input || closing.await.is_err() {
@@ -34,20 +32,9 @@ pub fn stream(
         }
         tokio::time::sleep(LAST_WORDS).await;
     });
-    // Only the newest size counts: sizes that were overtaken are skipped.
-    let resizing = AbortOnDrop(tokio::spawn(async move {
-        while wanted.changed().await.is_ok() {
-            let size: Option<TerminalSize> = *wanted.borrow_and_update();
-            if let Some(size) = size
-                && let Err(error) = resizer.resize(size).await
-            {
-                tracing::debug!(%error, "cannot resize the terminal");
-            }
-        }
-    }));
     stream! {
         // Dropped with the stream: a caller that has gone types nothing more.
-        let _tasks = (input, resizing);
+        let _input = input;
         loop {
             let output = tokio::select! {
                 output = session.output.recv() => output,
@@ -70,10 +57,11 @@ pub fn stream(
     }
 }
 
+/// In the caller's order: what is typed after a resize meets the new size.
 async fn feed(
     mut inputs: Streaming<ExecInput>,
     mut stdin: Option<Stdin>,
-    sizes: watch::Sender<Option<TerminalSize>>,
+    resizer: Resizer,
     closed: oneshot::Sender<()>,
 ) {
     let mut closed = Some(closed);
@@ -92,7 +80,10 @@ async fn feed(
             }
             Some(exec_input::Input::Resize(size)) => {
                 let edge = |length: u32| u16::try_from(length).unwrap_or(u16::MAX);
-                sizes.send_replace(Some(TerminalSize { width: edge(size.width), height: edge(size.height) }));
+                let size = TerminalSize { width: edge(size.width), height: edge(size.height) };
+                if let Err(error) = resizer.resize(size).await {
+                    tracing::debug!(%error, "cannot resize the terminal");
+                }
             }
             Some(exec_input::Input::StdinClosed(true)) => {
                 stdin = None;

@@ -242,7 +242,9 @@ fn streams(world: &World, kubectl: &Kubectl) -> Result<()> {
     refuses("exec two --container=web -- nope", "executable file not found in $PATH")?;
     refuses("exec nope -- ls", "Error from server (NotFound): pods \"nope\" not found")?;
     assert_eq!(kubectl.feed("exec --stdin two --container=web -- cat", "piped")?, "piped");
-    let typed = kubectl.on_a_terminal("exec --stdin --tty two --container=shell -- sh", "stty size\nexit 5\n")?;
+    // kubectl sends the size and what is typed side by side, so either may come first.
+    let script = "until stty size 2>&- | grep '^[1-9]'; do sleep 0.1; done; exit 5\n";
+    let typed = kubectl.on_a_terminal("exec --stdin --tty two --container=shell -- sh", script)?;
     assert!(typed.stdout.contains("33 77") && typed.code == 5, "{typed:?}");
     let typed = kubectl.attempt("attach --stdin two --container=shell", Some("echo sum $((20+3))\nexit\n"))?;
     assert!(typed.stdout.contains("sum 23"), "{typed:?}");

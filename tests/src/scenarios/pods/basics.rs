@@ -153,6 +153,12 @@ fn over_websockets(world: &World) -> Result<()> {
     let typed = format!("{pod}/exec?stdin=1&stdout=1&command=head&command=-n1");
     let heard = answers(&typed, "v4.channel.k8s.io", &[Message::text("\0heard\n")])?;
     assert_eq!(heard[0], Message::binary(&b"\x01heard\n"[..]));
+    // What is typed overtakes no resize.
+    let terminal = format!("{pod}/exec?stdin=1&stdout=1&tty=1&command=sh&command=-c&command=read+line%3Bstty+size");
+    let resize = |height| Message::text(format!("\x04{}", json!({ "Width": 77, "Height": height })));
+    let words: Vec<Message> = (1..=33).map(resize).chain([Message::text("\0\n")]).collect();
+    let shown = answers(&terminal, "channel.k8s.io", &words)?;
+    assert!(shown.iter().any(|message| message.to_text().is_ok_and(|text| text.contains("33 77"))), "{shown:?}");
     let forwarded = said(&format!("{pod}/portforward?ports=9000"), "v5.channel.k8s.io,v4.channel.k8s.io")?;
     let expected = [&b"\0\x28\x23"[..], b"\x01\x28\x23", b"\0served\n"];
     assert_eq!(forwarded, expected.map(Message::binary));
