@@ -2,6 +2,7 @@
 
 mod api;
 mod background;
+mod brittle;
 mod catching;
 mod cluster;
 mod collector;
@@ -20,6 +21,7 @@ mod websocket;
 
 pub use api::Api;
 pub use background::Background;
+pub use brittle::Brittle;
 pub use catching::catching;
 pub use cluster::{Cluster, Network, Shape};
 pub use collector::Collector;

@@ -32,7 +32,7 @@ pub fn up(world: &mut World) -> Result<()> {
 /// the nodes are told of; and a machine whose disk is rather full is no reason to keep pods away,
 /// or to remove images that a test has brought.
 pub fn test_flags() -> Vec<String> {
-    let registries: Vec<_> = (0..64).map(|slot| format!("172.29.{slot}.1:5000")).collect();
+    let registries: Vec<_> = (0..64).map(|slot| format!("172.29.{slot}.1:5000,172.29.{slot}.1:5001")).collect();
     vec![
         format!("nodeagent=--insecure-registry={}", registries.join(",")),
         "nodeagent=--eviction-hard=memory.available<100Mi,nodefs.available<1%".to_owned(),

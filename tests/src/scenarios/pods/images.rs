@@ -1,12 +1,13 @@
-//! Images by digest, and what each pull policy does.
+//! Images by digest, what each pull policy does, and a pull whose connections break.
 
 use serde_json::json;
 
 use super::{create, event, phase, shows};
-use crate::harness::{Result, Scenario, busybox, digest};
+use crate::harness::{Brittle, REGISTRY_PASSWORD, REGISTRY_USER, Result, Scenario, busybox, digest, nginx};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("pods-images-and-pull-policies", images)];
+pub const SCENARIOS: [Scenario<World>; 2] =
+    [Scenario::beside("pods-pull-resumes", resumed), Scenario::beside("pods-images-and-pull-policies", images)];
 
 fn images(world: &World) -> Result<()> {
     let kubectl = world.namespace("images")?;
@@ -32,4 +33,20 @@ fn images(world: &World) -> Result<()> {
     shows(&kubectl, "never", "/status/containerStatuses/0/state/waiting/reason", &json!("ErrImageNeverPull"))?;
     event(&kubectl, "never", "ErrImageNeverPull", "is not present with pull policy of Never")?;
     kubectl.run("delete pods --all").map(drop)
+}
+
+/// No connection lasts for the whole layer, so a pull that began anew would never end.
+fn resumed(world: &World) -> Result<()> {
+    let (kubectl, registry) = (world.namespace("resumed")?, world.registry()?);
+    let image = nginx("no node has this layer")?;
+    registry.push(&image, "resumed", "1")?;
+    let address = format!("{}:5001", world.cluster.gateway()?);
+    let _way = Brittle::start(&address, registry.address(), image.layer.len() as u64 / 3)?;
+    let login =
+        ["--docker-server", &address, "--docker-username", REGISTRY_USER, "--docker-password", REGISTRY_PASSWORD];
+    kubectl.run_words(&[&["create", "secret", "docker-registry", "brittle"][..], &login].concat())?;
+    let container = json!({ "name": "main", "image": format!("{address}/resumed:1") });
+    create(&kubectl, "web", json!({ "imagePullSecrets": [{ "name": "brittle" }], "containers": [container] }))?;
+    phase(&kubectl, "web", "Running")?;
+    kubectl.run("delete pod web --now").map(drop)
 }
