@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use keelson_client::ObjectKey;
 
-use crate::cluster::{ClusterState, NodeInfo, PodChange, PodInfo};
+use crate::cluster::{ClusterState, PodChange, PodInfo};
 use crate::filters::{self, Plugin};
 
 /// What changed since waiting pods were last looked at.
@@ -42,17 +42,10 @@ impl Changes {
             return true;
         }
         let mut nodes = self.nodes.iter().filter_map(|name| cluster.node(name));
-        if by_nodes && nodes.any(|node| has_room(cluster, pod, node)) {
+        if by_nodes && nodes.any(|node| filters::has_room(pod, node)) {
             return true;
         }
         by_others.any(|plugin| self.pods.iter().any(|change| filters::may_turn(plugin, cluster, pod, change)))
-    }
-}
-
-fn has_room(cluster: &ClusterState, pod: &PodInfo, node: &NodeInfo) -> bool {
-    match cluster.with_nominated(node, pod) {
-        Some(crowded) => filters::local(pod, &crowded).is_ok(),
-        None => filters::local(pod, node).is_ok(),
     }
 }
 

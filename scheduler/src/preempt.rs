@@ -3,6 +3,7 @@
 //! Pure: it names a node and the victims, or says why there are none. Disruption budgets are broken only where no node can do
 //! without that.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use jiff::Timestamp;
 use keelson_client::ObjectKey;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
-use crate::decide::{Unfit, histogram};
-use crate::filters::{self, Prepared, Rejection};
+use crate::decide::{Reasons, Refusals, Unfit};
+use crate::filters::{self, Prepared, Refusal, Trial, Verdict};
 
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
@@ -25,12 +26,18 @@ pub struct Candidate {
     pub node: String,
     /// The most important first.
     pub victims: Vec<Arc<PodInfo>>,
-    /// Those of them whose disruption budgets do not allow it.
-    pub violations: usize,
 }
+
+/// Upstream's preferences, the lowest first: the fewest budgets broken, the least important worst victim, the least important victims together,
+/// the fewest, and those that started last.
+type Rank = (usize, i32, i64, usize, Reverse<Timestamp>);
 
 /// The best candidate, or the reason why there is none in upstream's words.
 pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<Candidate, String> {
+    make_room(cluster, pod, &Refusals::of(cluster, unfit.rejections.iter().cloned()))
+}
+
+pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Candidate, String> {
     if !pod.profile().preempts {
         return Err("not enabled for this pod's profile.".to_owned());
     }
@@ -40,27 +47,32 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
     if waits_for_victims(cluster, pod) {
         return Err("not eligible due to a terminating pod on the nominated node.".to_owned());
     }
-    let rivals = filters::rivals(cluster, pod);
-    let enough = (unfit.nodes / 10).max(LOOK_AT_LEAST);
-    let mut prepared = filters::prepare(cluster, pod)
-        .map_err(|_| histogram(unfit.nodes, std::iter::repeat_n(NOT_HELPFUL, unfit.nodes)))?;
-    let mut candidates: Vec<Candidate> = Vec::new();
-    let mut reasons: Vec<String> = Vec::new();
-    for (name, rejection) in &unfit.rejections {
-        let node = cluster.node(name).filter(|_| rejection.resolvable);
-        let Some(node) = node else { continue };
-        match victims(cluster, pod, node, &rivals, &mut prepared) {
-            Ok(candidate) => candidates.push(candidate),
-            Err(why) => reasons.extend(why),
+    let nodes = cluster.node_count();
+    let enough = (nodes / 10).max(LOOK_AT_LEAST);
+    let (rivals, prepared) = (filters::rivals(cluster, pod), filters::prepare(cluster, pod));
+    let mut search = Search { cluster, pod, rivals, prepared, victims: Vec::new() };
+    let (mut best, mut found): (Option<(Rank, Candidate)>, usize) = (None, 0);
+    let mut reasons = Reasons::default();
+    for node in refusals.resolvable() {
+        match search.on(node) {
+            Ok(None) => reasons.add(NO_VICTIMS, 1),
+            Err(refusal) => refusal.reasons.iter().for_each(|reason| reasons.add(reason, 1)),
+            Ok(Some(rank)) => {
+                found += 1;
+                if best.as_ref().is_none_or(|(best, _)| rank < *best) {
+                    let victims = search.victims.iter().copied().cloned().collect();
+                    best = Some((rank, Candidate { node: node.name().to_owned(), victims }));
+                }
+            }
         }
-        if candidates.len() >= enough && candidates.iter().any(|candidate| candidate.violations == 0) {
+        if found >= enough && matches!(best, Some(((0, ..), _))) {
             break;
         }
     }
-    let judged = unfit.rejections.iter().filter(|(_, rejection)| rejection.resolvable).count();
-    reasons.extend((judged..unfit.nodes).map(|_| NOT_HELPFUL.to_owned()));
-    let best = candidates.into_iter().min_by_key(rank);
-    best.ok_or_else(|| histogram(unfit.nodes, reasons.iter().map(String::as_str)))
+    best.map(|(_, candidate)| candidate).ok_or_else(|| {
+        reasons.add(NOT_HELPFUL, nodes.saturating_sub(refusals.resolvable().count()));
+        reasons.histogram(nodes)
+    })
 }
 
 /// The pod was promised a node, and pods of lower priority are leaving it.
@@ -73,88 +85,80 @@ fn started(pod: &PodInfo) -> Timestamp {
     pod.pod.status.start_time.as_ref().map_or(Timestamp::MAX, |time| time.0)
 }
 
-/// A node as it would be without some of its pods.
-struct Trial<'a> {
+/// The most important ones, and of equals those that run longest, come first.
+fn by_importance(pods: &mut [&Arc<PodInfo>]) {
+    pods.sort_by(|one, other| other.priority.cmp(&one.priority).then_with(|| started(one).cmp(&started(other))));
+}
+
+/// The search for one pod's victims, node after node.
+struct Search<'a> {
     cluster: &'a ClusterState,
     pod: &'a PodInfo,
-    node: NodeInfo,
-    prepared: &'a mut Prepared,
+    /// They must leave in any case.
+    rivals: BTreeSet<ObjectKey>,
+    /// As it was, after each node.
+    prepared: Prepared,
+    /// Of the last node.
+    victims: Vec<&'a Arc<PodInfo>>,
 }
 
-impl Trial<'_> {
-    fn take(&mut self, other: &PodInfo) {
-        self.prepared.shift(self.cluster, other, &self.node, -1);
-        self.node.remove_pod(&other.key);
-    }
-
-    fn put_back(&mut self, other: &Arc<PodInfo>) {
-        self.node.add_pod(other.clone());
-        self.prepared.shift(self.cluster, other, &self.node, 1);
-    }
-
-    fn judge(&self) -> Result<(), Rejection> {
-        filters::local(self.pod, &self.node)?;
-        filters::attachable(&self.cluster.storage, self.pod, &self.node)?;
-        filters::company(self.prepared, self.pod, &self.node)
-    }
-}
-
-/// The fewest pods that must leave the node, or what the node lacks even without any pod of lower priority. Rivals must
-/// leave in any case. `prepared` is as it was in the end.
-fn victims(
-    cluster: &ClusterState,
-    pod: &PodInfo,
-    node: &NodeInfo,
-    rivals: &BTreeSet<ObjectKey>,
-    prepared: &mut Prepared,
-) -> Result<Candidate, Vec<String>> {
-    let mut lower: Vec<Arc<PodInfo>> =
-        node.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
-    if lower.is_empty() {
-        return Err(vec![NO_VICTIMS.to_owned()]);
-    }
-    // Room that is promised to others is not there for this pod.
-    let crowded = cluster.with_nominated(node, pod).unwrap_or_else(|| node.without([]));
-    let mut trial = Trial { cluster, pod, node: crowded, prepared };
-    lower.iter().for_each(|other| trial.take(other));
-    let has_left = |key: &ObjectKey| lower.iter().any(|other| other.key == *key);
-    let emptied = trial.judge().and_then(|()| filters::claims(cluster, pod, node, has_left));
-    if let Err(rejection) = emptied {
-        lower.iter().for_each(|other| trial.put_back(other));
-        return Err(rejection.reasons);
-    }
-    // The most important ones, and of equals those that run longest, are let stay first; before them those whose budgets
-    // do not allow that they go.
-    lower.sort_by_key(|other| (Reverse(other.priority), started(other)));
-    let (protected, free) = cluster.by_budget(lower);
-    let mut victims = Vec::new();
-    let mut violations = 0;
-    let all = protected.into_iter().map(|other| (other, true)).chain(free.into_iter().map(|other| (other, false)));
-    for (other, is_protected) in all {
-        if !rivals.contains(&other.key) {
-            trial.put_back(&other);
-            if trial.judge().is_ok() {
-                continue;
-            }
-            trial.take(&other);
+impl<'a> Search<'a> {
+    /// Finds the fewest pods that must leave the node. None: it has no pod of lower priority. An error: what it lacks even without
+    /// any of them.
+    fn on(&mut self, node: &'a NodeInfo) -> Result<Option<Rank>, Refusal> {
+        let (cluster, pod) = (self.cluster, self.pod);
+        let mut lower: Vec<&Arc<PodInfo>> = node.pods.values().filter(|other| other.priority < pod.priority).collect();
+        if lower.is_empty() {
+            return Ok(None);
         }
-        violations += usize::from(is_protected);
-        victims.push(other);
+        let mut trial = Trial::new(pod, node);
+        for other in &lower {
+            trial.remove(other);
+            self.prepared.shift(cluster, other, node, -1);
+        }
+        let has_left = |key: &ObjectKey| lower.iter().any(|other| other.key == *key);
+        let claims = |()| filters::claims(cluster, pod, node, has_left).map_err(Cow::Owned);
+        if let Err(refusal) = self.judge(&trial, node).and_then(claims) {
+            lower.iter().for_each(|other| self.prepared.shift(cluster, other, node, 1));
+            return Err(refusal);
+        }
+        // In this order they are let stay.
+        by_importance(&mut lower);
+        let protected = cluster.protected_first(&mut lower);
+        self.victims.clear();
+        let mut violations = 0;
+        for (place, other) in lower.into_iter().enumerate() {
+            if !self.rivals.contains(&other.key) {
+                trial.add(other);
+                self.prepared.shift(cluster, other, node, 1);
+                if self.judge(&trial, node).is_ok() {
+                    continue;
+                }
+                trial.remove(other);
+                self.prepared.shift(cluster, other, node, -1);
+            }
+            violations += usize::from(place < protected);
+            self.victims.push(other);
+        }
+        self.victims.iter().for_each(|victim| self.prepared.shift(cluster, victim, node, 1));
+        by_importance(&mut self.victims);
+        Ok(Some(rank(violations, &self.victims)))
     }
-    victims.iter().for_each(|victim| trial.put_back(victim));
-    victims.sort_by_key(|victim| (Reverse(victim.priority), started(victim)));
-    Ok(Candidate { node: node.name().to_owned(), victims, violations })
+
+    fn judge(&self, trial: &Trial<'_>, node: &NodeInfo) -> Verdict {
+        trial.has_room()?;
+        trial.can_attach(&self.cluster.storage)?;
+        filters::company(&self.prepared, self.pod, node)
+    }
 }
 
-/// Upstream's preferences, the lowest first: the fewest budgets broken, the least important worst victim, the least important victims together,
-/// the fewest, and those that started last.
-fn rank(candidate: &Candidate) -> (usize, i32, i64, usize, Reverse<Timestamp>) {
-    let worst = candidate.victims.iter().map(|victim| victim.priority).max().unwrap_or(i32::MIN);
+/// The victims come by their importance.
+fn rank(violations: usize, victims: &[&Arc<PodInfo>]) -> Rank {
+    let (worst, earliest) =
+        victims.first().map_or((i32::MIN, Timestamp::MAX), |worst| (worst.priority, started(worst)));
     // Shifted to be positive, so that more victims never weigh less.
-    let sum = candidate.victims.iter().map(|victim| i64::from(victim.priority) + i64::from(i32::MAX) + 1).sum();
-    let of_worst = candidate.victims.iter().filter(|victim| victim.priority == worst);
-    let earliest = of_worst.map(|victim| started(victim)).min().unwrap_or(Timestamp::MAX);
-    (candidate.violations, worst, sum, candidate.victims.len(), Reverse(earliest))
+    let sum = victims.iter().map(|victim| i64::from(victim.priority) + i64::from(i32::MAX) + 1).sum();
+    (violations, worst, sum, victims.len(), Reverse(earliest))
 }
 
 #[cfg(test)]
@@ -197,6 +201,24 @@ mod tests {
         place(&mut cluster, &prioritized("b1", 2, "4"), "b");
         cluster.nominate(prioritized("first", 10, "3"), "a");
         assert_eq!(outcome(&cluster, &prioritized("second", 10, "3")).expect("victims").0, "b");
+    }
+
+    #[test]
+    fn a_host_port_is_freed_and_then_kept() {
+        let listening = |name: &str, priority: i32| {
+            let containers = json!([{"name": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}]);
+            pod(name, json!({"priority": priority, "containers": containers}))
+        };
+        let mut cluster = cluster(&["a"]);
+        place(&mut cluster, &listening("web", 2), "a");
+        place(&mut cluster, &prioritized("idle", 1, "1"), "a");
+        assert_eq!(outcome(&cluster, &listening("first", 5)), Ok(("a".to_owned(), vec!["web".to_owned()])));
+        cluster.nominate(listening("first", 5), "a");
+        cluster.remove_pod(&ObjectKey::new("default", "web"));
+        assert_eq!(
+            outcome(&cluster, &listening("second", 5)).unwrap_err(),
+            "0/1 nodes are available: 1 node(s) didn't have free ports for the requested pod ports."
+        );
     }
 
     #[test]

@@ -33,11 +33,14 @@ impl Budget {
 }
 
 impl ClusterState {
-    /// Parts pods that would go, in this order, into those whose budgets that breaks and those whose it does not.
-    pub fn by_budget(&self, pods: Vec<Arc<PodInfo>>) -> (Vec<Arc<PodInfo>>, Vec<Arc<PodInfo>>) {
+    /// Of pods that would go in this order, brings those to the front whose budgets that breaks, and counts them.
+    pub(crate) fn protected_first(&self, pods: &mut Vec<&Arc<PodInfo>>) -> usize {
+        if self.budgets.is_empty() {
+            return 0;
+        }
         let mut left: Vec<(&ObjectKey, &Budget, i32)> =
             self.budgets.iter().map(|(key, budget)| (key, budget, budget.allowed)).collect();
-        pods.into_iter().partition(|pod| {
+        let (protected, free): (Vec<_>, Vec<_>) = pods.drain(..).partition(|pod| {
             let mut is_broken = false;
             for (key, budget, left) in &mut left {
                 let is_meant = key.namespace == pod.key.namespace
@@ -49,6 +52,8 @@ impl ClusterState {
                 }
             }
             is_broken
-        })
+        });
+        pods.extend(protected.iter().chain(&free));
+        protected.len()
     }
 }

@@ -28,6 +28,8 @@ pub struct NodeInfo {
     is_unschedulable: bool,
     /// Its labels.
     pub(super) domains: Vec<(Topology, Domain)>,
+    /// Pods for which room is being made here.
+    pub(super) nominees: Vec<Arc<PodInfo>>,
 }
 
 impl NodeInfo {
@@ -76,6 +78,16 @@ impl NodeInfo {
         self.is_unschedulable
     }
 
+    /// The pods that are not here yet, and whose room is kept from `pod`.
+    pub(crate) fn nominated_before(&self, pod: &PodInfo) -> impl Iterator<Item = &Arc<PodInfo>> {
+        self.nominees.iter().filter(|other| other.priority >= pod.priority && other.key != pod.key)
+    }
+
+    /// Nothing speaks of this node any more.
+    pub(super) fn is_void(&self) -> bool {
+        self.node.is_none() && self.pods.is_empty() && self.nominees.is_empty()
+    }
+
     /// Gives back what the pod was here before.
     pub fn add_pod(&mut self, pod: Arc<PodInfo>) -> Option<Arc<PodInfo>> {
         self.requested.add(&pod.requests);
@@ -111,6 +123,7 @@ impl NodeInfo {
             is_tainted: self.is_tainted,
             is_unschedulable: self.is_unschedulable,
             domains: self.domains.clone(),
+            nominees: Vec::new(),
             anti_affine_pods: self.anti_affine_pods,
         };
         for key in pods {

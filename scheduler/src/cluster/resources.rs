@@ -57,7 +57,7 @@ impl Resources {
         self.combine(other, i64::max);
     }
 
-    fn combine(&mut self, other: &Resources, with: fn(i64, i64) -> i64) {
+    fn combine(&mut self, other: &Resources, with: impl Fn(i64, i64) -> i64) {
         self.milli_cpu = with(self.milli_cpu, other.milli_cpu);
         self.memory = with(self.memory, other.memory);
         self.ephemeral_storage = with(self.ephemeral_storage, other.ephemeral_storage);

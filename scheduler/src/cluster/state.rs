@@ -22,7 +22,7 @@ pub enum NodeChange {
 /// Where a pod is counted.
 struct Place {
     node: String,
-    uid: String,
+    pod: Arc<PodInfo>,
     assumed: bool,
 }
 
@@ -39,8 +39,6 @@ pub struct ClusterState {
     names: Vec<String>,
     /// Pods for which room is being made on a node.
     nominated: HashMap<ObjectKey, String>,
-    /// The same by node.
-    nominees: HashMap<String, Vec<Arc<PodInfo>>>,
     pub storage: Storage,
     pub(super) budgets: BTreeMap<ObjectKey, Budget>,
     /// The pods on nodes that use a claim.
@@ -54,7 +52,7 @@ impl ClusterState {
     pub fn nominate(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.end_nomination(&pod.key);
         self.nominated.insert(pod.key.clone(), node.to_owned());
-        self.nominees.entry(node.to_owned()).or_default().push(pod);
+        self.nodes.entry(node.to_owned()).or_default().nominees.push(pod);
     }
 
     /// The node on which room is made for the pod. Its status says so only later, but also to the next leader.
@@ -71,16 +69,17 @@ impl ClusterState {
 
     /// The less important pods for which room was to be kept on the node, too: who preempts there takes it from them.
     pub fn outdone(&self, node: &str, by: &PodInfo) -> Vec<Arc<PodInfo>> {
-        self.nominees.get(node).into_iter().flatten().filter(|pod| pod.priority < by.priority).cloned().collect()
+        let nominees = self.nodes.get(node).into_iter().flat_map(|node| &node.nominees);
+        nominees.filter(|pod| pod.priority < by.priority).cloned().collect()
     }
 
     /// Gives the node back on which room is no longer kept.
     pub fn end_nomination(&mut self, key: &ObjectKey) -> Option<String> {
         let node = self.nominated.remove(key)?;
-        let nominees = self.nominees.get_mut(&node)?;
-        nominees.retain(|pod| pod.key != *key);
-        if nominees.is_empty() {
-            self.nominees.remove(&node);
+        let info = self.nodes.get_mut(&node)?;
+        info.nominees.retain(|pod| pod.key != *key);
+        if info.is_void() {
+            self.nodes.remove(&node);
         }
         Some(node)
     }
@@ -108,14 +107,7 @@ impl ClusterState {
 
     /// The node with the pods that are nominated to it and go before `pod`; `None` if there are none.
     pub fn with_nominated(&self, node: &NodeInfo, pod: &PodInfo) -> Option<NodeInfo> {
-        if self.nominated.is_empty() {
-            return None;
-        }
-        let mut before = self
-            .nominees
-            .get(node.name())?
-            .iter()
-            .filter(|other| other.priority >= pod.priority && other.key != pod.key);
+        let mut before = self.nodes.get(node.name())?.nominated_before(pod);
         let first = before.next()?;
         let mut copy = node.without([]);
         for other in std::iter::once(first).chain(before) {
@@ -220,7 +212,7 @@ impl ClusterState {
         for image in std::mem::take(&mut info.images).keys() {
             decrement(&mut self.image_nodes, image);
         }
-        if info.pods.is_empty() {
+        if info.is_void() {
             self.nodes.remove(name);
         }
     }
@@ -230,19 +222,21 @@ impl ClusterState {
     pub fn set_pod(&mut self, pod: Arc<PodInfo>) -> Option<String> {
         let node = pod.node_name()?.to_owned();
         let freed = match self.places.get(&pod.key) {
-            Some(place) if place.node != node || place.uid != pod.uid() => self.remove_pod(&pod.key.clone()),
+            Some(place) if place.node != node || place.pod.uid() != pod.uid() => self.remove_pod(&pod.key.clone()),
             _ => None,
         };
-        let place = Place { node: node.clone(), uid: pod.uid().to_owned(), assumed: false };
+        let place = Place { node: node.clone(), pod: pod.clone(), assumed: false };
         self.places.insert(pod.key.clone(), place);
+        // Somebody else may have bound it.
+        let promised = self.end_nomination(&pod.key);
         let before = self.count(pod.clone(), &node);
         let was_resized = before.is_some_and(|before| before.requests != pod.requests);
-        freed.or_else(|| was_resized.then_some(node))
+        freed.or(promised).or_else(|| was_resized.then_some(node))
     }
 
     /// Counts a pod on the node that it was just given. Gives the node back on which room is no longer kept for it.
     pub fn assume(&mut self, pod: Arc<PodInfo>, node: &str) -> Option<String> {
-        let place = Place { node: node.to_owned(), uid: pod.uid().to_owned(), assumed: true };
+        let place = Place { node: node.to_owned(), pod: pod.clone(), assumed: true };
         let promised = self.end_nomination(&pod.key);
         self.places.insert(pod.key.clone(), place);
         self.count(pod, node);
@@ -251,7 +245,7 @@ impl ClusterState {
 
     /// Whether the pod (with this uid) was given a node and is not seen bound yet.
     pub fn is_assumed(&self, key: &ObjectKey, uid: &str) -> bool {
-        self.places.get(key).is_some_and(|place| place.assumed && place.uid == uid)
+        self.places.get(key).is_some_and(|place| place.assumed && place.pod.uid() == uid)
     }
 
     /// The binding did not come about.
@@ -261,7 +255,7 @@ impl ClusterState {
 
     /// Forgets an earlier pod of the same name; the node that it was counted on.
     pub fn remove_predecessor(&mut self, key: &ObjectKey, uid: &str) -> Option<String> {
-        let is_other = self.places.get(key).is_some_and(|place| place.uid != uid);
+        let is_other = self.places.get(key).is_some_and(|place| place.pod.uid() != uid);
         if is_other { self.remove_pod(key) } else { None }
     }
 
@@ -281,7 +275,7 @@ impl ClusterState {
                 }
             }
             self.pod_changes.extend(PodChange::between(pod, None));
-            if info.pods.is_empty() && info.node.is_none() {
+            if info.is_void() {
                 self.nodes.remove(&place.node);
             }
         }

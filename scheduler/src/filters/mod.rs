@@ -6,66 +6,45 @@ mod node_name;
 mod node_ports;
 mod node_unschedulable;
 mod pod_affinity;
+mod rejection;
 mod taints;
 mod topology_spread;
+mod trial;
 mod volume_limits;
 mod volume_restrictions;
 pub mod volumes;
 
 pub use node_affinity::matches_term;
+pub use rejection::{Plugin, Rejection};
+pub(crate) use rejection::{Refusal, Verdict};
 pub use taints::tolerates;
+pub(crate) use trial::Trial;
 pub use volume_limits::filter as attachable;
 pub use volume_restrictions::rivals;
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use keelson_client::ObjectKey;
 
 use crate::cluster::{ClusterState, NodeInfo, PodChange, PodInfo};
-
-/// The plugins, in the order in which they filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Plugin {
-    NodeUnschedulable,
-    NodeName,
-    TaintToleration,
-    NodeAffinity,
-    NodePorts,
-    NodeResourcesFit,
-    VolumeRestrictions,
-    NodeVolumeLimits,
-    VolumeBinding,
-    PodTopologySpread,
-    InterPodAffinity,
-    /// A server beside the scheduler.
-    Extender,
-}
-
-/// Why a node does not do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rejection {
-    pub plugin: Plugin,
-    pub reasons: Vec<String>,
-    /// Whether removing pods from the node could change it.
-    pub resolvable: bool,
-}
-
-impl Rejection {
-    pub fn new(plugin: Plugin, reason: impl Into<String>, resolvable: bool) -> Rejection {
-        Rejection { plugin, reasons: vec![reason.into()], resolvable }
-    }
-}
+use rejection::refuse;
 
 /// What is computed once for a pod before nodes are looked at.
 pub struct Prepared {
     local: Vec<Local>,
     rivals: BTreeSet<ObjectKey>,
-    volumes: volumes::Prepared,
+    volumes: Result<volumes::Prepared, Rejection>,
     spread: topology_spread::Prepared,
     affinity: pod_affinity::Prepared,
 }
 
 impl Prepared {
+    /// What the pod lacks wherever it is.
+    pub fn obstacle(&self) -> Option<&Rejection> {
+        self.volumes.as_ref().err()
+    }
+
     /// Counts a pod of the node by so many more, where other pods are counted.
     pub fn shift(&mut self, cluster: &ClusterState, other: &PodInfo, node: &NodeInfo, by: i64) {
         self.spread.shift(cluster, other, node, by);
@@ -74,7 +53,7 @@ impl Prepared {
 }
 
 /// The filters that count other pods.
-pub fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+pub(crate) fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Verdict {
     let is_used = |plugin| pod.profile().uses(plugin);
     if !pod.spread.is_empty() && is_used(Plugin::PodTopologySpread) {
         topology_spread::filter(&prepared.spread, node)?;
@@ -85,36 +64,45 @@ pub fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<()
     Ok(())
 }
 
-/// Looks at the whole cluster, if the pod or a pod in it asks for that. An error: no node can do.
-pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Result<Prepared, Rejection> {
-    Ok(Prepared {
+/// Looks at the whole cluster, if the pod or a pod in it asks for that.
+pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Prepared {
+    Prepared {
         local: local_filters(pod).collect(),
         rivals: rivals(cluster, pod),
-        volumes: volumes::prepare(cluster, pod)?,
+        volumes: volumes::prepare(cluster, pod),
         spread: topology_spread::prepare(cluster, pod),
         affinity: pod_affinity::prepare(cluster, pod),
-    })
+    }
 }
 
-/// The first plugin that rejects the node.
-pub fn filter(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    for filter in &prepared.local {
-        filter(pod, node)?;
+/// The first plugin that rejects the node, leaving volumes and nominated pods aside.
+pub fn filter(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    local(pod, node)?;
+    company(prepared, pod, node).map_err(Cow::into_owned)
+}
+
+/// The first of all plugins that rejects the node.
+pub(crate) fn judge(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Verdict {
+    among_nominated(prepared.local.iter().copied(), pod, node)?;
+    if !pod.claims.is_empty() {
+        storage(cluster, prepared, pod, node).map_err(Cow::Owned)?;
     }
-    if pod.claims.is_empty() {
-        return company(prepared, pod, node);
-    }
+    company(prepared, pod, node)
+}
+
+fn storage(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    let claims = prepared.volumes.as_ref().map_err(Rejection::clone)?;
     if pod.profile().uses(Plugin::VolumeRestrictions) {
         volume_restrictions::filter(&prepared.rivals)?;
     }
     attachable(&cluster.storage, pod, node)?;
     if pod.profile().uses(Plugin::VolumeBinding) {
-        volumes::filter(&prepared.volumes, cluster, node)?;
+        volumes::filter(claims, cluster, node)?;
     }
-    company(prepared, pod, node)
+    Ok(())
 }
 
-type Local = fn(&PodInfo, &NodeInfo) -> Result<(), Rejection>;
+type Local = fn(&PodInfo, &NodeInfo) -> Verdict;
 type Concerns = fn(&PodInfo) -> bool;
 
 /// The filters that look at the node alone, each with the pods that it may reject.
@@ -136,7 +124,20 @@ fn local_filters(pod: &PodInfo) -> impl Iterator<Item = Local> {
 
 /// The first of the filters that look at the node alone to reject it.
 pub fn local(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    local_filters(pod).try_for_each(|filter| filter(pod, node))
+    local_filters(pod).try_for_each(|filter| filter(pod, node)).map_err(Cow::into_owned)
+}
+
+/// Whether these filters let the pod pass, also beside the pods for which room is kept on the node.
+pub(crate) fn has_room(pod: &PodInfo, node: &NodeInfo) -> bool {
+    among_nominated(local_filters(pod), pod, node).is_ok()
+}
+
+fn among_nominated(mut filters: impl Iterator<Item = Local>, pod: &PodInfo, node: &NodeInfo) -> Verdict {
+    match filters.try_for_each(|filter| filter(pod, node)) {
+        verdict if node.nominated_before(pod).next().is_none() => verdict,
+        Err(refusal) if refusal.plugin < Plugin::NodePorts => Err(refusal),
+        _ => Trial::new(pod, node).has_room(),
+    }
 }
 
 /// The filters that look at the pod's claims, as if these pods had left.
@@ -146,6 +147,9 @@ pub fn claims(
     node: &NodeInfo,
     has_left: impl Fn(&ObjectKey) -> bool,
 ) -> Result<(), Rejection> {
+    if pod.claims.is_empty() {
+        return Ok(());
+    }
     let rivals = rivals(cluster, pod).into_iter().filter(|rival| !has_left(rival)).collect();
     volume_restrictions::filter(&rivals)?;
     volumes::filter(&volumes::prepare(cluster, pod)?, cluster, node)

@@ -3,13 +3,13 @@
 use k8s_openapi::api::core::v1::NodeSelectorTerm;
 use keelson_client::placement;
 
-use super::{Plugin, Rejection};
+use super::{Plugin, Verdict, refuse};
 use crate::cluster::{NodeInfo, PodInfo};
 
-pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     match node.is_selected(&pod.node_selector, pod.node_affinity()) {
         true => Ok(()),
-        false => Err(Rejection::new(Plugin::NodeAffinity, "node(s) didn't match Pod's node affinity/selector", false)),
+        false => refuse!(Plugin::NodeAffinity, "node(s) didn't match Pod's node affinity/selector", false),
     }
 }
 

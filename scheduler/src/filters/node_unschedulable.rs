@@ -2,10 +2,10 @@
 
 use k8s_openapi::api::core::v1::Taint;
 
-use super::{Plugin, Rejection, tolerates};
+use super::{Plugin, Verdict, refuse, tolerates};
 use crate::cluster::{NodeInfo, PodInfo};
 
-pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     if !node.is_unschedulable() {
         return Ok(());
     }
@@ -17,5 +17,5 @@ pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     if tolerates(pod.spec().tolerations.as_deref().unwrap_or_default(), &cordon) {
         return Ok(());
     }
-    Err(Rejection::new(Plugin::NodeUnschedulable, "node(s) were unschedulable", false))
+    refuse!(Plugin::NodeUnschedulable, "node(s) were unschedulable", false)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Plugin, Rejection};
+use super::{Plugin, Verdict, refuse};
 use crate::cluster::{AffinityTerm, ClusterState, NodeInfo, PodChange, PodInfo, Subject, Tally};
 
 pub(super) struct Prepared {
@@ -53,19 +53,19 @@ pub(super) fn may_turn(cluster: &ClusterState, pod: &PodInfo, change: &PodChange
     may_be_near || may_be_first || is_not_avoided || avoids_no_more
 }
 
-pub(super) fn filter(prepared: &Prepared, node: &NodeInfo) -> Result<(), Rejection> {
-    let plugin = Plugin::InterPodAffinity;
+pub(super) fn filter(prepared: &Prepared, node: &NodeInfo) -> Verdict {
+    const PLUGIN: Plugin = Plugin::InterPodAffinity;
     let may_be_first = prepared.matches_itself && prepared.near.iter().all(|tally| tally.pods.domains() == 0);
     let is_near = prepared.near.iter().all(|tally| tally.at(node).is_some_and(|pods| may_be_first || pods > 0));
     if !is_near {
-        return Err(Rejection::new(plugin, "node(s) didn't match pod affinity rules", false));
+        return refuse!(PLUGIN, "node(s) didn't match pod affinity rules", false);
     }
     let is_in = |tallies: &[Arc<Tally>]| tallies.iter().any(|tally| tally.at(node) > Some(0));
     if is_in(&prepared.avoided) {
-        return Err(Rejection::new(plugin, "node(s) didn't match pod anti-affinity rules", true));
+        return refuse!(PLUGIN, "node(s) didn't match pod anti-affinity rules", true);
     }
     if is_in(&prepared.avoiding) {
-        return Err(Rejection::new(plugin, "node(s) didn't satisfy existing pods anti-affinity rules", true));
+        return refuse!(PLUGIN, "node(s) didn't satisfy existing pods anti-affinity rules", true);
     }
     Ok(())
 }

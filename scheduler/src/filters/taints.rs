@@ -3,14 +3,14 @@
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use keelson_client::placement;
 
-use super::{Plugin, Rejection};
+use super::{Plugin, Verdict, refuse};
 use crate::cluster::{NodeInfo, PodInfo};
 
-pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     let tolerations = pod.spec().tolerations.as_deref().unwrap_or_default();
     let repels = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
     match node.taints().iter().filter(repels).any(|taint| !tolerates(tolerations, taint)) {
-        true => Err(Rejection::new(Plugin::TaintToleration, "node(s) had untolerated taint(s)", false)),
+        true => refuse!(Plugin::TaintToleration, "node(s) had untolerated taint(s)", false),
         false => Ok(()),
     }
 }

@@ -4,9 +4,9 @@ use super::*;
 use crate::testing::{cluster, labelled_pod, node, place, pod};
 
 fn verdict(cluster: &ClusterState, pod: &PodInfo, node: &str) -> Result<(), String> {
-    let prepared = prepare(cluster, pod).expect("a node can do");
+    let prepared = prepare(cluster, pod);
     let node = cluster.node(node).expect("a node");
-    filter(cluster, &prepared, pod, node).map_err(|rejection| rejection.reasons.join(", "))
+    judge(cluster, &prepared, pod, node).map_err(|rejection| rejection.reasons.join(", "))
 }
 
 #[test]

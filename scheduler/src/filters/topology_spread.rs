@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Plugin, Rejection};
+use super::{Plugin, Verdict, refuse};
 use crate::cluster::{ClusterState, NodeInfo, PodChange, PodInfo, SpreadConstraint, Subject, Tally};
 
 /// One for each required constraint.
@@ -62,15 +62,14 @@ impl Prepared {
     }
 }
 
-pub(super) fn filter(prepared: &Prepared, node: &NodeInfo) -> Result<(), Rejection> {
+pub(super) fn filter(prepared: &Prepared, node: &NodeInfo) -> Verdict {
     const MISMATCH: &str = "node(s) didn't match pod topology spread constraints";
     for limit in &prepared.0 {
         let Some(here) = limit.tally.at(node) else {
-            let reason = format!("{MISMATCH} (missing required label)");
-            return Err(Rejection::new(Plugin::PodTopologySpread, reason, false));
+            return refuse!(Plugin::PodTopologySpread, format!("{MISMATCH} (missing required label)"), false);
         };
         if here - limit.least > limit.lead {
-            return Err(Rejection::new(Plugin::PodTopologySpread, MISMATCH, true));
+            return refuse!(Plugin::PodTopologySpread, MISMATCH, true);
         }
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! From a decision to a node: the best of the choices, what extenders say of them, and room made where there are none.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rand::Rng;
@@ -7,16 +8,30 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::{Mail, Scheduler};
-use crate::cluster::PodInfo;
-use crate::decide::{Choices, Unfit, best, enough, still_does, survey};
+use crate::cluster::{ClusterState, PodInfo};
+use crate::decide::{Choices, Refusals, best, enough_by, still_does, survey};
 use crate::extenders::Advice;
 use crate::filters::{Plugin, Rejection, volumes};
 use crate::hints::Changes;
 use crate::outcome;
-use crate::preempt::preempt;
+use crate::preempt::{Candidate, make_room};
 
 fn dice(equals: usize) -> usize {
     rand::rng().random_range(0..equals)
+}
+
+/// What is known of a pod that fits nowhere.
+struct Failure {
+    plugins: BTreeSet<Plugin>,
+    message: String,
+    room: Result<Candidate, String>,
+}
+
+impl Failure {
+    fn of(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Failure {
+        let (plugins, message) = refusals.summary(cluster.node_count());
+        Failure { plugins, message, room: make_room(cluster, pod, refusals) }
+    }
 }
 
 impl Scheduler {
@@ -25,7 +40,7 @@ impl Scheduler {
         let started = Instant::now();
         let decision = span.in_scope(|| survey(&self.cluster, &pod, self.start));
         // The next pod chooses among the next nodes.
-        self.start = self.start.wrapping_add(enough(self.cluster.node_count(), pod.profile().enough) + 1);
+        self.start = self.start.wrapping_add(enough_by(self.cluster.node_count(), pod.profile().enough) + 1);
         let mut spent = started.elapsed();
         match decision {
             Ok(choices) if self.extenders.iter().any(|extender| extender.is_concerned(&pod)) => {
@@ -39,9 +54,10 @@ impl Scheduler {
                 let Some(node) = best(&choices, dice) else { return };
                 self.place(pod, attempts, node.name().to_owned(), span, changes);
             }
-            Err(unfit) => {
+            Err(refusals) => {
+                let failure = Failure::of(&self.cluster, &pod, &refusals);
                 self.counts.attempt("unschedulable");
-                self.leave(pod, unfit);
+                self.leave(pod, failure);
                 spent = started.elapsed();
             }
         }
@@ -88,9 +104,10 @@ impl Scheduler {
         };
         if choices.is_empty() {
             let rejected = |(node, why)| (node, Rejection::new(Plugin::Extender, why, false));
-            let rejections = rejections.into_iter().map(rejected).collect();
+            let refusals = Refusals::of(&self.cluster, rejections.into_iter().map(rejected));
+            let failure = Failure::of(&self.cluster, &pod, &refusals);
             self.counts.attempt("unschedulable");
-            return self.leave(pod, Unfit { nodes: self.cluster.node_count(), everywhere: None, rejections });
+            return self.leave(pod, failure);
         }
         // Others were placed meanwhile.
         choices.retain(|(node, _)| still_does(&self.cluster, &pod, node));
@@ -117,13 +134,12 @@ impl Scheduler {
     }
 
     /// The pod fits nowhere: it waits, and perhaps room is made for it.
-    fn leave(&mut self, pod: Arc<PodInfo>, unfit: Unfit) {
-        self.queue.unschedulable(&pod.key, unfit.plugins(), Instant::now());
-        let message = unfit.message();
-        if unfit.nodes == 0 {
+    fn leave(&mut self, pod: Arc<PodInfo>, Failure { plugins, message, room }: Failure) {
+        self.queue.unschedulable(&pod.key, plugins, Instant::now());
+        if self.cluster.node_count() == 0 {
             return self.outcomes.unschedulable(pod, message, None);
         }
-        match preempt(&self.cluster, &pod, &unfit) {
+        match room {
             Ok(candidate) => {
                 tracing::info!(pod = %pod.key, node = candidate.node, victims = candidate.victims.len(), "preempting");
                 for outdone in self.cluster.outdone(&candidate.node, &pod) {
