@@ -3,10 +3,17 @@
 //! The whole type takes some 25 kB for an ordinary pod, and pods are most of what this process holds. A slim pod can be patched and
 //! deleted; pods are made as `podcontrol::NewPod`.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::{ContainerPort, NodeAffinity, PodIP, Toleration, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Conditions that every pod has and that only a Job's failure policy may ask for.
+const STEPS: [&str; 4] = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady"];
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
@@ -26,7 +33,7 @@ pub struct PodSpec {
     pub termination_grace_period_seconds: Option<i64>,
     /// In the cache, only until the pod has its node.
     pub affinity: Option<Box<Affinity>>,
-    pub tolerations: Option<Vec<Toleration>>,
+    pub tolerations: Option<Arc<[Toleration]>>,
     pub containers: Vec<Container>,
     pub init_containers: Option<Vec<Container>>,
     pub resources: Resources,
@@ -90,6 +97,7 @@ pub struct PodStatus {
     pub pod_ip: Option<String>,
     #[serde(rename = "podIPs")]
     pub pod_ips: Option<Vec<PodIP>>,
+    /// In the cache, those of [`STEPS`] only once the pod fails or is deleted.
     pub conditions: Option<Vec<PodCondition>>,
     pub container_statuses: Option<Vec<ContainerStatus>>,
     pub init_container_statuses: Option<Vec<ContainerStatus>>,
@@ -140,15 +148,33 @@ impl Pod {
             spec.containers.shrink_to_fit();
             fit(&mut spec.init_containers);
             fit(&mut spec.volumes);
-            fit(&mut spec.tolerations);
+            spec.tolerations.iter_mut().for_each(share);
         }
         if let Some(status) = &mut self.status {
+            if status.phase.as_deref() != Some("Failed")
+                && self.metadata.deletion_timestamp.is_none()
+                && let Some(conditions) = &mut status.conditions
+            {
+                conditions.retain(|condition| !STEPS.contains(&condition.type_.as_str()));
+            }
             fit(&mut status.container_statuses);
             fit(&mut status.init_container_statuses);
             fit(&mut status.conditions);
             fit(&mut status.pod_ips);
         }
     }
+}
+
+/// Nearly all pods tolerate what admission gave them, or what their DaemonSet did.
+fn share(tolerations: &mut Arc<[Toleration]>) {
+    const KEPT: usize = 16;
+    static RECENT: Mutex<VecDeque<Arc<[Toleration]>>> = Mutex::new(VecDeque::new());
+    let mut recent = RECENT.lock();
+    if let Some(same) = recent.iter().find(|known| *known == tolerations) {
+        return tolerations.clone_from(same);
+    }
+    recent.push_front(tolerations.clone());
+    recent.truncate(KEPT);
 }
 
 fn fit<Item>(list: &mut Option<Vec<Item>>) {
@@ -180,5 +206,26 @@ impl Metadata for Pod {
 impl Serialize for Pod {
     fn serialize<S: Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
         Err(serde::ser::Error::custom("a slim pod would lose fields if it were written whole: patch it"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_that_a_job_may_count_as_failed_keeps_all_conditions() {
+        let conditions =
+            ["Initialized", "Ready", "DisruptionTarget"].map(|kind| json!({ "type": kind, "status": "True" }));
+        for (phase, deleted, kept) in
+            [("Running", None, 2), ("Failed", None, 3), ("Running", Some("2026-01-01T00:00:00Z"), 3)]
+        {
+            let pod = json!({ "metadata": { "deletionTimestamp": deleted }, "status": { "phase": phase, "conditions": conditions } });
+            let mut pod: Pod = serde_json::from_value(pod).expect("a pod");
+            pod.trim();
+            assert_eq!(pod.status.and_then(|status| status.conditions).map(|all| all.len()), Some(kept), "{phase}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use serde::{
 };
 use serde_json::{Map, Value, value::RawValue};
 
-use super::{Entry, encode::encode, entry::Foreign, outline::Outline, trace};
+use super::{Entry, encode::encode, entry::Foreign, outline::Outline, texts::Texts, trace};
 use crate::registry::Kind;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -113,10 +113,10 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
     let (json, version_at) = splice(stored, brace, revision);
     let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
     let fields = if kind.selectable_fields.is_empty() {
-        Box::default()
+        Texts::default()
     } else {
         let Outline(object) = serde_json::from_slice(stored)?;
-        kind.selectable_fields.iter().map(|field| field.read(&object).into_boxed_str()).collect()
+        kind.selectable_fields.iter().map(|field| field.read(&object)).collect()
     };
     Ok(Entry {
         key: key.into(),
@@ -124,7 +124,7 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
         json,
         version_at,
         trace,
-        labels: metadata.labels.into(),
+        labels: metadata.labels.iter().flat_map(|(key, value)| [key, value]).collect(),
         fields,
         foreign: None,
     })
@@ -190,12 +190,12 @@ mod tests {
     fn labels_and_fields_are_read() {
         let stored = br#"{"metadata":{"name":"x","labels":{"a":"b","c":""}},"data":{"k":"v"}}"#;
         let entry = decode(&config_map(), "ns/x", stored, 7).unwrap();
-        assert_eq!(&*entry.labels, &[("a".into(), "b".into()), ("c".into(), "".into())]);
-        assert_eq!(&*entry.fields, &["v".into()]);
+        assert_eq!(["a", "c"].map(|key| entry.labels.value(key)), [Some("b"), Some("")]);
+        assert_eq!(entry.fields.get(0), Some("v"));
         assert_eq!(entry.field(&config_map(), "data.k"), Some("v"));
         assert_eq!(entry.field(&config_map(), "data.other"), None);
         assert_eq!((entry.namespace(), entry.name()), ("ns", "x"));
-        assert!(decode(&config_map(), "ns/x", br#"{"metadata":{"labels":null}}"#, 7).unwrap().labels.is_empty());
+        assert!(decode(&config_map(), "ns/x", br#"{"metadata":{"labels":null}}"#, 7).unwrap().labels.get(0).is_none());
         assert!(decode(&config_map(), "ns/x", b"{}", 7).is_err());
     }
 }

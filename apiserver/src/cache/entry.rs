@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use keelson_objects::{selector::label::Labels, status::StatusError};
 use serde_json::Value;
 
+use super::texts::Texts;
 use crate::registry::Kind;
 
 /// Immutable; shared by the cache, lists, watchers and writers.
@@ -20,9 +21,9 @@ pub struct Entry {
     /// Where the digits of the resourceVersion lie in `json`.
     pub(super) version_at: (u32, u32),
     pub(super) trace: Option<Box<Cut>>,
-    pub(super) labels: Box<[(Box<str>, Box<str>)]>,
+    pub(super) labels: Texts,
     /// Values of the kind's selectable fields, in the kind's order.
-    pub(super) fields: Box<[Box<str>]>,
+    pub(super) fields: Texts,
     /// With it, only the metadata in `json` is of the kind: see `converted.rs`.
     pub(super) foreign: Option<Box<Foreign>>,
 }
@@ -70,7 +71,7 @@ impl Entry {
     /// The value of a field that selectors of its kind may name, without a look at the object.
     pub fn field(&self, kind: &Kind, name: &str) -> Option<&str> {
         let place = kind.selectable_fields.iter().position(|field| field.name == name)?;
-        self.fields.get(place).map(|value| &**value)
+        self.fields.get(place)
     }
 
     /// The object, parsed anew.
@@ -101,7 +102,7 @@ impl Entry {
 
 impl Labels for Entry {
     fn label(&self, key: &str) -> Option<&str> {
-        self.labels.iter().find(|(own, _)| **own == *key).map(|(_, value)| &**value)
+        self.labels.value(key)
     }
 }
 

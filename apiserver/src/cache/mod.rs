@@ -31,6 +31,7 @@ mod places;
 mod read_index;
 mod selection;
 mod snapshot;
+mod texts;
 mod token;
 mod trace;
 mod translated;

@@ -93,7 +93,7 @@ impl Selection {
             let value = match term.source {
                 Source::Name => entry.name(),
                 Source::Namespace => entry.namespace(),
-                Source::Field(place) => entry.fields.get(place).map_or("", |value| &**value),
+                Source::Field(place) => entry.fields.get(place).unwrap_or_default(),
             };
             (value == term.value) == term.equal
         };

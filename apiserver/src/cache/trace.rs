@@ -71,8 +71,8 @@ impl Entry {
                 key: self.key.clone(),
                 json: self.traced_json(),
                 trace: None,
-                labels: Box::default(),
-                fields: Box::default(),
+                labels: Default::default(),
+                fields: Default::default(),
                 foreign: None,
                 ..**self
             }),

@@ -181,7 +181,7 @@ mod tests {
         let pod = pod(&DaemonSet::default(), &template, "abc", "n1");
         let pod: Pod = serde_json::from_value(serde_json::json!(*pod)).expect("a pod");
         assert_eq!(of_pod(&pod), Some("n1"));
-        let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_ref()).map(Vec::len);
+        let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_ref()).map(|all| all.len());
         assert_eq!(tolerations, Some(TOLERATED.len() - 1));
     }
 }

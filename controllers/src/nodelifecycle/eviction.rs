@@ -80,7 +80,7 @@ mod tests {
                 .into_iter()
                 .map(|key| Taint { key: key.into(), effect: NO_EXECUTE.into(), ..Default::default() })
                 .collect();
-            let spec = PodSpec { tolerations: Some(tolerations.clone()), ..Default::default() };
+            let spec = PodSpec { tolerations: Some(tolerations.clone().into()), ..Default::default() };
             let pod = Pod { spec: Some(spec), ..Default::default() };
             assert_eq!(judge(&pod, &taints), expected, "{tolerations:?} {taints:?}");
         }
@@ -93,7 +93,7 @@ mod tests {
         let taint = Taint { key: "level".into(), value: value("7"), effect: NO_EXECUTE.into(), ..Default::default() };
         for (limit, expected) in [("5", Stay::ForEver), ("9", Stay::Not)] {
             let toleration = Toleration { value: value(limit), ..toleration("level", "Gt", None) };
-            let spec = PodSpec { tolerations: Some(vec![toleration]), ..Default::default() };
+            let spec = PodSpec { tolerations: Some([toleration].into()), ..Default::default() };
             assert_eq!(judge(&Pod { spec: Some(spec), ..Default::default() }, std::slice::from_ref(&taint)), expected);
         }
     }
