@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use actix_web::{HttpRequest, HttpResponse, http::header, web};
 use keelson_objects::openapi::{
-    Custom, Document, Documents, Foreign, Resource, Subresource, V2_PROTOBUF, V2_PROTOBUF_ANSWER,
+    Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_ANSWER,
 };
 
 use super::discovery::header_text;
@@ -27,7 +27,7 @@ fn names(verbs: &[Verb]) -> Vec<String> {
     verbs.iter().map(|verb| verb.name().to_owned()).collect()
 }
 
-fn resource(kind: &Kind) -> Resource {
+fn resource(kind: &Kind) -> Served {
     let subresources = kind.subresources.iter().map(|subresource| {
         let (group, version, name) = kind.shown_at(subresource.name);
         Subresource {
@@ -38,7 +38,7 @@ fn resource(kind: &Kind) -> Resource {
             verbs: names(subresource.verbs),
         }
     });
-    Resource {
+    Served {
         group: kind.group.to_string(),
         version: kind.version.to_string(),
         kind: kind.kind.to_string(),

@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::definitions::Dialect;
 use super::descriptions::Descriptions;
-use super::resource::{Custom, Resource};
+use super::resource::{Custom, Served};
 
 pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 pub(super) const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
@@ -13,7 +13,7 @@ const KEEPS_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 
 /// The kind's definition and its list's, by their names.
 pub(super) fn definitions(
-    resource: &Resource,
+    resource: &Served,
     custom: &Custom,
     dialect: Dialect,
     descriptions: &Descriptions,
@@ -80,7 +80,7 @@ impl Writer<'_> {
         }
     }
 
-    fn list(&self, resource: &Resource, custom: &Custom, name: &str) -> Value {
+    fn list(&self, resource: &Served, custom: &Custom, name: &str) -> Value {
         let items = json!({
             "description": format!("List of {}.", resource.resource),
             "type": "array",

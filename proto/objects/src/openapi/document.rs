@@ -17,7 +17,7 @@ use super::definitions::{Dialect, Writer};
 use super::descriptions::Descriptions;
 use super::gnostic;
 use super::operations;
-use super::resource::{Foreign, Resource};
+use super::resource::{Foreign, Served};
 
 /// What clients ask for the v2 document in protobuf by.
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
@@ -47,7 +47,7 @@ impl Document {
 /// The documents of one list of served resources. Replace it when the list changes (a custom resource comes or goes).
 pub struct Documents {
     others: Vec<Foreign>,
-    resources: Vec<Resource>,
+    resources: Vec<Served>,
     /// `info.version`, such as `v1.36.2`.
     version: String,
     /// Group versions by base path, with the digest of what their document is made from.
@@ -70,18 +70,12 @@ impl fmt::Debug for Documents {
 }
 
 impl Documents {
-    /// Documents of `last` that would say the same are taken over.
-    pub fn new(resources: Vec<Resource>, version: &str, last: Option<&Documents>) -> Documents {
-        Documents::merged(resources, Vec::new(), version, last)
+    pub fn new(resources: Vec<super::Resource>, version: &str) -> Documents {
+        Documents::merged(resources.into_iter().map(Served::from).collect(), Vec::new(), version, None)
     }
 
-    /// The same, with what other servers describe.
-    pub fn merged(
-        resources: Vec<Resource>,
-        others: Vec<Foreign>,
-        version: &str,
-        last: Option<&Documents>,
-    ) -> Documents {
+    /// With what other servers describe. Documents of `last` that would say the same are taken over.
+    pub fn merged(resources: Vec<Served>, others: Vec<Foreign>, version: &str, last: Option<&Documents>) -> Documents {
         let mut groups: BTreeMap<String, Sha256> = BTreeMap::new();
         let mut all = Sha256::new();
         others.iter().for_each(|other| all.update(&other.v2));
@@ -222,7 +216,7 @@ impl Documents {
 /// Writes the wanted definitions and all that they mention, each once.
 fn each_definition<'r>(
     dialect: Dialect,
-    resources: impl Iterator<Item = &'r Resource>,
+    resources: impl Iterator<Item = &'r Served>,
     wanted: BTreeSet<String>,
     descriptions: &Descriptions,
     mut emit: impl FnMut(&str, &Value),
@@ -309,7 +303,7 @@ mod tests {
     use super::*;
     use crate::openapi::Subresource;
 
-    fn resources() -> Vec<Resource> {
+    fn resources() -> Vec<Served> {
         let all = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
         let subresource = |name: &str, group: &str, version: &str, kind: &str| Subresource {
             name: name.to_owned(),
@@ -318,7 +312,7 @@ mod tests {
             kind: kind.to_owned(),
             verbs: vec!["get".to_owned(), "update".to_owned(), "patch".to_owned()],
         };
-        let resource = |group: &str, kind: &str, resource: &str, namespaced| Resource {
+        let resource = |group: &str, kind: &str, resource: &str, namespaced| Served {
             group: group.to_owned(),
             version: "v1".to_owned(),
             kind: kind.to_owned(),
@@ -348,7 +342,7 @@ mod tests {
     }
 
     fn documents() -> Documents {
-        Documents::new(resources(), "v1.36.2", None)
+        Documents::merged(resources(), Vec::new(), "v1.36.2", None)
     }
 
     fn read(document: &Document) -> Value {
@@ -422,7 +416,7 @@ mod tests {
         let (apps, widgets) = (before.v3_group("apis/apps/v1"), before.v3_group("apis/example.com/v1"));
         let mut changed = resources();
         changed.last_mut().unwrap().namespaced = false;
-        let after = Documents::new(changed, "v1.36.2", Some(&before));
+        let after = Documents::merged(changed, Vec::new(), "v1.36.2", Some(&before));
         assert!(Arc::ptr_eq(&apps.unwrap(), &after.v3_group("apis/apps/v1").unwrap()));
         assert_ne!(widgets.unwrap().etag, after.v3_group("apis/example.com/v1").unwrap().etag);
     }

@@ -14,4 +14,4 @@ mod parameters;
 mod resource;
 
 pub use self::document::{Document, Documents, V2_PROTOBUF, V2_PROTOBUF_ANSWER};
-pub use self::resource::{Custom, Foreign, Resource, Subresource};
+pub use self::resource::{Custom, Foreign, Resource, Served, Subresource};

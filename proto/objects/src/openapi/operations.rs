@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::definitions::{Dialect, PATCH};
 use super::parameters::{DELETE, FORCE, LIST, NAME, NAMESPACE, PRETTY, Parameter, WRITE};
-use super::resource::{Resource, capital};
+use super::resource::{Served, capital};
 use crate::schema::builtin;
 
 const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
@@ -42,7 +42,7 @@ pub(super) struct Paths {
 }
 
 /// The definition's name of a kind, built in or the resource's own.
-fn definition_name(resource: &Resource, group: &str, version: &str, kind: &str) -> String {
+fn definition_name(resource: &Served, group: &str, version: &str, kind: &str) -> String {
     if resource.custom.is_some() && (group, version, kind) == (&resource.group, &resource.version, &resource.kind) {
         return resource.custom_name();
     }
@@ -50,7 +50,7 @@ fn definition_name(resource: &Resource, group: &str, version: &str, kind: &str) 
     found.map_or_else(|| resource.custom_name(), str::to_owned)
 }
 
-pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Paths {
+pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
     let own = definition_name(resource, &resource.group, &resource.version, &resource.kind);
     let built_in = builtin().kind(&resource.group, &resource.version, &format!("{}List", resource.kind));
     let list = match (&resource.custom, built_in) {
@@ -197,7 +197,7 @@ fn named_operations(has: &dyn Fn(&str) -> bool, body: &str) -> Vec<Operation> {
 }
 
 struct Writer<'a> {
-    resource: &'a Resource,
+    resource: &'a Served,
     dialect: Dialect,
 }
 

@@ -1,5 +1,6 @@
 //! What the server serves, as far as OpenAPI tells of it.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use serde_json::Value;
 
 /// One served resource.
 #[derive(Clone, Debug)]
-pub struct Resource {
+pub struct Served {
     /// Empty for the core group.
     pub group: String,
     pub version: String,
@@ -33,7 +34,7 @@ pub struct Subresource {
     pub verbs: Vec<String>,
 }
 
-impl Resource {
+impl Served {
     /// `api/v1` or `apis/apps/v1`: the key of the v3 index and the start of every path.
     pub fn base_path(&self) -> String {
         if self.group.is_empty() {
@@ -105,5 +106,36 @@ pub struct Custom {
 impl fmt::Debug for Custom {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} {} {:?}", self.list_kind, self.digest, self.selectable_fields)
+    }
+}
+
+/// A resource that brings its whole schema along.
+#[derive(Clone, Debug)]
+pub struct Resource {
+    /// Empty for the core group.
+    pub group: String,
+    pub version: String,
+    pub kind: String,
+    /// Plural, as in the path.
+    pub resource: String,
+    pub namespaced: bool,
+    /// As in discovery: `create`, `get`, `list`, `watch`, `update`, `patch`, `delete`, `deletecollection`.
+    pub verbs: Vec<String>,
+    pub subresources: Vec<Subresource>,
+    /// The `openAPIV3Schema` of a custom kind; none for what is built in.
+    pub custom_schema: Option<Value>,
+}
+
+impl From<Resource> for Served {
+    fn from(
+        Resource { group, version, kind, resource, namespaced, verbs, subresources, custom_schema }: Resource,
+    ) -> Served {
+        let custom = custom_schema.map(|schema| Custom {
+            list_kind: format!("{kind}List"),
+            digest: BuildHasherDefault::<DefaultHasher>::new().hash_one(&schema),
+            schema: Arc::new(move || Some(schema.clone())),
+            selectable_fields: Vec::new(),
+        });
+        Served { group, version, kind, resource, namespaced, verbs, subresources, custom }
     }
 }

@@ -186,8 +186,9 @@ fn has_defaults(definitions: &Definitions, of: &Type) -> bool {
             }
         }
     };
-    definitions.properties[of.properties.range()].iter().any(|property| {
-        let field = definitions.field(property.field);
-        field.default != 0 || below(field.node)
-    })
+    of.additional.is_some_and(below)
+        || definitions.properties[of.properties.range()].iter().any(|property| {
+            let field = definitions.field(property.field);
+            field.default != 0 || below(field.node)
+        })
 }

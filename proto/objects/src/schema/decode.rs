@@ -214,8 +214,14 @@ impl Decoder<'_> {
             }
             let here = Path::Key(path, key);
             let Some(index) = definitions.find_property(id, key) else {
-                self.unknown(&here);
-                return false;
+                let of = definitions.type_of(id);
+                if let Some(additional) = of.additional {
+                    failed = self.value(value, additional, &here, place).err();
+                } else if !of.preserve_unknown {
+                    self.unknown(&here);
+                    return false;
+                }
+                return true;
             };
             let field = definitions.field(index);
             if value.is_null() {

@@ -56,6 +56,8 @@ fn set_object(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value
     for (key, value) in map.iter_mut() {
         if let Some(index) = definitions.find_property(id, key) {
             set_below(definitions, definitions.field(index).node, value);
+        } else if let Some(additional) = of.additional {
+            set_below(definitions, additional, value);
         }
     }
 }

@@ -15,6 +15,7 @@ mod go;
 mod json;
 mod model;
 mod normalize;
+mod openapi_source;
 mod path;
 mod reference;
 mod yaml;
@@ -29,7 +30,7 @@ pub use self::model::{Definitions, ListType, PatchStrategy, Shape};
 pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
 pub(crate) use self::normalize::{complete, is_omitted};
 pub(crate) use self::path::Path;
-pub use self::reference::SchemaRef;
+pub use self::reference::{OwnedSchema, SchemaRef};
 pub use self::yaml::parse_yaml;
 
 /// The schemas of all built-in kinds. Read from the fact tables on first use (a few milliseconds), then shared.

@@ -165,6 +165,10 @@ pub(crate) struct Type {
     pub properties: Span,
     pub kind: Option<GroupVersionKind>,
     pub atomic: bool,
+    /// `x-kubernetes-preserve-unknown-fields`.
+    pub preserve_unknown: bool,
+    /// Free keys beside the named properties.
+    pub additional: Option<NodeId>,
     /// Some property's default applies somewhere below; a walk for defaults can skip a type without.
     pub defaults_below: bool,
     /// Has a protobuf form: every field a number.

@@ -1,4 +1,6 @@
-//! The handle on a schema, to walk with.
+//! Handles on a schema: [`SchemaRef`] to walk with, [`OwnedSchema`] to keep.
+
+use std::sync::Arc;
 
 use serde_json::Value;
 
@@ -82,13 +84,20 @@ impl<'d> SchemaRef<'d> {
         let node = self.node();
         match node.shape {
             Shape::Map => Some(SchemaRef::of_node(self.definitions, NodeId(node.inner))),
+            Shape::Object => {
+                let additional = self.definitions.type_of(TypeId(node.inner)).additional?;
+                Some(SchemaRef::of_node(self.definitions, additional))
+            }
             _ => None,
         }
     }
 
-    /// Unknown fields are kept: the value may have any shape.
+    /// Unknown fields are kept (`x-kubernetes-preserve-unknown-fields`, or a value of any shape).
     pub fn preserves_unknown(self) -> bool {
-        matches!(self.shape(), Shape::Json | Shape::RawObject | Shape::FieldsV1)
+        match self.type_id() {
+            Some(id) => self.definitions.type_of(id).preserve_unknown,
+            None => matches!(self.shape(), Shape::Json | Shape::RawObject | Shape::FieldsV1),
+        }
     }
 
     pub fn patch_merge_key(self) -> Option<&'d str> {
@@ -154,6 +163,38 @@ impl<'d> SchemaRef<'d> {
         let gvk = self.definitions.type_of(self.type_id()?).kind?;
         let text = |name| self.definitions.text(name);
         Some((text(gvk.group), text(gvk.version), text(gvk.kind)))
+    }
+}
+
+/// A schema to keep: of the built-in kinds, or of a custom resource definition that may go away.
+#[derive(Clone, Debug)]
+pub struct OwnedSchema {
+    source: Source,
+    node: NodeId,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    Static(&'static Definitions),
+    Shared(Arc<Definitions>),
+}
+
+impl OwnedSchema {
+    pub(crate) fn shared(definitions: Arc<Definitions>, node: NodeId) -> OwnedSchema {
+        OwnedSchema { source: Source::Shared(definitions), node }
+    }
+
+    pub fn as_ref(&self) -> SchemaRef<'_> {
+        match &self.source {
+            Source::Static(definitions) => SchemaRef::of_node(definitions, self.node),
+            Source::Shared(definitions) => SchemaRef::of_node(definitions, self.node),
+        }
+    }
+}
+
+impl From<SchemaRef<'static>> for OwnedSchema {
+    fn from(schema: SchemaRef<'static>) -> OwnedSchema {
+        OwnedSchema { source: Source::Static(schema.definitions), node: schema.node }
     }
 }
 
