@@ -22,10 +22,7 @@ const AT_ONCE: usize = 64;
 
 /// Sees that all are there, says so by `made`, and then keeps aggregated roles until the future is dropped.
 pub async fn keep(cluster: &Cluster, made: impl FnOnce()) {
-    let cluster_roles = policy::cluster_roles().map(|role| ("clusterroles", "", role.object()));
-    let bindings = policy::CLUSTER_ROLE_BINDINGS.iter().map(|binding| ("clusterrolebindings", "", binding.object()));
-    let roles = policy::ROLES.iter().map(|(namespace, role)| ("roles", *namespace, role.object()));
-    let all: Vec<_> = cluster_roles.chain(bindings).chain(roles).collect();
+    let all: Vec<_> = policy::seeds().collect();
     let ensure = |(resource, namespace, object)| ensure(cluster, resource, namespace, object);
     stream::iter(all).map(ensure).buffer_unordered(AT_ONCE).collect::<()>().await;
     // Those who wait for readiness use them at once.

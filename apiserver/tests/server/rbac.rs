@@ -157,3 +157,26 @@ async fn a_node_reads_what_its_pods_use() {
          namespace \"default\": no relationship found between node 'n1' and this object"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_charts_and_controllers_count_on_is_there() {
+    let cluster = Cluster::start().await;
+    let mut admin = cluster.rest(ADMIN).await;
+    for (resource, namespace, object) in apiserver::authorization::policy::seeds() {
+        let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
+        let path = format!("{RBAC}{within}/{resource}/{}", keelson_objects::meta::name(&object));
+        assert_eq!(admin.json(Method::GET, &path, Value::Null).await.0, 200, "{path}");
+    }
+    let routes = [("impersonate-user", "system:serviceaccount:kube-system:route-controller")];
+    for (path, code) in [("/api/v1/nodes", 200), ("/api/v1/secrets", 403)] {
+        assert_eq!(as_user(&mut admin, &routes, Method::GET, path, Value::Null).await.0, code, "{path}");
+    }
+
+    let owner = binding("nobody", "admin", &json!({"kind": "User", "name": "nobody"}));
+    admin.json(Method::POST, &format!("{RBAC}/namespaces/default/rolebindings"), owner).await;
+    let rule = json!({"verbs": ["get", "update"], "apiGroups": ["extensions", "networking.k8s.io"], "resources": ["ingresses"]});
+    let role = json!({"metadata": {"name": "chart"}, "rules": [rule]});
+    let (code, made) =
+        cluster.rest(NOBODY).await.json(Method::POST, &format!("{RBAC}/namespaces/default/roles"), role).await;
+    assert_eq!(code, 201, "{made}");
+}

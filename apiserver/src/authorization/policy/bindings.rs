@@ -41,12 +41,16 @@ pub const CLUSTER_ROLE_BINDINGS: &[ClusterBinding] = &[
 impl ClusterBinding {
     /// The ClusterRoleBinding as an object.
     pub fn object(&self) -> Value {
-        json!({
-            "metadata": metadata(self.name),
-            "roleRef": { "apiGroup": GROUP, "kind": "ClusterRole", "name": self.role },
-            "subjects": self.subjects.iter().map(Subject::object).collect::<Vec<_>>(),
-        })
+        binding(self.name, "ClusterRole", self.role, self.subjects)
     }
+}
+
+pub(super) fn binding(name: &str, kind: &str, role: &str, subjects: &[Subject]) -> Value {
+    json!({
+        "metadata": metadata(name),
+        "roleRef": { "apiGroup": GROUP, "kind": kind, "name": role },
+        "subjects": subjects.iter().map(Subject::object).collect::<Vec<_>>(),
+    })
 }
 
 impl Subject {

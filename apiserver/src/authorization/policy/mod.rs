@@ -1,6 +1,7 @@
-//! The roles and bindings that every cluster begins with, as tables: upstream's, as far as they mean something here.
+//! The roles and bindings that every cluster begins with, as tables.
 
 mod bindings;
+mod controllers;
 mod system;
 mod users;
 
@@ -104,20 +105,15 @@ fn metadata(name: &str) -> Value {
 /// Where this says `false`, an object is left as it is.
 pub const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// Roles in a namespace: (namespace, role).
-pub const ROLES: &[(&str, RoleTable)] = &[(
-    "kube-system",
-    role(
-        "extension-apiserver-authentication-reader",
-        &[Permission {
-            groups: &[""],
-            resources: &["configmaps"],
-            names: &["extension-apiserver-authentication"],
-            verbs: READ,
-            paths: &[],
-        }],
-    ),
-)];
+/// An object with its resource and its namespace.
+pub type Seed = (&'static str, &'static str, Value);
+
+/// All roles and bindings.
+pub fn seeds() -> impl Iterator<Item = Seed> {
+    let roles = cluster_roles().map(|role| ("clusterroles", "", role.object()));
+    let bindings = CLUSTER_ROLE_BINDINGS.iter().map(|binding| ("clusterrolebindings", "", binding.object()));
+    roles.chain(bindings).chain(controllers::seeds())
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,6 @@
 //! Roles for what runs in a cluster, and for everybody who is authenticated, or nobody.
 
-use super::{ALL, Permission, READ, RoleTable, allow, paths, role};
+use super::{ALL, Permission, READ, RoleTable, WRITE, allow, paths, role};
 
 const EVENTS: &[&str] = &["create", "patch", "update"];
 const CERTIFICATES: &[&str] = &["certificates.k8s.io"];
@@ -105,7 +105,13 @@ pub(super) const ROLES: &[RoleTable] = &[
             allow(&["storage.k8s.io"], &["storageclasses"], READ),
         ],
     ),
-    role("system:heapster", &[allow(&[""], &["events", "namespaces", "nodes", "pods"], READ)]),
+    role(
+        "system:heapster",
+        &[
+            allow(&[""], &["events", "namespaces", "nodes", "pods"], READ),
+            allow(&["extensions"], &["deployments"], READ),
+        ],
+    ),
     role("system:kube-aggregator", &[allow(&[""], &["endpoints", "services"], READ)]),
     role(
         "system:kubelet-api-admin",
@@ -178,6 +184,19 @@ const SCHEDULER: &[Permission] = &[
     ),
     allow(&[""], &["persistentvolumeclaims", "persistentvolumes"], &["get", "list", "patch", "update", "watch"]),
     allow(&[""], &["configmaps", "namespaces", "nodes", "replicationcontrollers", "services"], READ),
+    // For a second scheduler of upstream's make, which is bound to this role too.
+    allow(&[""], &["pods/finalizers"], &["update"]),
+    allow(&["extensions"], &["replicasets"], READ),
+    allow(&["authentication.k8s.io"], &["tokenreviews"], &["create"]),
+    allow(&["authorization.k8s.io"], &["subjectaccessreviews"], &["create"]),
+    allow(&["coordination.k8s.io"], &["leasecandidates"], READ),
+    allow(&["coordination.k8s.io"], &["leasecandidates"], WRITE),
+    allow(&["resource.k8s.io"], &["deviceclasses", "resourceslices"], READ),
+    allow(
+        &["resource.k8s.io"],
+        &["resourceclaims", "resourceclaims/status"],
+        &["get", "list", "patch", "update", "watch"],
+    ),
 ];
 
 /// The agent and the node's proxy share an identity. Secrets and the like are not here: see the authorizer of nodes.

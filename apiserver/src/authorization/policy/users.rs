@@ -74,6 +74,8 @@ const EDIT: &[Permission] = &[
     allow(&["batch"], &["cronjobs", "jobs"], WRITE),
     allow(&["policy"], &["poddisruptionbudgets"], WRITE),
     allow(&["networking.k8s.io"], &["ingresses", "networkpolicies"], WRITE),
+    allow(EXTENSIONS, FORMER, WRITE),
+    allow(EXTENSIONS, &["deployments/rollback"], WRITE),
     allow(&["coordination.k8s.io"], &["leases"], READ),
     allow(&["coordination.k8s.io"], &["leases"], WRITE),
     allow(&["resource.k8s.io"], &["resourceclaims", "resourceclaimtemplates"], WRITE),
@@ -137,4 +139,19 @@ const VIEW: &[Permission] = &[
     allow(&["batch"], &["cronjobs", "cronjobs/status", "jobs", "jobs/status"], READ),
     allow(&["policy"], &["poddisruptionbudgets", "poddisruptionbudgets/status"], READ),
     allow(&["networking.k8s.io"], &["ingresses", "ingresses/status", "networkpolicies"], READ),
+    allow(EXTENSIONS, FORMER, READ),
+    allow(EXTENSIONS, &["daemonsets/status", "deployments/status", "ingresses/status", "replicasets/status"], READ),
+];
+
+/// The group is served no more. Charts still name it in their Roles, and nobody may grant a right without having it.
+const EXTENSIONS: &[&str] = &["extensions"];
+const FORMER: &[&str] = &[
+    "daemonsets",
+    "deployments",
+    "deployments/scale",
+    "ingresses",
+    "networkpolicies",
+    "replicasets",
+    "replicasets/scale",
+    "replicationcontrollers/scale",
 ];

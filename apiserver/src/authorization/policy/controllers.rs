@@ -1,0 +1,39 @@
+//! The roles of upstream's controllers, each with its binding.
+//!
+//! Our own controllers share one identity. These are for those that people install, such as a cloud's controller manager, which
+//! count on them being there.
+
+use serde_json::{Value, json};
+
+use super::{Seed, Subject, bindings::binding, metadata};
+use crate::authorization::Rule;
+
+const TABLE: &str = include_str!("controllers.table");
+
+pub(super) fn seeds() -> impl Iterator<Item = Seed> {
+    TABLE.split("\n\n").skip(1).flat_map(role)
+}
+
+fn role(paragraph: &'static str) -> [Seed; 2] {
+    let mut lines = paragraph.lines();
+    let mut words = lines.next().unwrap_or_default().split(' ');
+    let title = words.next().unwrap_or_default();
+    let (namespace, name) = title.split_once('/').unwrap_or(("", title));
+    let subject =
+        |name: &'static str| if name.contains(':') { Subject::User(name) } else { Subject::ServiceAccount(name) };
+    let subjects: Vec<Subject> = words.map(subject).collect();
+    let (kind, roles, bindings) = match namespace {
+        "" => ("ClusterRole", "clusterroles", "clusterrolebindings"),
+        _ => ("Role", "roles", "rolebindings"),
+    };
+    let role: Value = json!({ "metadata": metadata(name), "rules": lines.map(rule).collect::<Vec<_>>() });
+    let bound_as = if name.starts_with("system:") { name.to_owned() } else { format!("system::{name}") };
+    [(roles, namespace, role), (bindings, namespace, binding(&bound_as, kind, name, &subjects))]
+}
+
+fn rule(line: &str) -> Rule {
+    let item = |item| if item == "core" { String::new() } else { str::to_owned(item) };
+    let mut lists = line.split_whitespace().map(|list| list.split(',').map(item).collect());
+    let [api_groups, resources, verbs, resource_names] = std::array::from_fn(|_| lists.next().unwrap_or_default());
+    Rule { verbs, api_groups, resources, resource_names, non_resource_urls: Vec::new() }
+}
