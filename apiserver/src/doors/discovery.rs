@@ -8,10 +8,11 @@ use actix_web::{
     HttpRequest, HttpResponse,
     http::header::{self, HeaderValue},
 };
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use keelson_objects::versions::by_preference;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha512};
+use sha2::{Digest, Sha256, Sha512};
 
 use crate::aggregation::priorities;
 use crate::registry::{Form, Kind, Kinds, Verb};
@@ -228,6 +229,9 @@ fn resource_list(kinds: &Kinds, group: &Group, version: &str) -> Value {
             "verbs": verb_names(kind.shown_verbs()),
         });
         add_names(&mut resource, kind);
+        if kind.answered_by.is_none() {
+            resource["storageVersionHash"] = storage_version_hash(kind).into();
+        }
         resources.push(resource);
         for subresource in &kind.subresources {
             let (own_group, own_version, own_kind) = kind.shown_at(subresource.name);
@@ -252,6 +256,13 @@ fn resource_list(kinds: &Kinds, group: &Group, version: &str) -> Value {
         "groupVersion": group.group_version(version),
         "resources": resources,
     })
+}
+
+/// Migration tools learn by its change that objects are to be stored anew.
+fn storage_version_hash(kind: &Kind) -> String {
+    let (group, version) = kind.translation.map_or((&*kind.group, &*kind.version), |translation| translation.stored);
+    let stored = kind.form.as_ref().map_or_else(|| format!("{group}/{version}"), |form| form.stored_as.clone());
+    BASE64_STANDARD.encode(&Sha256::digest(format!("{stored}/{}", kind.kind))[..8])
 }
 
 fn add_names(resource: &mut Value, kind: &Kind) {

@@ -160,3 +160,10 @@ fn a_trace_is_cut_out_wherever_it_stands_and_can_be_put_back() {
         assert_eq!(serde_json::from_slice::<Value>(&entry.traced_json()).unwrap()["metadata"]["annotations"], stored);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discovery_says_how_a_kind_is_stored() {
+    let cluster = Cluster::start().await;
+    let (_, events) = cluster.rest(ADMIN).await.json(Method::GET, "/apis/events.k8s.io/v1", Value::Null).await;
+    assert_eq!(events["resources"][0]["storageVersionHash"], "r2yiGXH7wu8=");
+}
