@@ -30,6 +30,7 @@ pub mod metrics;
 mod options;
 pub mod pipeline;
 mod presence;
+mod process;
 pub mod proxy;
 pub mod query;
 mod quota;
@@ -49,4 +50,5 @@ pub mod user;
 pub mod validation;
 
 pub use options::Options;
+pub use process::process;
 pub use server::{Addresses, Error, run, run_with};

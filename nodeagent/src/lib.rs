@@ -14,6 +14,7 @@ mod options;
 pub mod pods;
 pub mod policy_gate;
 pub mod probes;
+mod process;
 pub mod registries;
 pub mod resources;
 mod run;
@@ -26,4 +27,5 @@ pub mod volumes;
 mod watch_file;
 
 pub use options::Options;
+pub use process::process;
 pub use run::{Error, run};

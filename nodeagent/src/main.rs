@@ -1,24 +1,5 @@
 use std::process::ExitCode;
 
-use keelson_process::{allocator, configuration};
-use nodeagent::{Options, kubelet_configuration};
-
 fn main() -> ExitCode {
-    allocator::one_heap();
-    // Pods read much of what the agent makes: whoever started it has no say in its modes.
-    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
-    let warn = |warning| eprintln!("nodeagent: warning: {warning}");
-    let arguments = match kubelet_configuration::expand(std::env::args_os().collect(), warn) {
-        Ok(arguments) => arguments,
-        Err(error) => {
-            eprintln!("nodeagent: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    let options: Options = match configuration::parse_from(arguments) {
-        Ok(options) => options,
-        Err(error) => error.exit(),
-    };
-    let telemetry = options.telemetry.clone();
-    keelson_process::main("nodeagent", &telemetry, |process| nodeagent::run(options, process))
+    nodeagent::process()
 }

@@ -1,0 +1,19 @@
+//! The process: what its flags say, until it is asked to end.
+//!
+//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one would be compiled twice.
+
+use std::process::ExitCode;
+
+pub fn process() -> ExitCode {
+    let options: crate::Options = keelson_process::configuration::parse();
+    let mut telemetry = options.telemetry.clone();
+    // All that the HTTP/2 server warns of is a client that gave up an answer, which is how every watch ends.
+    if !telemetry.filter().contains("actix_http") {
+        telemetry.log_level = format!("{},actix_http::h2::dispatcher=error", telemetry.filter());
+        telemetry.verbosity = None;
+    }
+    keelson_process::main("apiserver", &telemetry, |process| {
+        keelson_process::descriptors::raise_limit();
+        crate::run(options, process)
+    })
+}
