@@ -129,7 +129,7 @@ pub(crate) fn request(
         body: Body::default(),
         guard: None,
         traceparent: None,
-        user_agent: "apiserver".to_owned(),
+        user_agent: "kube-apiserver".to_owned(),
     })
 }
 

@@ -21,6 +21,8 @@ pub struct Options {
     pub orphan_dependents: Option<bool>,
     /// The caller is one of the cluster's components, which continue the trace that an object carries.
     pub with_trace: bool,
+    /// The `apiVersion` that the caller spoke, if the request was translated to that of the stored kind.
+    pub translated_from: Option<String>,
 }
 
 impl Options {

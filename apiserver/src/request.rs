@@ -47,6 +47,11 @@ impl Request {
         Request { body, ..Request::own(Verb::Create, kind, namespace, name) }
     }
 
+    /// That the status of a cluster-scoped object change.
+    pub fn for_status(kind: &Arc<Kind>, name: &str) -> Request {
+        Request { subresource: "status".to_owned(), ..Request::own(Verb::Update, kind, "", name) }
+    }
+
     /// Anything else that it asks of itself.
     pub fn own(verb: Verb, kind: &Arc<Kind>, namespace: &str, name: &str) -> Request {
         Request {
@@ -61,7 +66,7 @@ impl Request {
             body: Body::default(),
             guard: None,
             traceparent: None,
-            user_agent: "apiserver".to_owned(),
+            user_agent: "kube-apiserver".to_owned(),
         }
     }
 }

@@ -14,7 +14,7 @@ use super::remote::{Remote, Remotes};
 use super::{GROUP, RESOURCE, available, describe, local, trust};
 use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
-use crate::registry::{Extension, Verb};
+use crate::registry::Extension;
 use crate::request::Request;
 
 /// Upstream's interval: a server may stop to answer without a change in the cluster.
@@ -126,7 +126,7 @@ async fn look(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Exten
 /// Puts the verdict into the object's status, if it says something new.
 async fn tell(cluster: &Cluster, name: &str, verdict: &Verdict) -> Result<(), StatusError> {
     let Some(kind) = cluster.registry().find_resource(GROUP, RESOURCE) else { return Ok(()) };
-    let request = Request::own(Verb::Update, &kind, "", name);
+    let request = Request::for_status(&kind, name);
     let now = time::now_seconds();
     let change = |object: &mut Value| {
         let conditions = object.sub("status").items("conditions");

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::{meta, status::StatusError, structural::Schema};
 use serde_json::{Value, json};
 
 use super::{definition::Definition, kinds};
@@ -54,13 +54,21 @@ struct ByWebhook {
 #[async_trait]
 impl Converter for ByWebhook {
     async fn convert(&self, mut objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError> {
-        let Some(first) = objects.first() else { return Ok(objects) };
-        let about = format!("conversion webhook for {}, Kind={}", meta::api_version(first), meta::kind(first));
         for object in &mut objects {
             let schema = self.form(meta::api_version(object))?.schema();
             schema.prune(object);
             schema.fill_in(object);
         }
+        self.convert_parts(objects, api_version).await
+    }
+
+    fn schema(&self, api_version: &str) -> Option<&Schema> {
+        self.forms.get(api_version).map(Form::schema)
+    }
+
+    async fn convert_parts(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError> {
+        let Some(first) = objects.first() else { return Ok(objects) };
+        let about = format!("conversion webhook for {}, Kind={}", meta::api_version(first), meta::kind(first));
         let mut converted =
             self.ask(&objects, api_version).await.map_err(|why| failure(format!("{about} failed: {why}")))?;
         if converted.len() != objects.len() {

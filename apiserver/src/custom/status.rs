@@ -12,7 +12,7 @@ use super::names::{self, Naming};
 use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
 use crate::kinds::custom_resource_definition::set_condition;
-use crate::registry::{Kind, Verb};
+use crate::registry::Kind;
 use crate::request::Request;
 
 /// Says whether all is written that there was to write.
@@ -49,7 +49,7 @@ async fn write(
     naming: &Naming,
 ) -> Result<(), StatusError> {
     let name = &definition.metadata.name;
-    let request = Request::own(Verb::Update, kind, "", name);
+    let request = Request::for_status(kind, name);
     let now = time::now_seconds();
     let written = cluster.modify(&request, kind, "", name, |object| {
         // Somebody asks for other names meanwhile: the next look is at those.

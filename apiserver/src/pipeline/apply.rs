@@ -15,9 +15,10 @@ use super::{
     Answer, Pipeline, Request,
     codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
     ownership,
-    update::{check_name, style_of},
-    write::Current,
+    update::{Wish, check_name, style_of},
+    versions::Spoken,
 };
+use crate::registry::Kind;
 
 /// How often an object may come and go while it is applied.
 const ATTEMPTS: usize = 5;
@@ -25,9 +26,8 @@ const ATTEMPTS: usize = 5;
 impl Pipeline {
     pub(super) async fn apply(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let kind = request.kind.clone();
-        let (config, warnings) = decode(request)?;
+        let (config, warnings) = decode(request, &Spoken::of(&self.registry, request).kind)?;
         let now = time::now_seconds();
-        let merged = |live: &Value| merge(request, live, &config, &now);
         let style = style_of(&kind, &request.subresource)?;
         let mut attempts = 0;
         loop {
@@ -50,20 +50,13 @@ impl Pipeline {
                         request.name
                     )));
                 }
-                let mut object = merged(&json!({}))?;
-                codec::check(&mut object, Vec::new(), Expected::of(&kind), "Ignore")?;
+                let object = self.merge(request, &json!({}), &config, &now).await?;
                 match self.create_object(request, object, warnings.clone()).await {
                     Err(error) if error.is_already_exists() && !is_last => continue,
                     answer => return answer,
                 }
             }
-            let mut make = |current: &Current| {
-                let mut object = merged(&current.value)?;
-                check_name(&object, &request.name)?;
-                codec::check(&mut object, Vec::new(), Expected::of(&kind), "Ignore")?;
-                Ok((object, Vec::new()))
-            };
-            match self.rewrite(request, style, &mut make).await {
+            match self.rewrite(request, style, Wish::Applied(&config)).await {
                 Err(error) if error.is_not_found() && request.subresource.is_empty() && !is_last => {}
                 Err(error) => return Err(error),
                 Ok((json, more)) => {
@@ -73,10 +66,36 @@ impl Pipeline {
             }
         }
     }
+
+    /// The object with what the configuration says, and who owns what then.
+    pub(super) async fn merge(
+        &self,
+        request: &Request,
+        live: &Value,
+        config: &Value,
+        now: &str,
+    ) -> Result<Value, StatusError> {
+        let spoken = Spoken::of(&self.registry, request);
+        let mut live = spoken.shown(live).into_owned();
+        let entries = Entries::decode(&ownership::take(&mut live))
+            .map_err(|error| StatusError::internal(format!("failed to decode managed fields: {error}")))?;
+        let who = ownership::identity(request, Operation::Apply);
+        let applied = managed_fields::apply(&spoken, &live, config, entries, &who, request.options.force, now).await;
+        let applied = applied.map_err(|refusal| match refusal {
+            Refusal::Conflicts(conflicts) => conflict(&conflicts),
+            Refusal::Malformed(malformed) => unusable(request, &spoken.kind, &malformed),
+            Refusal::Conversion(error) => error,
+        })?;
+        let mut object = applied.object;
+        ownership::put(&mut object, applied.entries.encode());
+        check_name(&object, &request.name)?;
+        codec::check(&mut object, Vec::new(), Expected::of(&spoken.kind), "Ignore")?;
+        Ok(spoken.stored(object))
+    }
 }
 
 /// The configuration, with warnings about it.
-pub(super) fn decode(request: &Request) -> Result<(Value, Vec<String>), StatusError> {
+pub(super) fn decode(request: &Request, kind: &Kind) -> Result<(Value, Vec<String>), StatusError> {
     let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
     // Nearly all clients send JSON, which is read many times faster as such.
     let as_json = schema::parse_json(&request.body.bytes, &limits).ok().filter(|parsed| parsed.duplicates.is_empty());
@@ -94,7 +113,6 @@ pub(super) fn decode(request: &Request) -> Result<(Value, Vec<String>), StatusEr
             parsed.duplicates.join("\n  ")
         )));
     }
-    let kind = &request.kind;
     let given = meta::api_version(&config);
     let expected = Expected::at(kind, &request.subresource);
     if given != expected.api_version() {
@@ -124,23 +142,6 @@ pub(super) fn decode(request: &Request) -> Result<(Value, Vec<String>), StatusEr
     Ok((config, warnings))
 }
 
-/// The object with what the configuration says, and who owns what then.
-pub(super) fn merge(request: &Request, live: &Value, config: &Value, now: &str) -> Result<Value, StatusError> {
-    let mut live = live.clone();
-    let entries = Entries::decode(&ownership::take(&mut live))
-        .map_err(|error| StatusError::internal(format!("failed to decode managed fields: {error}")))?;
-    let who = ownership::identity(request, Operation::Apply);
-    let place = Expected::of(&request.kind).place();
-    let applied = managed_fields::apply(place, &live, config, entries, &who, request.options.force, now);
-    let applied = applied.map_err(|refusal| match refusal {
-        Refusal::Conflicts(conflicts) => conflict(&conflicts),
-        Refusal::Malformed(malformed) => unusable(request, &malformed),
-    })?;
-    let mut object = applied.object;
-    ownership::put(&mut object, applied.entries.encode());
-    Ok(object)
-}
-
 fn conflict(conflicts: &Conflicts) -> StatusError {
     let cause = |conflict: &managed_fields::Conflict| Cause {
         reason: "FieldManagerConflict".to_owned(),
@@ -156,8 +157,8 @@ fn conflict(conflicts: &Conflicts) -> StatusError {
 }
 
 /// Upstream gives it no reason, so clients show the text alone.
-fn unusable(request: &Request, malformed: &Malformed) -> StatusError {
-    let (kind, version) = (&request.kind, format!("{}/{}", request.kind.group, request.kind.version));
+fn unusable(request: &Request, kind: &Kind, malformed: &Malformed) -> StatusError {
+    let version = format!("{}/{}", kind.group, kind.version);
     let mut status = StatusError::internal("").into_status();
     status.reason = Reason::Unknown;
     status.details = None;

@@ -61,7 +61,7 @@ impl Pipeline {
         // Admission sees a status that will not be stored, but nobody owns it.
         let drops_status = kind.has_status() && !kind.strategy.keeps_status_on_create();
         let status = drops_status.then(|| object.remove_field("status")).flatten();
-        ownership::record(request, None, owners, &mut object, &now);
+        ownership::record(&self.registry, request, None, owners, &mut object, &now).await;
         if let Some(status) = status {
             object.put("status", status);
         }

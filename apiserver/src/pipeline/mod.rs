@@ -25,6 +25,7 @@ mod trace;
 mod translated;
 mod update;
 mod validation;
+mod versions;
 mod write;
 
 use std::{ops::Deref, sync::Arc, time::Instant};

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use keelson_objects::{
     meta,
     status::{GroupResource, StatusError},
+    time,
     value::equal,
 };
 use serde_json::Value;
@@ -13,6 +14,7 @@ use serde_json::Value;
 use super::{
     Pipeline, Request,
     create::with_old_version,
+    ownership,
     update::{ATTEMPTS, is_released},
     write::Written,
 };
@@ -46,6 +48,11 @@ impl Pipeline {
                 // Somebody may have changed it since the cache saw it.
                 current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
+            }
+            // Upstream's server writes a status as a client of itself, and so comes to own it.
+            if request.subresource == "status" {
+                let (owners, now) = (ownership::take(&mut object), time::now_seconds());
+                ownership::record(&self.registry, request, Some(&current.value), owners, &mut object, &now).await;
             }
             meta::set_resource_version(&mut object, "");
             if request.options.dry_run {

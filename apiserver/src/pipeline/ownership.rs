@@ -7,9 +7,9 @@ use keelson_objects::{
 };
 use serde_json::{Value, json};
 
-use super::{Request, codec::Expected};
+use super::{Request, versions::Spoken};
 use crate::{
-    registry::Verb,
+    registry::{Registry, Verb},
     user::User,
     validation::{Errors, Path},
 };
@@ -25,7 +25,8 @@ pub(super) fn identity(request: &Request, operation: Operation) -> Identity {
         "" => program.chars().filter(|letter| !letter.is_control()).take(MANAGER).collect(),
         named => named.to_owned(),
     };
-    Identity { manager, operation, api_version: request.kind.api_version(), subresource: request.subresource.clone() }
+    let api_version = request.options.translated_from.clone().unwrap_or_else(|| request.kind.api_version());
+    Identity { manager, operation, api_version, subresource: request.subresource.clone() }
 }
 
 /// The cluster's own components name no program. Tools know them by upstream's names.
@@ -76,7 +77,14 @@ pub(super) fn put(object: &mut Value, entries: Option<Value>) {
 
 /// Gives the fields in which `object` differs from `live` (None: it is new) to who writes. `given` is the list that the client
 /// sent: it may change who owns what, but not by leaving the list out.
-pub(super) fn record(request: &Request, live: Option<&Value>, given: Value, object: &mut Value, now: &str) {
+pub(super) async fn record(
+    registry: &Registry,
+    request: &Request,
+    live: Option<&Value>,
+    given: Value,
+    object: &mut Value,
+    now: &str,
+) {
     if request.is_apply() {
         // The merge has worked it out.
         return put(object, Some(given).filter(|given| !given.is_null()));
@@ -89,10 +97,11 @@ pub(super) fn record(request: &Request, live: Option<&Value>, given: Value, obje
         _ => Entries::decode(kept).unwrap_or_default(),
     };
     let (none, who) = (json!({}), identity(request, Operation::Update));
-    let place = Expected::of(&request.kind).place();
-    match managed_fields::update(place, live.unwrap_or(&none), object, &mut entries, &who, now) {
+    let spoken = Spoken::of(registry, request);
+    let (live, new) = (spoken.shown(live.unwrap_or(&none)), spoken.shown(object));
+    match managed_fields::update(&spoken, &live, &new, &mut entries, &who, now).await {
         Ok(()) => put(object, entries.encode()),
-        // What cannot be compared is refused by validation, if it is wrong at all.
+        // What cannot be compared is refused by validation, if it is wrong at all. A conversion that fails holds up no update.
         Err(_) => put(object, Some(kept.clone()).filter(|kept| !kept.is_null())),
     }
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{
     Answer, PATCH_TYPES, Pipeline, Request,
     codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
-    update::{check_name, style_of},
+    update::{Wish, check_name, style_of},
     write::Current,
 };
 use crate::request::APPLY;
@@ -123,7 +123,8 @@ impl Pipeline {
         let patch = Patch::decode(request)?;
         let expected = Expected::of(&kind);
         let mut make = |current: &Current| patch.apply(&current.value, expected);
-        let (json, warnings) = self.rewrite(request, style_of(&kind, &request.subresource)?, &mut make).await?;
+        let (json, warnings) =
+            self.rewrite(request, style_of(&kind, &request.subresource)?, Wish::Made(&mut make)).await?;
         Ok(Answer { warnings, ..Answer::bytes(200, json) })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{status::StatusError, time};
+use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::{
@@ -10,7 +10,7 @@ use super::{
     codec::{self, Expected},
     patch::Patch,
     replicas::{scaled, view},
-    update::Style,
+    update::{Style, Wish},
     write::Current,
 };
 use crate::registry::{ScalePaths, Verb};
@@ -31,39 +31,33 @@ impl Pipeline {
             let entry = crate::cache::converted::one(&request.kind, entry).await?;
             return Ok(Answer::value(200, &view(&entry.value()?, paths)));
         }
-        let (asked, mut warnings) = match request.verb {
+        let style = Style::Scale(paths);
+        let ((json, more), mut warnings) = match request.verb {
             Verb::Patch if request.is_apply() => {
-                let (scale, warnings) = apply::decode(request)?;
-                (Asked::Apply(configuration(request, scale, paths)?), warnings)
+                let (scale, warnings) = apply::decode(request, &request.kind)?;
+                (self.rewrite(request, style, Wish::Applied(&configuration(request, scale, paths)?)).await?, warnings)
             }
-            Verb::Patch => (Asked::Patch(Patch::decode(request)?), Vec::new()),
-            _ => codec::decode_as(request, SCALE).map(|(scale, warnings)| (Asked::Whole(scale), warnings))?,
+            Verb::Patch => {
+                let patch = Patch::decode(request)?;
+                let mut make = |current: &Current| {
+                    let (scale, warnings) = patch.apply(&view(&current.value, paths), SCALE)?;
+                    Ok((scaled(&current.value, &scale, paths)?, warnings))
+                };
+                (self.rewrite(request, style, Wish::Made(&mut make)).await?, Vec::new())
+            }
+            _ => {
+                let (scale, warnings) = codec::decode_as(request, SCALE)?;
+                let mut make = |current: &Current| Ok((scaled(&current.value, &scale, paths)?, Vec::new()));
+                (self.rewrite(request, style, Wish::Made(&mut make)).await?, warnings)
+            }
         };
-        let mut make = |current: &Current| match &asked {
-            Asked::Whole(scale) => Ok((scaled(&current.value, scale, paths)?, Vec::new())),
-            Asked::Patch(patch) => {
-                let (scale, warnings) = patch.apply(&view(&current.value, paths), SCALE)?;
-                Ok((scaled(&current.value, &scale, paths)?, warnings))
-            }
-            Asked::Apply(config) => {
-                Ok((apply::merge(request, &current.value, config, &time::now_seconds())?, Vec::new()))
-            }
-        };
-        let (json, more) = self.rewrite(request, Style::Scale(paths), &mut make).await?;
         warnings.extend(more);
         let object: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
         Ok(Answer { warnings, ..Answer::value(200, &view(&object, paths)) })
     }
 }
 
-enum Asked<'r> {
-    Whole(Value),
-    Patch(Patch<'r>),
-    /// In the words of the scaled kind, whose field it is that is owned.
-    Apply(Value),
-}
-
-/// What an applied Scale says of its object.
+/// What an applied Scale says of its object, whose field it is that is owned.
 fn configuration(request: &Request, mut scale: Value, paths: &ScalePaths) -> Result<Value, StatusError> {
     let names_replicas = !scale["spec"]["replicas"].is_null();
     codec::check(&mut scale, Vec::new(), SCALE, "Strict")?;

@@ -11,7 +11,7 @@ use keelson_objects::{
 use serde_json::Value;
 
 use super::{
-    Answer, Body, Content, Pipeline, Request, apply,
+    Answer, Body, Content, Pipeline, Request,
     codec::{self, Expected},
     patch::Patch,
     validation,
@@ -32,6 +32,7 @@ impl Pipeline {
         let mut inner = request.clone();
         inner.kind = stored.ok_or_else(StatusError::no_such_resource)?;
         inner.options.field_selector = translation.selector(&request.options.field_selector);
+        inner.options.translated_from = Some(request.kind.api_version());
         let (answer, warnings) = match request.verb {
             Verb::Create => {
                 let (mut object, warnings) = self.decode_object(request)?;
@@ -40,15 +41,8 @@ impl Pipeline {
                 inner.body = translation.body(object);
                 (Box::pin(self.dispatch(&inner)).await?, warnings)
             }
-            Verb::Patch if request.is_apply() => {
-                let (config, warnings) = apply::decode(request)?;
-                let content_type = request.body.content_type.clone();
-                let mut config = (translation.to_stored)(config);
-                config["apiVersion"] = inner.kind.api_version().into();
-                inner.body = Body { bytes: config.to_string().into(), content_type };
-                (Box::pin(self.dispatch(&inner)).await?, warnings)
-            }
-            Verb::Patch | Verb::Update => self.change(request, inner, translation).await?,
+            // An apply is merged in the words that it came in.
+            Verb::Patch | Verb::Update if !request.is_apply() => self.change(request, inner, translation).await?,
             _ => (Box::pin(self.dispatch(&inner)).await?, Vec::new()),
         };
         let warnings = warnings.into_iter().chain(answer.warnings).collect();
@@ -68,7 +62,7 @@ impl Pipeline {
         inner.verb = Verb::Update;
         for attempt in 1.. {
             let current = self.exact(&inner.kind, namespace, name).await?;
-            let old = current.map(|current| own(kind, translation, current.value));
+            let old = current.map(|current| translation.shown(kind, current.value));
             let (mut object, warnings) = match (&patch, &old) {
                 (None, _) => self.decode_object(request)?,
                 (Some(_), None) => return Err(StatusError::not_found(&kind.as_group_resource(), name)),
@@ -118,14 +112,14 @@ impl Translation {
         }
         Body { bytes: stored.to_string().into(), content_type: String::new() }
     }
-}
 
-/// A stored object in the words of the kind.
-fn own(kind: &Kind, translation: &Translation, stored: Value) -> Value {
-    let mut object = (translation.from_stored)(stored);
-    object["apiVersion"] = kind.api_version().into();
-    object["kind"] = kind.kind.clone().into();
-    object
+    /// A stored object in the words of the kind.
+    pub(super) fn shown(&self, kind: &Kind, stored: Value) -> Value {
+        let mut object = (self.from_stored)(stored);
+        object["apiVersion"] = kind.api_version().into();
+        object["kind"] = kind.kind.clone().into();
+        object
+    }
 }
 
 fn shown(kind: &Arc<Kind>, translation: &Translation, content: Content) -> Result<Content, StatusError> {
@@ -136,7 +130,7 @@ fn shown(kind: &Arc<Kind>, translation: &Translation, content: Content) -> Resul
             if value["kind"] == "Status" {
                 return Ok(Content::Object(json));
             }
-            Content::Object(own(kind, translation, value).to_string().into())
+            Content::Object(translation.shown(kind, value).to_string().into())
         }
         Content::List(listing) => Content::List(listing.translated(kind, translation)),
         Content::Watch(mut watch) => {

@@ -39,6 +39,13 @@ pub(super) enum Style<'a> {
 /// Makes the wanted object, with warnings about it, of the newest known state.
 pub(super) type Make<'a> = dyn FnMut(&Current) -> Result<(Value, Vec<String>), StatusError> + Send + 'a;
 
+/// How a write says what it wants.
+pub(super) enum Wish<'a> {
+    Made(&'a mut Make<'a>),
+    /// The configuration of a server-side apply.
+    Applied(&'a Value),
+}
+
 impl Pipeline {
     pub(super) async fn update(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let kind = request.kind.clone();
@@ -59,18 +66,17 @@ impl Pipeline {
             }
         }
         let mut make = |_: &Current| Ok((object.clone(), Vec::new()));
-        let (json, more) = self.rewrite(request, style_of(&kind, &request.subresource)?, &mut make).await?;
+        let (json, more) = self.rewrite(request, style_of(&kind, &request.subresource)?, Wish::Made(&mut make)).await?;
         let warnings = warnings.into_iter().chain(more).collect();
         Ok(Answer { warnings, ..Answer::bytes(200, json) })
     }
 
-    /// The engine. `make` is called with the newest known state, again after each lost race, and answers the wanted
-    /// object (whole, decoded) with warnings.
+    /// The engine. The wish is worked out on the newest known state, and again after each lost race.
     pub(super) async fn rewrite(
         self: &Arc<Pipeline>,
         request: &Request,
         style: Style<'_>,
-        make: &mut Make<'_>,
+        mut wish: Wish<'_>,
     ) -> Result<(Bytes, Vec<String>), StatusError> {
         let kind = &request.kind;
         let (namespace, name) = (request.namespace.as_str(), request.name.as_str());
@@ -79,7 +85,13 @@ impl Pipeline {
         let now = time::now_seconds();
         let mut current = self.current(kind, namespace, name).await?.ok_or_else(missing)?;
         for _ in 0..ATTEMPTS {
-            let (mut object, mut warnings) = match make(&current) {
+            let wanted = match &mut wish {
+                Wish::Made(make) => make(&current),
+                Wish::Applied(config) => {
+                    Box::pin(self.merge(request, &current.value, config, &now)).await.map(|object| (object, Vec::new()))
+                }
+            };
+            let (mut object, mut warnings) = match wanted {
                 // What looks wrong on a cached object may be right on the newest.
                 Err(_) if !current.exact => {
                     current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
@@ -180,7 +192,7 @@ impl Pipeline {
             Style::Variant(variant) => variant.prepare(&context, object, old),
         }
         codec::default(kind, object);
-        ownership::record(request, Some(old), owners, object, now);
+        ownership::record(&self.registry, request, Some(old), owners, object, now).await;
         let name = request.name.as_str();
         if let Style::Scale(paths) = style {
             let (mut shown, before) = (view(object, paths), view(old, paths));

@@ -57,6 +57,12 @@ pub trait Converter: Send + Sync + 'static {
     /// Each object says which version it is of. The answer has as many, in their order.
     async fn convert(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError>;
 
+    /// The same without defaults filled in: of parts of an object, what they lack matters.
+    async fn convert_parts(&self, parts: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError>;
+
+    /// Also of a version that is not served.
+    fn schema(&self, api_version: &str) -> Option<&Schema>;
+
     async fn convert_one(&self, object: Value, api_version: &str) -> Result<Value, StatusError> {
         Ok(self.convert(vec![object], api_version).await?.pop().unwrap_or_default())
     }

@@ -12,13 +12,17 @@ fn deployment(spec: Value) -> Value {
 }
 
 async fn apply(client: &mut Rest, manager: &str, force: bool, config: &Value) -> (u16, Value) {
-    let path = format!("{DEPLOYMENTS}/web?fieldManager={manager}&force={force}");
+    apply_at(client, &format!("{DEPLOYMENTS}/web"), manager, force, config).await
+}
+
+pub async fn apply_at(client: &mut Rest, path: &str, manager: &str, force: bool, config: &Value) -> (u16, Value) {
+    let path = format!("{path}?fieldManager={manager}&force={force}");
     let headers = [("content-type", "application/apply-patch+yaml")];
     let (status, _, bytes) = client.send(Method::PATCH, &path, &headers, &config.to_string()).await;
     (status.as_u16(), serde_json::from_slice(&bytes).unwrap_or(Value::Null))
 }
 
-fn managers(object: &Value) -> Vec<String> {
+pub fn managers(object: &Value) -> Vec<String> {
     let entries = object["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
     let text = |entry: &Value, field: &str| entry[field].as_str().unwrap_or_default().to_owned();
     entries.iter().map(|entry| format!("{} {}", text(entry, "manager"), text(entry, "operation"))).collect()

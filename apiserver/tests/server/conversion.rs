@@ -6,6 +6,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{Method, Response, request::Parts};
 use serde_json::{Value, json};
 
+use crate::apply::{apply_at, managers};
 use crate::custom::{DEFINITIONS, define, get};
 use crate::harness::{ADMIN, Cluster, Events, Rest};
 use crate::listener::listen;
@@ -27,6 +28,7 @@ fn convert(object: &Value, to: &Value) -> Value {
     // It leaves the other version's fields in, for the server to prune.
     match both.split_once(':') {
         Some((host, port)) => (object["host"], object["port"]) = (host.into(), port.into()),
+        None if host.is_empty() => {}
         None => object["hostPort"] = format!("{host}:{port}").into(),
     }
     object["apiVersion"] = to.clone();
@@ -180,4 +182,29 @@ async fn a_broken_webhook_harms_only_who_needs_it() {
     assert_eq!(events.next().await.expect("an event")["object"]["hostPort"], "a:1");
     client.json(Method::DELETE, &format!("{DEFINITIONS}/doors.example.com"), Value::Null).await;
     assert_eq!(events.next().await.expect("an event")["type"], "DELETED");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ownership_follows_a_field_through_the_webhook() {
+    let (_cluster, mut client, webhook) = start().await;
+    let apply = async |client: &mut Rest, version: &str, manager: &str, mut config: Value| {
+        (config["apiVersion"], config["kind"]) = (format!("example.com/{version}").into(), "Door".into());
+        config["metadata"] = json!({"name": "side"});
+        let path = format!("/apis/example.com/{version}/namespaces/default/doors/side");
+        apply_at(client, &path, manager, false, &config).await.1
+    };
+    apply(&mut client, "v1", "old", json!({"hostPort": "a:1"})).await;
+    let refused = apply(&mut client, "v2", "new", json!({"port": "2"})).await;
+    assert_eq!(refused["message"], "Apply failed with 1 conflict: conflict with \"old\": .hostPort");
+    apply(&mut client, "v2", "new", json!({"host": "a", "port": "1"})).await;
+    assert_eq!(apply(&mut client, "v1", "old", json!({})).await["hostPort"], "a:1", "the other still wants it");
+    let left = apply(&mut client, "v1", "new", json!({})).await;
+    assert_eq!(json!([left["kind"], left["hostPort"]]), json!(["Door", null]), "{left}");
+
+    apply(&mut client, "v1", "old", json!({"hostPort": "a:1"})).await;
+    let (_, taken) = client.json(Method::PATCH, &format!("{V2}/side?fieldManager=editor"), json!({"port": "3"})).await;
+    assert!(!managers(&taken).contains(&"old Apply".to_owned()) && taken["port"] == "3", "{taken}");
+    // Without its webhook an object can still be repaired in the version in which it is stored.
+    webhook.lock().expect("a state").fault = Some(("", Value::Null));
+    assert_eq!(client.json(Method::PATCH, &format!("{V1}/side"), json!({"hostPort": "b:4"})).await.0, 200);
 }

@@ -3,6 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
+use crate::apply::{apply_at, managers};
 use crate::harness::{ADMIN, Cluster, Events};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,4 +102,33 @@ async fn an_event_has_two_groups() {
     client.json(Method::DELETE, group, Value::Null).await;
     let (_, left) = client.json(Method::GET, core, Value::Null).await;
     assert_eq!(left["items"].as_array().map(Vec::len), Some(0), "{left}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_field_is_owned_under_both_of_its_names() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let mut apply = async |version: &str, manager: &str, force: bool, mut spec: Value| {
+        let path = format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers/web");
+        spec["scaleTargetRef"] = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+        spec["maxReplicas"] = 5.into();
+        let config = json!({"apiVersion": format!("autoscaling/{version}"), "kind": "HorizontalPodAutoscaler",
+            "metadata": {"name": "web"}, "spec": spec});
+        apply_at(&mut client, &path, manager, force, &config).await.1
+    };
+    const OLD: &str = "targetCPUUtilizationPercentage";
+    let metrics = |percent: u8| {
+        json!({"metrics": [{"type": "Resource", "resource": {"name": "cpu",
+        "target": {"type": "Utilization", "averageUtilization": percent}}}]})
+    };
+
+    let made = apply("v1", "old", false, json!({OLD: 70})).await;
+    assert_eq!(made["metadata"]["managedFields"][0]["apiVersion"], "autoscaling/v1", "{made}");
+    let refused = apply("v2", "new", false, metrics(50)).await;
+    assert_eq!(refused["message"], format!("Apply failed with 1 conflict: conflict with \"old\": .spec.{OLD}"));
+    assert_eq!(managers(&apply("v2", "new", false, metrics(70)).await).len(), 2);
+    assert_eq!(apply("v1", "old", false, json!({})).await["spec"][OLD], 70, "the other still wants it");
+    assert_eq!(apply("v1", "old", true, json!({OLD: 60})).await["spec"][OLD], 60);
+    let left = apply("v2", "old", false, json!({})).await;
+    assert_eq!(left["spec"]["metrics"], metrics(80)["metrics"], "given up by its other name, it is the default");
 }

@@ -1,18 +1,19 @@
 //! What a write does to the owners of an object's fields, and the merge that server-side apply is.
 
-use std::fmt;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 
-use super::compare::compare;
+use super::compare::{Changes, compare};
 use super::entries::{Entries, Identity, Operation};
 use super::field_set::FieldSet;
+use super::last_applied;
 use super::merge::merge;
-use super::own::{check, fields, with_named};
-use super::place::Place;
-use super::remove::remove;
-use super::{Malformed, last_applied};
+use super::own::{check, fields};
+use super::prune::prune;
+use super::refusal::{Conflict, Conflicts, Refusal};
+use super::versions::{Versions, converted};
 use crate::meta;
 
 /// Who owns the fields of an object that was there before anybody was asked.
@@ -33,55 +34,37 @@ pub struct Applied {
     pub entries: Entries,
 }
 
-/// A field that another manager owns and that an apply would change.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Conflict {
-    pub with: Identity,
-    pub path: String,
-}
-
-/// In upstream's words; never empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conflicts(pub Vec<Conflict>);
-
-#[derive(Debug, PartialEq, thiserror::Error)]
-pub enum Refusal {
-    #[error(transparent)]
-    Conflicts(#[from] Conflicts),
-    #[error(transparent)]
-    Malformed(#[from] Malformed),
-}
-
 /// Gives the fields that changed between `live` (of a new object: an empty one) and `new` to who changed them. An object whose
 /// fields nobody owns stays so until it is applied.
-pub fn update<'s>(
-    schema: impl Into<Place<'s>>,
+pub async fn update(
+    versions: &impl Versions,
     live: &Value,
     new: &Value,
     entries: &mut Entries,
     who: &Identity,
     now: &str,
-) -> Result<(), Malformed> {
+) -> Result<(), Refusal> {
     if entries.is_empty() && !meta::uid(live).is_empty() {
         return Ok(());
     }
-    take(schema.into(), live, new, entries, who, now)
+    take(versions, live, new, entries, who, now).await
 }
 
-fn take(
-    place: Place<'_>,
+async fn take(
+    versions: &impl Versions,
     live: &Value,
     new: &Value,
     entries: &mut Entries,
     who: &Identity,
     now: &str,
-) -> Result<(), Malformed> {
-    let mut changes = compare(place, live, new)?;
-    changes.set.subtract(&OWNERLESS);
+) -> Result<(), Refusal> {
+    let effects = Effects::of(versions, live, new, entries, who).await?;
     for entry in entries.others(who) {
+        let changes = effects.on(&entry.who);
         entry.fields.subtract(&changes.set);
         entry.fields.subtract(&changes.removed);
     }
+    let changes = effects.own;
     if !changes.set.is_empty() || entries.find(who).is_some() {
         let own = entries.entry(who);
         own.fields.subtract(&changes.removed);
@@ -100,8 +83,8 @@ fn take(
 
 /// Merges `config` into `live`: sets what it names, and removes what its manager applied last time, no longer names, and nobody
 /// else owns. Without `force`, a field that it would change and others own is a conflict.
-pub fn apply<'s>(
-    schema: impl Into<Place<'s>>,
+pub async fn apply(
+    versions: &impl Versions,
     live: &Value,
     config: &Value,
     mut entries: Entries,
@@ -109,13 +92,13 @@ pub fn apply<'s>(
     force: bool,
     now: &str,
 ) -> Result<Applied, Refusal> {
-    let place = schema.into();
+    let place = versions.own();
     check(place, config)?;
     if entries.is_empty() && !meta::uid(live).is_empty() {
         let before = Identity { manager: BEFORE_FIRST_APPLY.to_owned(), operation: Operation::Update, ..who.clone() };
-        take(place, &json!({}), live, &mut entries, &before, now)?;
+        take(versions, &json!({}), live, &mut entries, &before, now).await?;
     }
-    let mut applied = match merged(place, live, config, entries.clone(), who, force, now) {
+    let mut applied = match merged(versions, live, config, entries.clone(), who, force, now).await {
         Err(Refusal::Conflicts(conflicts)) if who.manager == last_applied::MANAGER => {
             // What the same client applied in its old way is its own.
             let Some(own) = last_applied::fields(place, live, &who.api_version) else { return Err(conflicts.into()) };
@@ -123,7 +106,7 @@ pub fn apply<'s>(
             if !left.is_empty() {
                 return Err(Conflicts(left).into());
             }
-            merged(place, live, config, entries, who, true, now)?
+            merged(versions, live, config, entries, who, true, now).await?
         }
         applied => applied?,
     };
@@ -133,8 +116,8 @@ pub fn apply<'s>(
     Ok(applied)
 }
 
-fn merged(
-    place: Place<'_>,
+async fn merged(
+    versions: &impl Versions,
     live: &Value,
     config: &Value,
     mut entries: Entries,
@@ -142,20 +125,24 @@ fn merged(
     force: bool,
     now: &str,
 ) -> Result<Applied, Refusal> {
-    let last = entries.find(who).map(|entry| entry.fields.clone()).unwrap_or_default();
-    let object = merge(place, live, config)?;
+    let (place, last) = (versions.own(), entries.find(who).cloned());
+    let mut object = merge(place, live, config)?;
     let own = entries.entry(who);
     own.who.api_version = who.api_version.clone();
     own.fields = fields(place, config)?;
-    // Mostly a manager applies the fields that it applied before.
-    let mut given_up = last.clone();
-    given_up.subtract(&own.fields);
-    let object = if given_up.is_empty() { object } else { prune(place, object, &entries, &last)? };
+    if let Some(last) = last {
+        // Mostly a manager applies the fields that it applied before.
+        let mut given_up = last.fields.clone();
+        given_up.subtract(&own.fields);
+        if !given_up.is_empty() || last.who.api_version != who.api_version {
+            object = prune(versions, object, &entries, &last, &who.api_version).await?;
+        }
+    }
 
-    let mut changes = compare(place, live, &object)?;
-    changes.set.subtract(&OWNERLESS);
+    let effects = Effects::of(versions, live, &object, &entries, who).await?;
     let mut conflicts = Vec::new();
     for entry in entries.others(who) {
+        let changes = effects.on(&entry.who);
         let contested = entry.fields.common(&changes.set);
         if !force {
             let paths = contested.paths().into_iter();
@@ -177,50 +164,40 @@ fn merged(
     Ok(Applied { object, entries })
 }
 
-/// Removes what was applied last time, is not applied any more, and has no other owner.
-fn prune(place: Place<'_>, merged: Value, entries: &Entries, last: &FieldSet) -> Result<Value, Malformed> {
-    let without = |set: &FieldSet| Ok(remove(place, &merged, set)?.unwrap_or_else(|| json!({})));
-    let named = |value: &Value| Ok::<_, Malformed>(with_named(&fields(place, value)?, place));
-    let last = with_named(last, place);
-    let all = named(&merged)?;
-
-    let mut owned = named(&without(&last)?)?;
-    for entry in &entries.0 {
-        owned.add(&with_named(&entry.fields, place));
-    }
-    let mut ownerless = all.clone();
-    ownerless.subtract(&owned);
-    // What hangs below a removed field, and was never this manager's, keeps the field.
-    let mut gone = all;
-    gone.subtract(&named(&without(&ownerless)?)?);
-    without(&gone.common(&last))
+/// What a write changes, under the names of each version in which somebody owns something.
+struct Effects {
+    own: Changes,
+    others: BTreeMap<String, Changes>,
 }
 
-impl fmt::Display for Identity {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{:?}", self.manager)?;
-        if !self.subresource.is_empty() {
-            write!(formatter, " with subresource {:?}", self.subresource)?;
+impl Effects {
+    async fn of(
+        versions: &impl Versions,
+        live: &Value,
+        new: &Value,
+        entries: &Entries,
+        who: &Identity,
+    ) -> Result<Effects, Refusal> {
+        let changes = |place, live: &Value, new: &Value| {
+            let mut changes = compare(place, live, new)?;
+            changes.set.subtract(&OWNERLESS);
+            Ok::<_, Refusal>(changes)
+        };
+        let mut effects = Effects { own: changes(versions.own(), live, new)?, others: BTreeMap::new() };
+        if effects.own == Changes::default() || meta::uid(live).is_empty() {
+            return Ok(effects);
         }
-        match self.operation {
-            Operation::Apply => Ok(()),
-            Operation::Update => write!(formatter, " using {}", self.api_version),
+        for entry in &entries.0 {
+            let version = &entry.who.api_version;
+            if let Some(place) = versions.other(version).filter(|_| !effects.others.contains_key(version)) {
+                let [live, new] = converted(versions, [live.clone(), new.clone()], &who.api_version, version).await?;
+                effects.others.insert(version.clone(), changes(place, &live, &new)?);
+            }
         }
+        Ok(effects)
+    }
+
+    fn on(&self, owner: &Identity) -> &Changes {
+        self.others.get(&owner.api_version).unwrap_or(&self.own)
     }
 }
-
-impl fmt::Display for Conflicts {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let [only] = &self.0[..] {
-            return write!(formatter, "Apply failed with 1 conflict: conflict with {}: {}", only.with, only.path);
-        }
-        write!(formatter, "Apply failed with {} conflicts: ", self.0.len())?;
-        for (place, of_one) in self.0.chunk_by(|left, right| left.with == right.with).enumerate() {
-            write!(formatter, "{}conflicts with {}:", if place == 0 { "" } else { "\n" }, of_one[0].with)?;
-            of_one.iter().try_for_each(|conflict| write!(formatter, "\n- {}", conflict.path))?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Conflicts {}

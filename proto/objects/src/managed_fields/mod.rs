@@ -14,14 +14,19 @@ mod overlay;
 mod own;
 mod path;
 mod place;
+mod prune;
+mod refusal;
 mod remove;
+mod versions;
 
-pub use self::apply::{Applied, Conflict, Conflicts, Refusal, apply, update};
+pub use self::apply::{Applied, apply, update};
 pub use self::entries::{Entries, Identity, Operation, is_reset};
 pub use self::field_set::FieldSet;
 pub use self::overlay::{Misfit, overlay};
 pub use self::path::PathElement;
 pub use self::place::Place;
+pub use self::refusal::{Conflict, Conflicts, Refusal};
+pub use self::versions::Versions;
 
 /// Why an object cannot be compared or merged: the place, and what is wrong there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

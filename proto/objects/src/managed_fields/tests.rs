@@ -1,12 +1,25 @@
+use futures::executor::block_on;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::schema::{self, SchemaRef};
+use crate::{schema, status::StatusError};
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
-fn deployment() -> Option<SchemaRef<'static>> {
-    schema::builtin().kind("apps", "v1", "Deployment")
+struct Deployment;
+
+impl Versions for Deployment {
+    fn own(&self) -> Place<'_> {
+        schema::builtin().kind("apps", "v1", "Deployment").into()
+    }
+
+    fn other(&self, _: &str) -> Option<Place<'_>> {
+        None
+    }
+
+    async fn convert(&self, _: Vec<Value>, from: &str, to: &str) -> Result<Vec<Value>, StatusError> {
+        panic!("a kind of one version is converted from {from} to {to}")
+    }
 }
 
 fn who(manager: &str, operation: Operation) -> Identity {
@@ -25,13 +38,15 @@ fn config(spec: Value) -> Value {
 /// A new object that `kubectl create` made.
 fn created(spec: Value) -> (Value, Entries) {
     let (object, mut entries) = (object(spec), Entries::default());
-    update(deployment(), &json!({}), &object, &mut entries, &who("kubectl-create", Operation::Update), NOW).unwrap();
+    block_on(update(&Deployment, &json!({}), &object, &mut entries, &who("kubectl-create", Operation::Update), NOW))
+        .unwrap();
     (object, entries)
 }
 
 fn applied(live: &(Value, Entries), manager: &str, spec: Value, force: bool) -> Result<(Value, Entries), Refusal> {
     let who = who(manager, Operation::Apply);
-    apply(deployment(), &live.0, &config(spec), live.1.clone(), &who, force, NOW).map(|new| (new.object, new.entries))
+    block_on(apply(&Deployment, &live.0, &config(spec), live.1.clone(), &who, force, NOW))
+        .map(|new| (new.object, new.entries))
 }
 
 fn fields_of(entries: &Entries, manager: &str) -> Vec<String> {
@@ -68,13 +83,13 @@ fn a_new_object_belongs_to_who_made_it() {
 fn a_change_takes_the_field_from_who_had_it() {
     let (old, mut entries) = created(json!({"replicas": 1, "paused": true, "minReadySeconds": 5}));
     let new = object(json!({"replicas": 2, "minReadySeconds": 5}));
-    update(deployment(), &old, &new, &mut entries, &who("scaler", Operation::Update), NOW).unwrap();
+    block_on(update(&Deployment, &old, &new, &mut entries, &who("scaler", Operation::Update), NOW)).unwrap();
     assert_eq!(fields_of(&entries, "kubectl-create"), [".spec.minReadySeconds"]);
     assert_eq!(fields_of(&entries, "scaler"), [".spec.replicas"]);
 
     // Nobody is asked whose fields an object has that was there before they were kept.
     let mut none = Entries::default();
-    update(deployment(), &old, &new, &mut none, &who("scaler", Operation::Update), NOW).unwrap();
+    block_on(update(&Deployment, &old, &new, &mut none, &who("scaler", Operation::Update), NOW)).unwrap();
     assert!(none.is_empty());
 }
 
@@ -160,7 +175,8 @@ fn the_oldest_updaters_are_joined() {
         let mut new = live.clone();
         new["metadata"]["labels"][format!("l{number}")] = json!("x");
         let time = format!("2026-01-02T03:04:{number:02}Z");
-        update(deployment(), &live, &new, &mut entries, &who(&format!("m{number}"), Operation::Update), &time).unwrap();
+        block_on(update(&Deployment, &live, &new, &mut entries, &who(&format!("m{number}"), Operation::Update), &time))
+            .unwrap();
         live = new;
     }
     assert_eq!(entries.0.len(), 10);
