@@ -69,9 +69,11 @@ find_rust() {
 # What a cluster runs, as cargo is told to build it.
 readonly components=(--bin={apiserver,raftstore,controllers,scheduler,nodeagent,nodeproxy,cni-bridge,keelson})
 
-# Builds programs for people who build from source. All packages are chosen always, whichever programs are wanted: the features that
-# they have together are in what they share.
-build_release() { cargo build --release --locked --manifest-path "$here/Cargo.toml" --workspace "$@"; }
+# All packages are chosen always, whichever programs are wanted: the features that they have together are in what they share.
+build() { cargo build --locked --manifest-path "$here/Cargo.toml" --workspace --no-default-features "$@"; }
+
+# Builds programs for people who build from source.
+build_release() { build --release "$@"; }
 
 # Builds programs as packages hold them: each optimized as a whole, and by how it is used if deploy/train has found that out.
 build_dist() {
@@ -80,7 +82,7 @@ build_dist() {
         # A function that has changed since is compiled without it.
         options=(--config "build.rustflags=['-Cprofile-use=$counts', '-Cllvm-args=-no-pgo-warn-mismatch']")
     fi
-    cargo build --profile dist --locked --manifest-path "$here/Cargo.toml" --workspace "${options[@]}" "$@"
+    build --profile dist "${options[@]}" "$@"
 }
 
 minimum_rust() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$here/Cargo.toml"; }

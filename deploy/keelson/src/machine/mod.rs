@@ -41,9 +41,8 @@ pub fn check(binaries: &Path) -> Result<Facts> {
     }
     for component in COMPONENTS {
         if !program(binaries, component).exists() {
-            return Err(Error::new(format!("{} has no {component}", binaries.display())).hint(
-                "run deploy/up, which builds all components, or give `cargo install` the flag --features components",
-            ));
+            return Err(Error::new(format!("{} has no {component}", binaries.display()))
+                .hint("run deploy/up, which builds all components, or say where they are with --binaries"));
         }
     }
     Ok(facts())
