@@ -6,7 +6,7 @@
 use keelson_objects::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
-use super::horizontal_pod_autoscaler::of_version;
+use super::horizontal_pod_autoscaler::{USUAL_PERCENT, of_version, processor_time};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Kind, Translation};
 
@@ -230,13 +230,10 @@ fn to_stored(mut scaler: Value) -> Value {
     let (conditions, behavior) = (kept(CONDITIONS), kept(BEHAVIOR));
     drop_annotations(&mut scaler);
     let spec = scaler.object("spec");
-    if let Some(percent) = spec.remove_field("targetCPUUtilizationPercentage").filter(|percent| !percent.is_null()) {
-        let target = json!({ "type": "Utilization", "averageUtilization": percent });
-        metrics.push(json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } }));
-    }
-    if !metrics.is_empty() {
-        spec.put("metrics", metrics);
-    }
+    let percent = spec.remove_field("targetCPUUtilizationPercentage").filter(|percent| !percent.is_null());
+    // Upstream's conversion has the default too, so an apply that passes through this version never prunes the last metric.
+    metrics.extend(percent.or(metrics.is_empty().then(|| USUAL_PERCENT.into())).map(processor_time));
+    spec.put("metrics", metrics);
     if let Some(behavior) = behavior {
         spec.put("behavior", capitalized(&behavior, false));
     }

@@ -129,6 +129,5 @@ async fn a_field_is_owned_under_both_of_its_names() {
     assert_eq!(managers(&apply("v2", "new", false, metrics(70)).await).len(), 2);
     assert_eq!(apply("v1", "old", false, json!({})).await["spec"][OLD], 70, "the other still wants it");
     assert_eq!(apply("v1", "old", true, json!({OLD: 60})).await["spec"][OLD], 60);
-    let left = apply("v2", "old", false, json!({})).await;
-    assert_eq!(left["spec"]["metrics"], metrics(80)["metrics"], "given up by its other name, it is the default");
+    assert_eq!(apply("v2", "old", false, json!({})).await["spec"]["metrics"], metrics(60)["metrics"], "as upstream");
 }

@@ -40,14 +40,21 @@ pub(super) fn of_version(version: &'static str) -> Kind {
         .subresource(Subresource::status())
 }
 
+/// Of the processor time that pods ask for: the target of an autoscaler that names none.
+pub(super) const USUAL_PERCENT: u8 = 80;
+
+pub(super) fn processor_time(percent: Value) -> Value {
+    let target = json!({ "type": "Utilization", "averageUtilization": percent });
+    json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
+}
+
 struct ScalerStrategy;
 
 impl Strategy for ScalerStrategy {
     fn default(&self, scaler: &mut Value) {
         let spec = scaler.object("spec");
         if spec.items("metrics").is_empty() {
-            let target = json!({ "type": "Utilization", "averageUtilization": 80 });
-            spec.put("metrics", json!([{ "type": "Resource", "resource": { "name": "cpu", "target": target } }]));
+            spec.put("metrics", vec![processor_time(USUAL_PERCENT.into())]);
         }
         if spec.present("behavior") {
             behavior::default(spec.object("behavior"));
