@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Taint};
 use keelson_client::{ObjectKey, placement};
+use smallvec::SmallVec;
 
 use super::topology::domains;
 use super::{Domain, PodInfo, Resources, Topology};
@@ -26,8 +27,8 @@ pub struct NodeInfo {
     /// What every decision asks of the object stands here too: the way through its pointers takes longer than the filters.
     is_tainted: bool,
     is_unschedulable: bool,
-    /// Its labels.
-    pub(super) domains: Vec<(Topology, Domain)>,
+    /// Its labels. As many as nodes have by themselves need no pointer.
+    pub(super) domains: SmallVec<[(Topology, Domain); 8]>,
     /// Pods for which room is being made here.
     pub(super) nominees: Vec<Arc<PodInfo>>,
 }
@@ -47,7 +48,7 @@ impl NodeInfo {
                 self.images.insert(name.clone(), image.size_bytes.unwrap_or_default());
             }
         }
-        self.domains = domains(node.metadata.labels.as_ref());
+        self.domains = domains(node.metadata.labels.as_ref()).into();
         self.is_tainted =
             node.spec.as_ref().and_then(|spec| spec.taints.as_ref()).is_some_and(|taints| !taints.is_empty());
         self.is_unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default();
