@@ -40,7 +40,7 @@ async fn create(
     name: &str,
     mut object: Value,
 ) -> Result<(), StatusError> {
-    let Some(kind) = cluster.registry().find_resource(group, resource) else { return Ok(()) };
+    let Some(kind) = cluster.registry().served_resource(group, resource) else { return Ok(()) };
     if cluster.cache().get(&kind, "", name).is_some() {
         return Ok(());
     }

@@ -33,7 +33,7 @@ pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
 
 /// What only a new cluster is given, because people may want to do without: one that has no namespaces yet.
 async fn begin(pipeline: &Arc<Pipeline>) {
-    let namespaces = pipeline.registry.find("", "v1", "namespaces");
+    let namespaces = pipeline.registry.served("", "v1", "namespaces");
     if namespaces.is_some_and(|kind| pipeline.cache.get(&kind, "", NAMESPACES[0]).is_none()) {
         persist(pipeline, "storage.k8s.io", "v1", "storageclasses", "", directories::CLASS, storage_class()).await;
     }
@@ -116,7 +116,7 @@ pub(crate) fn request(
     namespace: &str,
     name: &str,
 ) -> Option<Request> {
-    let kind = pipeline.registry.find(group, version, resource)?;
+    let kind = pipeline.registry.served(group, version, resource)?;
     Some(Request {
         user: Arc::new(User::api_server()),
         verb: Verb::Create,

@@ -43,19 +43,19 @@ const PATIENCE: Duration = Duration::from_secs(2);
 impl Ground {
     /// The kind that a request names. One that is not served may have been defined a moment ago, perhaps by another server.
     pub async fn find_kind(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
-        let found = self.registry.find(group, version, resource);
+        let found = self.registry.served(group, version, resource);
         // Groups of custom kinds are domains.
         if found.is_some() || !group.contains('.') {
             return found;
         }
         self.cache.caught_up(&self.store).await.ok()?;
         self.kinds_settled().await;
-        self.registry.find(group, version, resource)
+        self.registry.served(group, version, resource)
     }
 
     /// Waits until what the cached definitions define is served, but not for long.
     pub async fn kinds_settled(&self) {
-        let Some(definitions) = self.registry.find_resource(DEFINITIONS.group, DEFINITIONS.resource) else { return };
+        let Some(definitions) = self.registry.served_resource(DEFINITIONS.group, DEFINITIONS.resource) else { return };
         let revision = self.cache.snapshot(&definitions).revision;
         // Then the requests go on with what there is.
         let _ = tokio::time::timeout(PATIENCE, self.registry.followed(revision)).await;
@@ -136,7 +136,7 @@ impl Cluster {
 
     /// The cached object, which may be some milliseconds old. Never blocks.
     pub fn cached(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Entry>> {
-        let kind = self.registry().find_resource(group, resource)?;
+        let kind = self.registry().served_resource(group, resource)?;
         self.cache().get(&kind, namespace, name)
     }
 
@@ -156,7 +156,7 @@ impl Cluster {
 
     /// A snapshot of all cached objects of a kind: `snapshot.in_namespace(ns)` or `snapshot.iter()` yield `&Arc<Entry>`.
     pub fn snapshot(&self, group: &str, resource: &str) -> Option<Arc<Snapshot>> {
-        let kind = self.registry().find_resource(group, resource)?;
+        let kind = self.registry().served_resource(group, resource)?;
         Some(self.cache().snapshot(&kind))
     }
 
@@ -168,7 +168,7 @@ impl Cluster {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<Entry>>, StatusError> {
-        let Some(kind) = self.registry().find_resource(group, resource) else { return Ok(None) };
+        let Some(kind) = self.registry().served_resource(group, resource) else { return Ok(None) };
         self.caught_up().await?;
         Ok(self.cache().get(&kind, namespace, name))
     }

@@ -12,7 +12,7 @@ use crate::{
     authentication::{Authenticator, Issuer, Verifier},
     authorization::Modes,
     basics, bootstrap,
-    cache::{self, Cache},
+    cache::Cache,
     cluster::Ground,
     credentials,
     custom::Custom,
@@ -84,7 +84,7 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
     let cache = Cache::start(&registry, &store, metrics.clone(), store_check, ready, fail(&process));
     if options.etcd_compaction_interval > 0 {
         let interval = Duration::from_secs(options.etcd_compaction_interval);
-        tokio::spawn(cache::compaction::run(store.clone(), cache.clone(), interval));
+        tokio::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));
     }
     let pipeline = Arc::new(pipeline_parts.assemble(&options, registry, store, cache, metrics));
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keelson_process::BoxError;
 
 use crate::context::Context;
+use crate::error::Error;
 use crate::options::Options;
 
 /// A controller as the registry lists it.
@@ -19,7 +19,7 @@ pub struct Entry {
 }
 
 /// A controller that can be started, or nothing where the options leave it nothing to do.
-pub type Prepared = Result<Option<Start>, BoxError>;
+pub type Prepared = Result<Option<Start>, Error>;
 
 /// Starts a controller. Done when it runs: each waits for its own caches, none for another controller.
 pub type Start = Box<dyn FnOnce(Arc<Context>) -> BoxFuture<'static, ()> + Send>;

@@ -23,6 +23,7 @@ mod endpointslice;
 mod endpointslicemirroring;
 mod entry;
 mod ephemeralvolume;
+mod error;
 mod expectations;
 mod follow;
 mod garbage;
@@ -62,7 +63,6 @@ mod ttlafterfinished;
 mod workers;
 mod workloads;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,25 +71,13 @@ use keelson_process::Process;
 use keelson_process::identity::{ClientAuth, TlsFiles};
 
 use context::Context;
+pub use error::Error;
 pub use options::Options;
 use registry::Prepared;
 use telemetry::Reconciliations;
 
 /// How often a starting process looks whether the API server is there yet.
 const KNOCK: Duration = Duration::from_millis(100);
-
-/// Why the controllers cannot run.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("cannot use kubeconfig {path}: {source}")]
-    Kubeconfig { path: PathBuf, source: keelson_client::Error },
-    #[error(transparent)]
-    Options(#[from] registry::Error),
-    #[error("cannot serve health: {0}")]
-    Health(String),
-    #[error("the lease was lost: another process leads now, or the API server could not be reached in time")]
-    LeaseLost,
-}
 
 /// Runs the controllers until the process is asked to end, or until the Lease is lost.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use futures::future::join_all;
 
 use crate::context::Context;
 use crate::entry::{Entry, Start};
+use crate::error::Error;
 use crate::options::Options;
 use crate::{
     attachdetach, configrollout, cronjob, daemonset, deployment, disruption, endpoints, endpointslice,
@@ -46,13 +47,11 @@ const ENTRIES: &[Entry] = &[
     storageprotection::VOLUMES,
 ];
 
-/// Why the options cannot be followed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("--controllers names {name:?}, which is none; there are {known}")]
-    Unknown { name: String, known: String },
-    #[error("cannot prepare the {name}: {source}")]
-    Unprepared { name: &'static str, source: keelson_process::BoxError },
+impl Options {
+    /// The names in `--controllers` that no controller has.
+    pub fn unknown_controllers(&self) -> Vec<&str> {
+        self.named_controllers().filter(|name| ENTRIES.iter().all(|entry| entry.name != *name)).collect()
+    }
 }
 
 /// The enabled controllers, ready to be started.
@@ -60,15 +59,13 @@ pub struct Prepared(Vec<Start>);
 
 /// Reads and checks what the enabled controllers need, before anything is started.
 pub fn prepare(options: &Options) -> Result<Prepared, Error> {
-    let is_known = |name: &str| ENTRIES.iter().any(|entry| entry.name == name);
-    if let Some(name) = options.named_controllers().find(|name| !is_known(name)) {
+    if let Some(&name) = options.unknown_controllers().first() {
         let known: Vec<_> = ENTRIES.iter().map(|entry| entry.name).collect();
-        return Err(Error::Unknown { name: name.to_owned(), known: known.join(", ") });
+        return Err(Error::UnknownController { name: name.to_owned(), known: known.join(", ") });
     }
     let mut prepared = Vec::new();
     for entry in ENTRIES.iter().filter(|entry| options.enables(entry.name)) {
-        let start = (entry.prepare)(options).map_err(|source| Error::Unprepared { name: entry.name, source })?;
-        prepared.extend(start);
+        prepared.extend((entry.prepare)(options)?);
     }
     Ok(Prepared(prepared))
 }

@@ -10,7 +10,7 @@ use std::thread;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use nix::sched::{CloneFlags, setns, unshare};
-use nodeagent::node::routes::{Notices, Programmer, pod_mtu, wanted};
+use nodeagent::node::routes::{Kernel, Notices, pod_mtu, ways};
 use serde_json::json;
 
 /// A network namespace held by an open file.
@@ -85,14 +85,14 @@ fn nodes() -> Vec<Node> {
 }
 
 /// Looks and acts once, as the agent of a node does.
-async fn look(programmer: &mut Programmer, number: u8) -> u32 {
+async fn look(kernel: &mut Kernel, number: u8) -> u32 {
     let own = address(&format!("192.168.{number}.10"));
-    programmer.read().await.expect("read");
-    let uplink = programmer.uplink(own).await.expect("looked up").expect("an interface with the address");
+    kernel.read().await.expect("read");
+    let uplink = kernel.uplink(own).await.expect("looked up").expect("an interface with the address");
     let nodes = nodes();
-    let routes = wanted(&format!("node-{number}"), &[own], Some(&uplink), nodes.iter());
+    let routes = ways(&format!("node-{number}"), &[own], Some(&uplink), nodes.iter());
     let subnet: IpNet = format!("10.244.{number}.0/24").parse().expect("a network");
-    programmer.apply(&routes, Some(&uplink), Some(subnet)).await.expect("applied");
+    kernel.apply(&routes, Some(&uplink), Some(subnet)).await.expect("applied");
     pod_mtu(&uplink, &routes)
 }
 
@@ -105,32 +105,32 @@ fn pods_behind_a_router_are_reached_through_a_tunnel_that_comes_back() {
         one.run(|| TcpStream::connect(("10.244.2.5", port)).expect("connect"));
         listener.accept().expect("accept").1.ip()
     };
-    let mtu = two.run_async(async || look(&mut Programmer::start().expect("started"), 2).await);
+    let mtu = two.run_async(async || look(&mut Kernel::start().expect("started"), 2).await);
     assert_eq!(mtu, 1450);
 
     one.run_async(async || {
-        let mut programmer = Programmer::start().expect("started");
-        look(&mut programmer, 1).await;
+        let mut kernel = Kernel::start().expect("started");
+        look(&mut kernel, 1).await;
         // What the node itself sends has an address that replies find.
         assert_eq!(greet(), address("10.244.1.0"));
 
         let mut notices = Notices::open().expect("opened");
-        let uplink = programmer.uplink(address("192.168.1.10")).await.expect("looked up");
+        let uplink = kernel.uplink(address("192.168.1.10")).await.expect("looked up");
         for harm in ["route del 10.244.2.0/24", "link del keelson-vxlan"] {
             one.ip(harm);
             assert!(notices.disturbed(uplink.as_ref()).await, "{harm}");
-            look(&mut programmer, 1).await;
+            look(&mut kernel, 1).await;
             assert_eq!(greet(), address("10.244.1.0"), "{harm}");
         }
 
         // The other node moves to this link: its pods are reached directly, and the tunnel goes.
-        programmer.read().await.expect("read");
+        kernel.read().await.expect("read");
         let mut moved = nodes();
         moved[1].status =
             serde_json::from_value(json!({"addresses": [{"type": "InternalIP", "address": "192.168.1.20"}]}))
                 .expect("a status");
-        let routes = wanted("node-1", &[address("192.168.1.10")], uplink.as_ref(), moved.iter());
-        programmer.apply(&routes, uplink.as_ref(), None).await.expect("applied");
+        let routes = ways("node-1", &[address("192.168.1.10")], uplink.as_ref(), moved.iter());
+        kernel.apply(&routes, uplink.as_ref(), None).await.expect("applied");
         assert!(one.ip("route show 10.244.2.0/24").contains("via 192.168.1.20 dev eth0"));
         assert!(!one.ip("link show").contains("keelson-vxlan"));
     });

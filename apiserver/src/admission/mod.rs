@@ -36,6 +36,7 @@ use keelson_objects::{
 };
 
 use crate::pipeline::{Attributes, Chain, Plugin};
+use crate::settings::Settings;
 
 /// Upstream's order, with those that this server lacks: one more finds its place by its name.
 const ORDER: &[&str] = &[
@@ -84,6 +85,11 @@ pub fn chain() -> Chain {
     let mut plugins: Vec<Arc<dyn Plugin>> = include!(concat!(env!("OUT_DIR"), "/plugins.rs"));
     plugins.sort_by_key(|plugin| ORDER.iter().position(|name| *name == plugin.name()));
     Chain::new(plugins)
+}
+
+/// The [`chain`]: no setting changes it.
+pub fn default_chain(_settings: &Settings) -> Chain {
+    chain()
 }
 
 /// `pods "web" is forbidden: <why>`. Of an object without a name it tells what the name will begin with.

@@ -36,7 +36,7 @@ impl Plugin for NamespaceLifecycle {
         let entry = attributes.cluster.find("", "namespaces", "", name).await?;
         let entry = entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), name))?;
         // every create passes here: the phase is at hand, the object would have to be parsed
-        let kind = attributes.cluster.registry().find_resource("", "namespaces");
+        let kind = attributes.cluster.registry().served_resource("", "namespaces");
         let phase = kind.and_then(|kind| entry.field(&kind, "status.phase"));
         if attributes.operation == Operation::Create && phase == Some("Terminating") {
             let why = format!("unable to create new content in namespace {name} because it is being terminated");

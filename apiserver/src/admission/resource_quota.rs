@@ -74,7 +74,7 @@ fn quotas(attributes: &Attributes<'_>) -> Vec<Arc<Entry>> {
 }
 
 fn pay(attributes: &Attributes<'_>, quota: &Arc<Entry>) -> Result<Option<Companion>, StatusError> {
-    let Some(kind) = attributes.cluster.registry().find_resource("", RESOURCE) else { return Ok(None) };
+    let Some(kind) = attributes.cluster.registry().served_resource("", RESOURCE) else { return Ok(None) };
     let purchase = Purchase {
         kind: attributes.kind,
         object: attributes.object,

@@ -8,7 +8,7 @@ use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use super::forbidden;
-use crate::authorization::{self, Decision, GROUP, Rule, coverage, quoted};
+use crate::authorization::{self, GROUP, Rule, coverage, quoted};
 use crate::fields::{Fields, same};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
@@ -98,7 +98,7 @@ fn may(attributes: &Attributes<'_>, verb: &str, resource: &str, name: &str) -> b
         name,
         path: "",
     };
-    matches!(attributes.cluster.authorize(&asked), Decision::Allowed(_))
+    attributes.cluster.authorize(&asked).is_allowed()
 }
 
 /// The user has all of these rights himself.

@@ -32,7 +32,7 @@ pub async fn keep(cluster: &Cluster) {
 }
 
 fn changes_of(cluster: &Cluster, resources: &[(&str, &str)]) -> Vec<Receiver<u64>> {
-    let kinds = resources.iter().filter_map(|(group, resource)| cluster.registry().find_resource(group, resource));
+    let kinds = resources.iter().filter_map(|(group, resource)| cluster.registry().served_resource(group, resource));
     kinds.map(|kind| cluster.cache().changes(&kind)).collect()
 }
 
@@ -125,7 +125,7 @@ async fn look(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Exten
 
 /// Puts the verdict into the object's status, if it says something new.
 async fn tell(cluster: &Cluster, name: &str, verdict: &Verdict) -> Result<(), StatusError> {
-    let Some(kind) = cluster.registry().find_resource(GROUP, RESOURCE) else { return Ok(()) };
+    let Some(kind) = cluster.registry().served_resource(GROUP, RESOURCE) else { return Ok(()) };
     let request = Request::for_status(&kind, name);
     let now = time::now_seconds();
     let change = |object: &mut Value| {

@@ -71,7 +71,7 @@ fn wanted(group: &str, version: &str) -> Value {
 
 /// Makes what is missing, and removes what stands for versions that are served no more.
 pub async fn list(cluster: &Cluster) -> Result<(), StatusError> {
-    let Some(kind) = cluster.registry().find_resource(GROUP, RESOURCE) else { return Ok(()) };
+    let Some(kind) = cluster.registry().served_resource(GROUP, RESOURCE) else { return Ok(()) };
     let present = cluster.cache().snapshot(&kind);
     // Another server may have listed a custom version already that this one only begins to serve.
     cluster.kinds_settled().await;

@@ -16,7 +16,7 @@ const NAME: &str = "extension-apiserver-authentication";
 /// Puts right what is not.
 pub async fn publish(cluster: &Cluster) -> Result<(), StatusError> {
     let data = data(&cluster.settings().trusted).map_err(StatusError::internal)?;
-    let Some(kind) = cluster.registry().find_resource("", "configmaps") else { return Ok(()) };
+    let Some(kind) = cluster.registry().served_resource("", "configmaps") else { return Ok(()) };
     let present = cluster.cached("", "configmaps", NAMESPACE, NAME).map(|entry| entry.value()).transpose()?;
     match present {
         Some(present) if *present.sub("data") == data => Ok(()),

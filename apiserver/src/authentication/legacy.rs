@@ -40,7 +40,7 @@ impl LegacyClaims {
 /// Whether the Secret is there, is not about to go, and holds this very token.
 pub(super) fn is_held(token: &str, namespace: &str, secret: &str, registry: &Registry, cache: &Cache) -> bool {
     let secret =
-        registry.find_resource("", "secrets").and_then(|kind| cache.get(&kind, namespace, secret)?.value().ok());
+        registry.served_resource("", "secrets").and_then(|kind| cache.get(&kind, namespace, secret)?.value().ok());
     secret.is_some_and(|secret| {
         meta::deletion_timestamp(&secret).is_none() && secret["data"]["token"] == STANDARD.encode(token)
     })

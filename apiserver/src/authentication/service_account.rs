@@ -255,7 +255,7 @@ fn user_of(claims: &Claims) -> User {
 
 fn bound_objects_exist(private: &Private, registry: &Registry, cache: &Cache) -> bool {
     let exists = |resource: &str, reference: &Reference| {
-        let Some(kind) = registry.find_resource("", resource) else { return false };
+        let Some(kind) = registry.served_resource("", resource) else { return false };
         let namespace = if kind.namespaced() { private.namespace.as_str() } else { "" };
         let Some(entry) = cache.get(&kind, namespace, &reference.name) else { return false };
         // The uid is a long random text; finding it in the object's bytes in quotes is as good as parsing them.

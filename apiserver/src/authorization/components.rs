@@ -21,7 +21,7 @@ impl Authorizer for Components {
     fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         let rules = self.0.get(attributes.user.name.as_str());
         match rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(attributes))) {
-            true => Decision::Allowed(None),
+            true => Decision::Allowed,
             false => Decision::Denied(String::new()),
         }
     }
@@ -53,7 +53,7 @@ mod tests {
             let attributes =
                 Attributes { user, verb, group, resource, subresource, namespace: "default", name: "", path: "" };
             let decision = components.authorize(&attributes);
-            assert_eq!(decision == Decision::Allowed(None), expected, "{} {verb} {resource}", user.name);
+            assert_eq!(decision == Decision::Allowed, expected, "{} {verb} {resource}", user.name);
         }
     }
 }

@@ -39,10 +39,17 @@ pub struct Attributes<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// With what allows it, where that is a binding.
-    Allowed(Option<Arc<str>>),
+    Allowed,
+    /// With the binding that allows it, in words.
+    AllowedBy(Arc<str>),
     /// With a reason for the message, mostly empty.
     Denied(String),
+}
+
+impl Decision {
+    pub fn is_allowed(&self) -> bool {
+        !matches!(self, Decision::Denied(_))
+    }
 }
 
 /// All that a user may do somewhere.
@@ -59,7 +66,9 @@ pub trait Authorizer: Send + Sync + 'static {
     fn authorize(&self, attributes: &Attributes<'_>) -> Decision;
 
     /// What the user may do in the namespace, or with the empty one at the scope of the cluster.
-    fn rights(&self, user: &User, namespace: &str) -> Rights;
+    fn rights(&self, _user: &User, _namespace: &str) -> Rights {
+        Rights { is_incomplete: true, ..Rights::default() }
+    }
 }
 
 /// Why, in upstream's words: `User "x" cannot list resource "pods" in API group "" in the namespace "default"`.

@@ -29,7 +29,7 @@ impl Modes {
 impl Authorizer for Modes {
     fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         if attributes.user.in_group(User::MASTERS) || OPEN.contains(&attributes.path) {
-            return Decision::Allowed(None);
+            return Decision::Allowed;
         }
         let mut reasons = Vec::new();
         for mode in &self.modes {

@@ -10,7 +10,6 @@
 //! - Snapshots that `continue` tokens refer to are kept for a while; older ones are read from the store's history.
 
 mod changes;
-pub mod compaction;
 pub mod converted;
 mod decode;
 mod derived;
@@ -180,5 +179,15 @@ impl Cache {
                 Err(StatusError::too_large_resource_version(asked, present, 1))
             }
         }
+    }
+}
+
+impl crate::storage::compaction::History for Cache {
+    fn revision(&self) -> i64 {
+        Cache::revision(self)
+    }
+
+    fn give_up(&self, revision: i64) {
+        self.compacted.store(revision, std::sync::atomic::Ordering::Relaxed);
     }
 }

@@ -89,7 +89,7 @@ mod tests {
     async fn a_lone_write_is_seen_at_once_and_once() {
         let kind = Kind::new("", "v1", "ConfigMap", "configmaps");
         let registry = Registry::new(vec![kind]);
-        let kind = registry.find("", "v1", "configmaps").unwrap();
+        let kind = registry.served("", "v1", "configmaps").unwrap();
         let nowhere = Endpoints::new(&["http://127.0.0.1:1".to_owned()], &StoreTls::default()).unwrap();
         let cache = Cache::new(
             &registry,

@@ -8,13 +8,7 @@ pub use authority::Authority;
 pub use request::{SigningRequest, expiry};
 use serde_json::Value;
 
-use crate::{
-    authorization::{Attributes, Decision},
-    cluster::Cluster,
-    fields::Fields,
-    registry::Kind,
-    user::User,
-};
+use crate::{authorization::Attributes, cluster::Cluster, fields::Fields, registry::Kind, user::User};
 
 pub const GROUP: &str = "certificates.k8s.io";
 pub const RESOURCE: &str = "certificatesigningrequests";
@@ -42,7 +36,7 @@ pub fn permit(cluster: &Cluster, user: &User, verb: &str, request: &Value) -> Re
             name,
             path: "",
         };
-        matches!(cluster.authorize(&asked), Decision::Allowed(_))
+        cluster.authorize(&asked).is_allowed()
     };
     match may(signer) || may(&format!("{}/*", signer.split('/').next().unwrap_or_default())) {
         true => Ok(()),

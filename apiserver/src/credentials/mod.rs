@@ -53,7 +53,7 @@ pub async fn keep(cluster: &Cluster, options: &Options) {
 
 impl Duty {
     async fn keep(&self, cluster: &Cluster, options: &Options) {
-        let find = |resource: &&str| cluster.registry().find_resource(self.group, resource).expect("a built-in kind");
+        let find = |resource: &&str| cluster.registry().served_resource(self.group, resource).expect("a built-in kind");
         let kind = find(&self.resources[0]);
         let mut changes: Vec<_> =
             self.resources.iter().map(|resource| cluster.cache().changes(&find(resource))).collect();

@@ -36,7 +36,7 @@ pub struct Custom {
 impl Custom {
     /// Serves what is defined already.
     pub async fn start(cluster: Cluster) -> Custom {
-        let kind = cluster.registry().find_resource(GROUP, RESOURCE).expect("a built-in kind");
+        let kind = cluster.registry().served_resource(GROUP, RESOURCE).expect("a built-in kind");
         let mut follower = Follower::new(kind);
         follower.follow(&cluster).await;
         Custom { cluster, follower, cleaning: HashSet::new(), cleanups: JoinSet::new() }

@@ -285,7 +285,7 @@ async fn try_resource(
     if let Some(connect) = connect
         && let Some(mut payload) = payload.take()
     {
-        pipeline.authorize(&request).await?;
+        pipeline.authorize_verb(&request, request.verb).await?;
         if streams::SESSIONS.contains(&request.subresource.as_str()) {
             // A WebSocket is opened by a GET, but who may only read may not run commands.
             pipeline.authorize_verb(&request, Verb::Create).await?;

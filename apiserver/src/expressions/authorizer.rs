@@ -47,9 +47,8 @@ impl Authorizer for Asker<'_> {
             path,
         };
         match self.cluster.authorize(&attributes) {
-            authorization::Decision::Allowed(by) => {
-                Decision { allowed: true, reason: by.as_deref().unwrap_or_default().to_owned(), error: None }
-            }
+            authorization::Decision::Allowed => Decision { allowed: true, reason: String::new(), error: None },
+            authorization::Decision::AllowedBy(by) => Decision { allowed: true, reason: by.to_string(), error: None },
             authorization::Decision::Denied(reason) => Decision { allowed: false, reason, error: None },
         }
     }

@@ -18,7 +18,7 @@ struct BindNamed;
 #[async_trait]
 impl Exchange for BindNamed {
     async fn exchange(&self, cluster: &Cluster, request: &Request, binding: Value) -> Result<Answer, StatusError> {
-        let kind = cluster.registry().find_resource("", "pods").ok_or_else(StatusError::no_such_resource)?;
+        let kind = cluster.registry().served_resource("", "pods").ok_or_else(StatusError::no_such_resource)?;
         let name = meta::name(&binding).to_owned();
         Bind.exchange(cluster, &Request { kind, name, subresource: "binding".to_owned(), ..request.clone() }, binding)
             .await

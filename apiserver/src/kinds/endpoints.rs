@@ -6,7 +6,8 @@ use serde_json::Value;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
-use crate::validation::{Errors, Path, ips, names, ports};
+pub use crate::validation::ips::reachable_ip;
+use crate::validation::{Errors, Path, names, ports};
 
 pub fn kind() -> Kind {
     Kind::new("", "v1", "Endpoints", "endpoints")
@@ -92,7 +93,7 @@ impl Strategy for EndpointsStrategy {
 }
 
 fn validate_address(address: &Value, path: &Path, errors: &mut Errors) {
-    ips::reachable_ip(address.text("ip"), &path.child("ip"), errors);
+    reachable_ip(address.text("ip"), &path.child("ip"), errors);
     let hostname = address.text("hostname");
     if !hostname.is_empty() {
         errors.messages(&path.child("hostname"), hostname, names::dns1123_label(hostname));

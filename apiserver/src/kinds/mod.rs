@@ -22,7 +22,7 @@ mod daemon_set;
 mod deployment;
 mod device_class;
 mod endpoint_slice;
-mod endpoints;
+pub mod endpoints;
 mod event;
 mod events_event;
 mod flow_schema;
@@ -71,6 +71,7 @@ mod volume_attachment;
 mod volume_attributes_class;
 mod webhook_configuration;
 
+pub use crate::{fields, validation};
 use crate::{measurements, registry::Kind, reviews};
 
 /// The kind of each module above that has one, which the build script lists, and those that are not stored.

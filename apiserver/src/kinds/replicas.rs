@@ -33,11 +33,7 @@ pub fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
         return;
     }
     let (template, path) = (spec.sub("template"), path.child("template"));
-    if !selectors::is_empty(selector) {
-        template::must_match(template, selector, &path, errors);
-    }
-    template::validate(template, &path, errors);
-    template::validate_lasting(template, "ReplicaSet", &path, errors);
+    template::validate_for_replicas(template, selector, &path, errors);
 }
 
 /// Counts of a status: none negative, none above what it is a part of.

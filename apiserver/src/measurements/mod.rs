@@ -52,7 +52,7 @@ struct Measure {
 impl Exchange for Measure {
     async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Answer, StatusError> {
         let Request { kind, namespace, name, options, .. } = request;
-        let Some(measured) = cluster.registry().find_resource("", &kind.resource) else {
+        let Some(measured) = cluster.registry().served_resource("", &kind.resource) else {
             return Err(StatusError::no_such_resource());
         };
         let mut selection = Selection::parse(&measured, namespace, &options.label_selector, &options.field_selector)?;

@@ -16,7 +16,7 @@ impl Pipeline {
         fresh: bool,
     ) -> Result<Option<Condition>, StatusError> {
         let Some(guard) = guard else { return Ok(None) };
-        let Some(kind) = self.registry.find_resource(LEASES.group, LEASES.resource) else {
+        let Some(kind) = self.registry.served_resource(LEASES.group, LEASES.resource) else {
             return Err(lost(guard));
         };
         let key = kind.storage_key(&guard.namespace, &guard.name);

@@ -82,7 +82,7 @@ impl Pipeline {
     }
 
     async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
-        self.authorize(request).await?;
+        self.authorize_verb(request, request.verb).await?;
         ownership::check_options(request)?;
         let _slot = self.limits.enter(request.verb).await?;
         let mut answer = match trace::span(request) {
@@ -93,13 +93,21 @@ impl Pipeline {
         Ok(answer)
     }
 
-    /// May the user do this? Before it is refused, the cache hears of the rights that were given a moment ago.
-    pub async fn authorize(&self, request: &Request) -> Result<(), StatusError> {
-        self.authorize_verb(request, request.verb).await
+    /// May the user do this, by the rights that the cache knows?
+    pub fn authorize(&self, request: &Request) -> Result<(), StatusError> {
+        self.permit_verb(request, request.verb)
     }
 
-    /// The same for another verb, where a request comes to more than it says.
+    /// Before a request is refused, the cache hears of the rights that were given a moment ago. `verb` is the request's own, unless
+    /// it comes to more than it says.
     pub(crate) async fn authorize_verb(&self, request: &Request, verb: Verb) -> Result<(), StatusError> {
+        match self.permit_verb(request, verb) {
+            Err(_) if self.cache.caught_up(&self.store).await.is_ok() => self.permit_verb(request, verb),
+            decided => decided,
+        }
+    }
+
+    fn permit_verb(&self, request: &Request, verb: Verb) -> Result<(), StatusError> {
         // Who selects one object by its name asks for that object only.
         let selected = match verb {
             Verb::List | Verb::Watch | Verb::DeleteCollection if request.name.is_empty() => {
@@ -119,10 +127,7 @@ impl Pipeline {
             name: selected.as_deref().unwrap_or(&request.name),
             path: "",
         };
-        match self.permit(&attributes) {
-            Err(_) if self.cache.caught_up(&self.store).await.is_ok() => self.permit(&attributes),
-            decided => decided,
-        }
+        self.permit(&attributes)
     }
 
     /// May the user do this with a path that is no resource?
@@ -143,7 +148,7 @@ impl Pipeline {
     /// Asks the authorizer; a denial is a Status in upstream's words.
     pub fn permit(&self, attributes: &authorization::Attributes<'_>) -> Result<(), StatusError> {
         match self.authorizer.authorize(attributes) {
-            Decision::Allowed(_) => Ok(()),
+            Decision::Allowed | Decision::AllowedBy(_) => Ok(()),
             Decision::Denied(reason) => {
                 let why = authorization::denial(attributes, &reason);
                 let resource = GroupResource::new(attributes.group, attributes.resource);

@@ -28,7 +28,7 @@ impl Pipeline {
         translation: &Translation,
     ) -> Result<Answer, StatusError> {
         let (group, version) = translation.stored;
-        let stored = self.registry.find(group, version, &request.kind.resource);
+        let stored = self.registry.served(group, version, &request.kind.resource);
         let mut inner = request.clone();
         inner.kind = stored.ok_or_else(StatusError::no_such_resource)?;
         inner.options.field_selector = translation.selector(&request.options.field_selector);

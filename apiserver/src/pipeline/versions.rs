@@ -34,7 +34,7 @@ impl<'a> Spoken<'a> {
     /// The built-in kind of that version, if it is the request's in other words.
     fn translated(&self, api_version: &str) -> Option<Arc<Kind>> {
         let (stored, (group, version)) = (&self.request.kind, split(api_version));
-        let kind = self.registry.find(group, version, &stored.resource)?;
+        let kind = self.registry.served(group, version, &stored.resource)?;
         (kind.translation?.stored == (&stored.group, &stored.version)).then_some(kind)
     }
 

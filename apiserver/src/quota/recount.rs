@@ -55,7 +55,7 @@ pub async fn keep(cluster: &Cluster) {
     let mut followed = HashSet::new();
     let mut followers: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
     followers.push(Box::pin(elsewhere.keep(cluster, |namespace| changed.add(namespace))));
-    if let Some(quotas) = cluster.registry().find_resource("", RESOURCE) {
+    if let Some(quotas) = cluster.registry().served_resource("", RESOURCE) {
         followers.push(Box::pin(follow(cluster, quotas, &changed, is_news_of_quota)));
     }
     loop {
@@ -169,7 +169,7 @@ async fn count(
     kinds: Vec<Arc<Kind>>,
     elsewhere: Amounts,
 ) -> Result<bool, StatusError> {
-    let Some(quota_kind) = cluster.registry().find_resource("", RESOURCE) else { return Ok(true) };
+    let Some(quota_kind) = cluster.registry().served_resource("", RESOURCE) else { return Ok(true) };
     let quotas: Vec<Arc<Entry>> = cluster.cache().snapshot(&quota_kind).in_namespace(namespace).cloned().collect();
     let Some(newest) = quotas.iter().map(|quota| quota.revision()).max() else { return Ok(true) };
     // All that was paid for is among what is counted.

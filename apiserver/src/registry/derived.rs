@@ -61,6 +61,6 @@ mod tests {
         assert!(Arc::ptr_eq(&both, &names.of(&registry)));
         registry.serve(Vec::new());
         assert_eq!(names.of(&registry).1, ["Pod"]);
-        assert!(registry.find("example.com", "v1", "widgets").is_none());
+        assert!(registry.served("example.com", "v1", "widgets").is_none());
     }
 }

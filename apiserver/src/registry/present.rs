@@ -12,7 +12,7 @@ use super::{Extension, Kind, Kinds};
 
 pub struct Registry {
     /// They are there for good, and come first.
-    built_in: Vec<Arc<Kind>>,
+    built_in: Kinds,
     present: ArcSwap<Kinds>,
     /// How many kinds there have ever been.
     count: AtomicUsize,
@@ -27,6 +27,7 @@ impl Registry {
         let count = AtomicUsize::new(0);
         let built_in: Vec<Arc<Kind>> = kinds.into_iter().map(|kind| numbered(&count, kind)).collect();
         let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone(), Vec::new()));
+        let built_in = Kinds::new(0, built_in, Vec::new());
         Registry { built_in, present, count, changes: watch::Sender::new(0), followed: watch::Sender::new(0) }
     }
 
@@ -36,13 +37,37 @@ impl Registry {
     }
 
     /// The kind served at group/version/resource.
-    pub fn find(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
+    pub fn served(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
         self.present.load().find(group, version, resource).cloned()
     }
 
     /// The kind of a resource in whichever version comes first.
-    pub fn find_resource(&self, group: &str, resource: &str) -> Option<Arc<Kind>> {
+    pub fn served_resource(&self, group: &str, resource: &str) -> Option<Arc<Kind>> {
         self.present.load().find_resource(group, resource).cloned()
+    }
+
+    /// The built-in kinds.
+    pub fn kinds(&self) -> &[Arc<Kind>] {
+        self.built_in.as_slice()
+    }
+
+    /// As [`served`](Self::served), of the built-in kinds alone: these can be lent, since they stay.
+    pub fn find(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Kind>> {
+        self.built_in.find(group, version, resource)
+    }
+
+    /// The same for [`served_resource`](Self::served_resource).
+    pub fn find_resource(&self, group: &str, resource: &str) -> Option<&Arc<Kind>> {
+        self.built_in.find_resource(group, resource)
+    }
+
+    /// The built-in kind of this name, in any version.
+    pub fn find_kind(&self, group: &str, kind: &str) -> Option<&Arc<Kind>> {
+        self.built_in.iter().find(|known| known.group == group && known.kind == kind)
+    }
+
+    pub fn serves_group_version(&self, group: &str, version: &str) -> bool {
+        self.present.load().iter().any(|kind| kind.group == group && kind.version == version)
     }
 
     /// Prepares a kind that is to be served beside the built-in ones: it has a place in the watch cache from here on.

@@ -41,6 +41,10 @@ impl Kinds {
         self.all.iter()
     }
 
+    pub(super) fn as_slice(&self) -> &[Arc<Kind>] {
+        &self.all
+    }
+
     pub fn extension(&self, group: &str, version: &str) -> Option<&Arc<Extension>> {
         self.extensions.iter().find(|extension| extension.group == group && extension.version == version)
     }

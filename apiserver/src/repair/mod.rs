@@ -126,7 +126,7 @@ async fn put_right<T: Things>(
 
 /// None where only people can help.
 fn repair<T: Things>(cluster: &Cluster, mistake: &Mistake<'_>) -> Option<Write> {
-    let services = cluster.registry().find_resource("", "services")?;
+    let services = cluster.registry().served_resource("", "services")?;
     let unchanged = |namespace: &str, name: &str, revision| {
         (!name.is_empty()).then(|| Condition { key: services.storage_key(namespace, name), revision })
     };
@@ -175,7 +175,7 @@ async fn tell(cluster: &Cluster, reporter: &str, mistake: &Mistake<'_>, reason: 
         "lastTimestamp": now,
         "count": 1,
     });
-    let Some(kind) = cluster.registry().find("", "v1", "events") else { return };
+    let Some(kind) = cluster.registry().served("", "v1", "events") else { return };
     match cluster.call(Request::to_create(&kind, namespace, &name, &event)).await {
         Err(error) if !error.is_already_exists() => tracing::warn!(%error, reason, "an event is not written"),
         _ => {}

@@ -58,7 +58,8 @@ impl Exchange for ReviewAccess {
 
 fn status(decision: Decision) -> Value {
     let (is_allowed, reason) = match decision {
-        Decision::Allowed(reason) => (true, reason.map(|reason| reason.to_string()).unwrap_or_default()),
+        Decision::Allowed => (true, String::new()),
+        Decision::AllowedBy(binding) => (true, binding.to_string()),
         Decision::Denied(reason) => (false, reason),
     };
     let mut status = json!({ "allowed": is_allowed });

@@ -22,7 +22,7 @@ const DEPTH: usize = 16;
 
 /// Brings all aggregated roles up to date whenever a ClusterRole has changed.
 pub(super) async fn keep(cluster: &Cluster) {
-    let Some(kind) = cluster.registry().find_resource(GROUP, "clusterroles") else {
+    let Some(kind) = cluster.registry().served_resource(GROUP, "clusterroles") else {
         return std::future::pending().await;
     };
     let mut changes = cluster.cache().changes(&kind);
@@ -36,7 +36,7 @@ pub(super) async fn keep(cluster: &Cluster) {
 }
 
 pub(super) async fn run(cluster: &Cluster) {
-    let Some(kind) = cluster.registry().find_resource(GROUP, "clusterroles") else { return };
+    let Some(kind) = cluster.registry().served_resource(GROUP, "clusterroles") else { return };
     for (name, rules) in plan(relevant(&cluster.cache().snapshot(&kind))) {
         let set = |role: &mut Value| {
             role["rules"] = rules.clone();

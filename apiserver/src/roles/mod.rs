@@ -32,7 +32,7 @@ pub async fn keep(cluster: &Cluster, made: impl FnOnce()) {
 }
 
 async fn ensure(cluster: &Cluster, resource: &'static str, namespace: &'static str, wanted: Value) {
-    let Some(kind) = cluster.registry().find_resource(GROUP, resource) else { return };
+    let Some(kind) = cluster.registry().served_resource(GROUP, resource) else { return };
     let name = keelson_objects::meta::name(&wanted);
     let request = Request::to_create(&kind, namespace, name, &wanted);
     loop {

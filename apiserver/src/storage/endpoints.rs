@@ -87,8 +87,8 @@ impl Endpoints {
     }
 
     /// This endpoint misbehaves: all go on with its neighbour.
-    pub fn pass_on(&self, endpoint: &str) {
-        self.choice.pass_on(endpoint);
+    pub fn pass_on(&self, endpoint: impl AsRef<str>) {
+        self.choice.pass_on(endpoint.as_ref());
     }
 
     /// Resolves when nothing more is to be expected of an endpoint.

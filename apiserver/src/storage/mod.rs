@@ -8,6 +8,7 @@
 //! - Several endpoints are tried in turn, and one that hangs is left (`lookout`); a call
 //!   fails only when none has answered within its deadline.
 
+pub mod compaction;
 mod companion;
 mod endpoints;
 mod error;

@@ -14,6 +14,7 @@ mod kubectl;
 mod listener;
 mod policies;
 mod rbac;
+mod released;
 mod rest;
 mod stored_kinds;
 mod versions;

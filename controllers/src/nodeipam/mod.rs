@@ -25,7 +25,8 @@ pub const CONTROLLER: &str = "node-ipam-controller";
 pub const ENTRY: Entry = Entry {
     name: CONTROLLER,
     prepare: |options| {
-        let ranges = Ranges::new(options.nodes.cluster_cidr, options.nodes.mask())?;
+        let ranges = Ranges::new(options.nodes.cluster_cidr, options.nodes.mask())
+            .map_err(|error| crate::error::Error::ClusterCidr(error.into()))?;
         match options.nodes.allocate_node_cidrs {
             true => entry::ready(|context| async move { start(&context, ranges).await }),
             false => Ok(None),

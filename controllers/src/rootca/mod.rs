@@ -36,7 +36,7 @@ pub const ENTRY: Entry = Entry {
             return Ok(None);
         };
         let ca = std::fs::read_to_string(path)
-            .map_err(|error| format!("cannot read root CA file {}: {error}", path.display()))?;
+            .map_err(|source| crate::error::Error::RootCa { path: path.clone(), source })?;
         let workers = options.concurrency.concurrent_serviceaccount_token_syncs;
         let path = path.clone();
         entry::ready(move |context| async move { start(&context, workers, path, ca).await })

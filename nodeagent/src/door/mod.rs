@@ -35,6 +35,16 @@ pub enum Error {
 pub async fn open(
     context: Context,
     directory: Directory,
+    address: SocketAddr,
+    files: &TlsFiles,
+) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
+    open_with(context, directory, Arc::default(), address, files).await
+}
+
+/// The same with a meter that runs: only that can tell rates.
+pub async fn open_with(
+    context: Context,
+    directory: Directory,
     meter: Arc<Meter>,
     address: SocketAddr,
     files: &TlsFiles,

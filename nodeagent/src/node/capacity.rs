@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::machine::Machine;
+pub use super::machine::{Machine, meminfo};
 use super::thresholds::{Amount, Thresholds};
 use crate::resources::{quantity_milli, quantity_value};
 

@@ -63,7 +63,7 @@ pub enum Outcome {
 }
 
 /// Writes the configuration if the directory holds none but ours. `mtu` is that of the pods' interfaces, where it is known.
-pub fn ensure(network: &Network, subnet: IpNet, mtu: Option<u32>) -> io::Result<Outcome> {
+pub fn keep(network: &Network, subnet: IpNet, mtu: Option<u32>) -> io::Result<Outcome> {
     let directory = &network.cni_conf_dir;
     std::fs::create_dir_all(directory)?;
     let path = directory.join(NAME);
@@ -86,6 +86,15 @@ pub fn ensure(network: &Network, subnet: IpNet, mtu: Option<u32>) -> io::Result<
     Ok(Outcome::Written(path))
 }
 
+/// [`keep`] for a subnet as a Node has it. Returns the path if something was written.
+pub fn ensure(network: &Network, pod_cidr: &str) -> io::Result<Option<PathBuf>> {
+    let subnet = pod_cidr.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+    Ok(match keep(network, subnet, None)? {
+        Outcome::Written(path) => Some(path),
+        Outcome::Foreign | Outcome::Kept => None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,16 +109,16 @@ mod tests {
             pods: "10.244.0.0/16".parse().expect("a network"),
         };
         let [first, second] = ["10.244.1.0/24", "10.244.2.0/24"].map(|text| text.parse().expect("a network"));
-        let Ok(Outcome::Written(path)) = ensure(&network, first, None) else { panic!("not written") };
+        let Ok(Outcome::Written(path)) = keep(&network, first, None) else { panic!("not written") };
         let text = std::fs::read_to_string(path).expect("readable");
         assert!(text.contains("10.244.1.0/24") && text.contains("/node/addresses"), "{text}");
-        assert_eq!(ensure(&network, first, None).expect("unchanged"), Outcome::Kept);
-        assert!(matches!(ensure(&network, second, None), Ok(Outcome::Written(_))));
-        assert!(matches!(ensure(&network, second, Some(1450)), Ok(Outcome::Written(_))));
+        assert_eq!(keep(&network, first, None).expect("unchanged"), Outcome::Kept);
+        assert!(matches!(keep(&network, second, None), Ok(Outcome::Written(_))));
+        assert!(matches!(keep(&network, second, Some(1450)), Ok(Outcome::Written(_))));
 
         let other = tempfile::tempdir().expect("a directory");
         std::fs::write(other.path().join("05-mine.conf"), "{}").expect("written");
         let network = Network { cni_conf_dir: other.path().to_owned(), ..network };
-        assert_eq!(ensure(&network, first, None).expect("left alone"), Outcome::Foreign);
+        assert_eq!(keep(&network, first, None).expect("left alone"), Outcome::Foreign);
     }
 }

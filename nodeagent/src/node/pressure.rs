@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::machine::{Disk, inodes, meminfo, pids};
-use super::thresholds::{Amount, Thresholds};
+pub use super::thresholds::{Amount, Thresholds};
 
 /// Which conditions hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +108,11 @@ impl Readings {
         };
         all.into_iter().filter_map(short).collect()
     }
+}
+
+/// Which conditions hold at this moment; `root` lies on the disk that counts.
+pub fn read(root: &Path, thresholds: &Thresholds) -> io::Result<Pressure> {
+    Ok(Pressure::of(&Readings::read(root)?.shortages(thresholds)))
 }
 
 /// Conditions hold on for a while after their cause is gone: pods that came back at once would bring it back.

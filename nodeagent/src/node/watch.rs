@@ -9,8 +9,9 @@ use keelson_client::informer::Informer;
 use keelson_process::BoxError;
 use tokio::sync::Notify;
 
-use super::cni_config::{self, Network, Outcome};
-use super::routes::{self, Notices, Programmer, Uplink};
+pub use super::cni_config::Network;
+use super::cni_config::{self, Outcome};
+use super::routes::{self, Kernel, Notices, Uplink};
 use crate::context::Context;
 
 const RETRY: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ pub async fn run(
     );
     let mut notices = Notices::open()?;
     let mut keeper = Keeper {
-        programmer: Programmer::start()?,
+        kernel: Kernel::start()?,
         uplink: None,
         uid: None,
         context: context.clone(),
@@ -69,7 +70,7 @@ struct Keeper {
     nodes: Informer<Node>,
     network: Network,
     changed: Arc<Notify>,
-    programmer: Programmer,
+    kernel: Kernel,
     /// The interface that has the node's address.
     uplink: Option<Uplink>,
     /// Of the node's object.
@@ -81,9 +82,9 @@ impl Keeper {
     async fn look(&mut self, disturbed: bool) -> Result<(), routes::Error> {
         let facts = &self.context.node;
         if disturbed {
-            self.programmer.read().await?;
+            self.kernel.read().await?;
             self.uplink = match facts.ips.first() {
-                Some(ip) => self.programmer.uplink(*ip).await?,
+                Some(ip) => self.kernel.uplink(*ip).await?,
                 None => None,
             };
         }
@@ -96,17 +97,17 @@ impl Keeper {
         }
         let store = self.nodes.store();
         let others = store.values().map(|node| -> &Node { node });
-        let wanted = routes::wanted(&facts.name, &facts.ips, self.uplink.as_ref(), others);
+        let wanted = routes::ways(&facts.name, &facts.ips, self.uplink.as_ref(), others);
         let subnet = own.and_then(|node| routes::subnets(&node).into_iter().next());
         if let Some(subnet) = subnet {
             self.configure(subnet, self.uplink.as_ref().map(|uplink| routes::pod_mtu(uplink, &wanted)));
         }
-        self.programmer.apply(&wanted, self.uplink.as_ref(), subnet).await
+        self.kernel.apply(&wanted, self.uplink.as_ref(), subnet).await
     }
 
     /// Gives the node's pods their addresses in its subnet, also when that is another than before.
     fn configure(&self, subnet: IpNet, mtu: Option<u32>) {
-        match cni_config::ensure(&self.network, subnet, mtu) {
+        match cni_config::keep(&self.network, subnet, mtu) {
             Ok(Outcome::Foreign) => return,
             Ok(Outcome::Kept) => {}
             Ok(Outcome::Written(path)) => {

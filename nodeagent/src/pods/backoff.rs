@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::time::later;
+pub use crate::time::later;
 
 /// First wait, longest wait. The quiet time that resets the wait is twice the longest wait.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +50,11 @@ impl Backoff {
     pub fn until(&self) -> Timestamp {
         later(self.since, self.delay)
     }
+}
+
+/// A duration in Go's notation, which upstream's messages use: `10s`, `1m20s`, `5m0s`.
+pub fn go_duration(duration: SignedDuration) -> String {
+    keelson_objects::durations::text(duration.unsigned_abs())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backoff::{Backoff, Policy};
 use super::observation::Exit;
-use crate::events::Reason;
+pub use crate::events::Reason;
 
 /// All that is remembered of a pod.
 #[derive(Clone, Debug, Default)]

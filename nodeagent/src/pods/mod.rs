@@ -26,7 +26,10 @@ pub mod plan;
 pub mod qos;
 pub mod references;
 pub mod security;
+pub mod spec;
 pub mod state_file;
 pub mod static_pods;
 pub mod status;
 pub mod status_patch;
+
+pub use crate::events;

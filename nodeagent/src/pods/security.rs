@@ -16,7 +16,12 @@ pub struct Defaults<'a> {
     pub seccomp: bool,
 }
 
-pub fn merged(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> Security {
+/// On a node with the kubelet's defaults.
+pub fn merged(pod: &Pod, container: &Container) -> Security {
+    merged_with(pod, container, Defaults { seccomp_profiles: Path::new("/var/lib/kubelet/seccomp"), seccomp: false })
+}
+
+pub fn merged_with(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> Security {
     let of_pod = spec::spec(pod).security_context.clone().unwrap_or_default();
     let own = container.security_context.clone().unwrap_or_default();
     let capabilities = own.capabilities.unwrap_or_default();
@@ -77,10 +82,10 @@ mod tests {
         .expect("a pod");
         let containers = spec::app_containers(&pod);
         let defaults = Defaults { seccomp_profiles: Path::new("/profiles"), seccomp: false };
-        let a = merged(&pod, &containers[0], defaults);
+        let a = merged_with(&pod, &containers[0], defaults);
         assert_eq!((a.run_as_user, a.run_as_non_root, a.supplemental_groups), (Some(2000), false, vec![5, 7]));
         assert_eq!((a.capabilities_add, a.capabilities_drop), (vec!["NET_ADMIN".to_owned()], vec!["ALL".to_owned()]));
-        let b = merged(&pod, &containers[1], defaults);
+        let b = merged_with(&pod, &containers[1], defaults);
         assert_eq!((b.run_as_user, b.run_as_non_root), (Some(1000), true));
         assert_eq!((a.seccomp, b.seccomp), (Seccomp::Localhost("/profiles/own.json".into()), Seccomp::RuntimeDefault));
         assert_eq!(seccomp(None, defaults), Seccomp::Unconfined);

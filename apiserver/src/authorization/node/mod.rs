@@ -41,8 +41,8 @@ type Verdict = Result<(), String>;
 impl NodeAuthorizer {
     /// None: there are no pods here.
     pub fn new(registry: &Registry, cache: Arc<Cache>) -> Option<NodeAuthorizer> {
-        let pods = registry.find_resource("", "pods")?;
-        let volumes = registry.find_resource("", "persistentvolumes");
+        let pods = registry.served_resource("", "pods")?;
+        let volumes = registry.served_resource("", "persistentvolumes");
         let role = policy::cluster_roles().find(|role| role.name == policy::NODE)?;
         Some(NodeAuthorizer { cache, pods, volumes, rules: role.rules() })
     }
@@ -145,7 +145,7 @@ impl Authorizer for NodeAuthorizer {
     fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         let Some(node) = attributes.user.node() else { return Decision::Denied(String::new()) };
         match self.judge(attributes, node) {
-            Ok(()) => Decision::Allowed(None),
+            Ok(()) => Decision::Allowed,
             Err(reason) => Decision::Denied(reason),
         }
     }

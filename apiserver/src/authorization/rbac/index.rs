@@ -117,7 +117,7 @@ impl Index {
         for grant in self.grants(asked.user, asked.namespace) {
             match &grant.rules {
                 Ok(rules) if rules.iter().any(|rule| rule.allows(asked)) => {
-                    return Decision::Allowed(Some(grant.reason.clone()));
+                    return Decision::AllowedBy(grant.reason.clone());
                 }
                 Ok(_) => {}
                 Err(problem) => missing.push(problem.as_str()),
@@ -199,7 +199,7 @@ mod tests {
             let asked =
                 Attributes { user, verb: "get", group: "", resource, subresource: "", namespace, name: "x", path: "" };
             let decision = index.authorize(&asked);
-            assert_eq!(matches!(decision, Decision::Allowed(_)), expected, "{} {resource} {namespace}", user.name);
+            assert_eq!(decision.is_allowed(), expected, "{} {resource} {namespace}", user.name);
             if (user.name.as_str(), namespace) == ("eve", "b") {
                 let reason = r#"RBAC: role.rbac.authorization.k8s.io "secrets" not found"#;
                 assert_eq!(decision, Decision::Denied(reason.to_owned()));

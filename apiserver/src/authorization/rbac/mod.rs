@@ -47,7 +47,7 @@ impl Rbac {
     /// None: roles are not served here.
     pub fn new(registry: &Registry, cache: Arc<Cache>) -> Option<Rbac> {
         let [cluster_roles, roles, cluster_bindings, bindings] =
-            RESOURCES.map(|resource| registry.find_resource(GROUP, resource));
+            RESOURCES.map(|resource| registry.served_resource(GROUP, resource));
         let kinds = [cluster_roles?, roles?, cluster_bindings?, bindings?];
         Some(Rbac { cache, kinds, present: ArcSwap::default(), objects: Mutex::default() })
     }

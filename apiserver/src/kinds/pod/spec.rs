@@ -254,3 +254,8 @@ fn validate_host_aliases(aliases: &[Value], path: &Path, errors: &mut Errors) {
         }
     }
 }
+
+/// An address in a pod's spec.
+pub fn ip(address: &str, path: &Path, errors: &mut Errors) {
+    ips::ip(address, path, errors);
+}

@@ -51,6 +51,15 @@ pub fn validate_lasting(template: &Value, owner: &str, path: &Path, errors: &mut
     }
 }
 
+/// The template of a ReplicaSet or a Deployment: its labels satisfy the selector and its pods restart always.
+pub fn validate_for_replicas(template: &Value, selector: &Value, path: &Path, errors: &mut Errors) {
+    if !selectors::is_empty(selector) {
+        must_match(template, selector, path, errors);
+    }
+    validate(template, path, errors);
+    validate_lasting(template, "ReplicaSet", path, errors);
+}
+
 /// Warnings about `spec.template`, for an object that is new or whose spec changed.
 pub fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
     let generation = |object: &Value| object.sub("metadata").int("generation");

@@ -66,7 +66,7 @@ fn kinds(registry: &Registry, rules: &[Value]) -> Vec<Arc<Kind>> {
         }
         for group in rule.strings("apiGroups") {
             for version in rule.strings("apiVersions") {
-                let named = rule.strings("resources").filter_map(|resource| registry.find(group, version, resource));
+                let named = rule.strings("resources").filter_map(|resource| registry.served(group, version, resource));
                 found.extend(named);
             }
         }

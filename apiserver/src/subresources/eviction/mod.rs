@@ -110,7 +110,7 @@ impl Eviction<'_> {
                 refused => refused,
             });
         }
-        let Some(kind) = self.cluster.registry().find_resource(GROUP, BUDGETS) else {
+        let Some(kind) = self.cluster.registry().served_resource(GROUP, BUDGETS) else {
             return Err(StatusError::no_such_resource().into());
         };
         let now = time::now_seconds();

@@ -13,25 +13,25 @@ use netlink_packet_route::route::{
 use rtnetlink::{Handle, RouteMessageBuilder};
 
 use super::error::{Error, failed, is_missing};
-use super::{Routes, Uplink, Way, tunnel};
+use super::{Uplink, Way, Ways, tunnel};
 
 /// Marks our routes in the kernel's table, so that those of a dead agent are found again (`proto 75`).
 pub const PROTOCOL: RouteProtocol = RouteProtocol::Other(75);
 
 /// Programs routes in the network namespace of the process.
-pub struct Programmer {
+pub struct Kernel {
     handle: Handle,
     /// Ours, as far as is known.
-    current: Routes,
+    current: Ways,
     /// The subnet from which the tunnel has its address.
     own: Option<IpNet>,
 }
 
-impl Programmer {
-    pub fn start() -> Result<Programmer, Error> {
+impl Kernel {
+    pub fn start() -> Result<Kernel, Error> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         tokio::spawn(connection);
-        Ok(Programmer { handle, current: Routes::new(), own: None })
+        Ok(Kernel { handle, current: Ways::new(), own: None })
     }
 
     /// Reads the routes that are there: those of an earlier agent, or what somebody has left of ours.
@@ -68,7 +68,7 @@ impl Programmer {
 
     /// Makes the kernel's table show exactly `wanted` among our routes. What fails is tried again at the next call. `own` is
     /// the subnet of this node's pods.
-    pub async fn apply(&mut self, wanted: &Routes, uplink: Option<&Uplink>, own: Option<IpNet>) -> Result<(), Error> {
+    pub async fn apply(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: Option<IpNet>) -> Result<(), Error> {
         let has_tunnel = wanted.values().any(|way| matches!(way, Way::Tunnel(_)));
         let device = match uplink {
             Some(uplink) if has_tunnel => Some(tunnel::ensure(&self.handle, uplink, own).await?),

@@ -7,6 +7,7 @@
 
 mod error;
 mod kernel;
+mod neighbours;
 mod notices;
 mod tunnel;
 
@@ -17,7 +18,8 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 
 pub use error::Error;
-pub use kernel::Programmer;
+pub use kernel::Kernel;
+pub use neighbours::{Cidr, Programmer, Routes, wanted};
 pub use notices::Notices;
 
 /// What a tunnel adds to each packet, at most: the figure that upstream's network plugins reckon with.
@@ -44,16 +46,16 @@ pub enum Way {
 }
 
 /// Subnets of pods, and how the node of each is reached.
-pub type Routes = BTreeMap<IpNet, Way>;
+pub type Ways = BTreeMap<IpNet, Way>;
 
 /// The routes that this node needs: pure. Without an uplink every node counts as a neighbour.
-pub fn wanted<'a>(
+pub fn ways<'a>(
     own_name: &str,
     own_ips: &[IpAddr],
     uplink: Option<&Uplink>,
     nodes: impl Iterator<Item = &'a Node>,
-) -> Routes {
-    let mut routes = Routes::new();
+) -> Ways {
+    let mut routes = Ways::new();
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name.as_deref() == Some(own_name));
     let own_wish = own.into_iter().any(wants_tunnels);
     for node in others {
@@ -92,7 +94,7 @@ pub fn subnets(node: &Node) -> Vec<IpNet> {
 }
 
 /// What a pod may send in one packet so that it arrives wherever its way leads.
-pub fn pod_mtu(uplink: &Uplink, routes: &Routes) -> u32 {
+pub fn pod_mtu(uplink: &Uplink, routes: &Ways) -> u32 {
     let mtu = uplink.mtu.min(LARGEST_MTU);
     let has_tunnel = routes.values().any(|way| matches!(way, Way::Tunnel(_)));
     if has_tunnel { mtu.saturating_sub(TUNNEL_OVERHEAD) } else { mtu }
@@ -122,7 +124,7 @@ mod tests {
         let own = ["192.0.2.1".parse().expect("an address")];
         let uplink = Uplink { index: 2, network: "192.0.2.1/24".parse().expect("a network"), mtu: 1500 };
         let shown = |uplink: Option<&Uplink>| -> Vec<String> {
-            let routes = wanted("a", &own, uplink, nodes.iter());
+            let routes = ways("a", &own, uplink, nodes.iter());
             routes.iter().map(|(subnet, way)| format!("{subnet} {way:?}")).collect()
         };
         assert_eq!(shown(Some(&uplink)), ["10.244.1.0/24 Link(192.0.2.2)", "10.244.5.0/24 Tunnel(198.51.100.2)"]);
@@ -133,7 +135,7 @@ mod tests {
     fn pods_leave_room_for_the_tunnel_where_there_is_one() {
         let uplink = |mtu| Uplink { index: 2, network: "192.0.2.1/24".parse().expect("a network"), mtu };
         let far = IpAddr::from([198, 51, 100, 2]);
-        let routes = |way| Routes::from([("10.244.1.0/24".parse().expect("a network"), way)]);
+        let routes = |way| Ways::from([("10.244.1.0/24".parse().expect("a network"), way)]);
         for (mtu, way, expected) in
             [(1500, Way::Link(far), 1500), (1500, Way::Tunnel(far), 1450), (65536, Way::Link(far), 9000)]
         {

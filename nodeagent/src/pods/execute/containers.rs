@@ -143,7 +143,7 @@ impl Job {
             working_dir: container.working_dir.clone().filter(|directory| !directory.is_empty()),
             mounts,
             devices: Vec::new(),
-            security: security::merged(&self.pod, container, defaults),
+            security: security::merged_with(&self.pod, container, defaults),
             resources: cgroups::of_container(container),
             oom_score_adj: cgroups::oom_score_adj(&self.pod, container, node.memory_capacity),
             tty: container.tty.unwrap_or(false),

@@ -91,7 +91,7 @@ impl Job {
     fn sandbox_spec(&self, attempt: u32) -> SandboxSpec {
         let pod = spec::spec(&self.pod);
         let node = &self.context.node;
-        let (dns, warnings) = dns::config(&self.pod, &node.dns, &dns::host_config(&node.resolv_conf));
+        let (dns, warnings) = dns::config_and_warnings(&self.pod, &node.dns, &dns::host_config(&node.resolv_conf));
         for (reason, message) in warnings {
             self.events.pod_warning(reason, &message);
         }

@@ -2,7 +2,6 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Container;
-use keelson_objects::durations;
 
 use super::super::allocation;
 use super::super::backoff::Backoff;
@@ -10,6 +9,7 @@ use super::super::memory::{ImageState, Operation};
 use super::super::observation::{self, ContainerState, spec_hash};
 use super::{Action, Planner, Resized};
 use crate::events::Reason;
+use crate::pods::backoff::go_duration;
 use crate::spec::{self, Role};
 use crate::time::later;
 
@@ -221,7 +221,7 @@ impl Planner<'_> {
             Ok(crash) => self.start(name, attempt, Some(crash)),
             Err((until, delay)) => {
                 self.wake_at(until);
-                let delay = durations::text(delay.unsigned_abs());
+                let delay = go_duration(delay);
                 let message =
                     format!("back-off {delay} restarting failed container={name} pod={}", spec::long_name(self.pod));
                 self.plan.held_back.insert(name.to_owned(), Reason::new("CrashLoopBackOff", message));

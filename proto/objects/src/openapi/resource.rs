@@ -37,11 +37,7 @@ pub struct Subresource {
 impl Served {
     /// `api/v1` or `apis/apps/v1`: the key of the v3 index and the start of every path.
     pub fn base_path(&self) -> String {
-        if self.group.is_empty() {
-            format!("api/{}", self.version)
-        } else {
-            format!("apis/{}/{}", self.group, self.version)
-        }
+        base_path(&self.group, &self.version)
     }
 
     /// The name of a custom kind's definition: `com.example.v1.Widget`.
@@ -124,6 +120,17 @@ pub struct Resource {
     pub subresources: Vec<Subresource>,
     /// The `openAPIV3Schema` of a custom kind; none for what is built in.
     pub custom_schema: Option<Value>,
+}
+
+impl Resource {
+    /// As [`Served::base_path`].
+    pub fn base_path(&self) -> String {
+        base_path(&self.group, &self.version)
+    }
+}
+
+fn base_path(group: &str, version: &str) -> String {
+    if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
 impl From<Resource> for Served {
