@@ -1,7 +1,6 @@
 //! One kind as data: its names, scope, verbs, storage place, subresources, columns and strategy.
 
 use std::{
-    borrow::Cow,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -12,10 +11,7 @@ use std::{
 use keelson_objects::status::GroupResource;
 use serde_json::Value;
 
-use super::{Column, Converter, Exchange, Form, Plain, Strategy, Subresource, Translation, Verb, at};
-
-/// Text that is static for built-in kinds and owned for custom ones.
-pub type Text = Cow<'static, str>;
+use super::{Column, Converter, Exchange, Form, Plain, Strategy, Subresource, Text, Translation, Verb, at};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {

@@ -15,6 +15,7 @@ mod present;
 mod strategy;
 mod subresource;
 mod table;
+mod text;
 mod translation;
 mod verb;
 
@@ -22,11 +23,12 @@ pub use column::{Cell, Column};
 pub use derived::Derived;
 pub use extension::Extension;
 pub use form::{Converter, Form, Source};
-pub use kind::{Kind, Scope, SelectableField, Text};
+pub use kind::{Kind, Scope, SelectableField};
 pub use present::Registry;
 pub use strategy::{Context, DeleteOptions, Plain, Strategy, Termination};
 pub use subresource::{Action, Connect, Exchange, ScalePaths, Subresource, Variant};
 pub use table::{IncludeObject, Kinds};
+pub use text::Text;
 pub use translation::Translation;
 pub use verb::Verb;
 

@@ -167,7 +167,7 @@ mod tests {
         let url = |name: &str| format!("unix://{}", directory.path().join(name).display());
         let endpoints = Endpoints::new(&[url("near"), url("other")], &StoreTls::default()).expect("two");
         let next = || endpoints.file().map(|(_, endpoint)| endpoint);
-        endpoints.pass_on(&url("near"));
+        endpoints.pass_on(url("near"));
         assert_eq!(next(), Some(url("other").into()));
         assert!(endpoints.connect().await.is_err(), "nobody is there");
         assert_eq!(next(), Some(url("near").into()));

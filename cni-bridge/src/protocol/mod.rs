@@ -6,10 +6,10 @@ mod error;
 mod result;
 pub mod version;
 
-pub use config::{Attachment, BridgeConfig, NetworkConfig, PortMapping, RangeConfig, Route};
+pub use config::{Attachment, BridgeConfig, NetworkConfig, PortMapping, RangeConfig};
 pub use environment::{Command, Environment};
 pub use error::Error;
-pub use result::{CniResult, Dns, Interface, IpConfig};
+pub use result::{CniResult, Dns, Interface, IpConfig, Route};
 
 /// One call, checked: what every plugin may rely on.
 pub struct Request {

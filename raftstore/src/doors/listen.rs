@@ -18,9 +18,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::lanes::{Lanes, Seat};
 use super::serving::{Answers, serve};
-use super::socket::{Greeting, Listener, Place, Socket, bind_file};
+use super::socket::{Greeting, HANDSHAKE_TIMEOUT, Listener, Place, Socket, bind_file};
 
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Handshakes that are under way at once; more connections wait in the kernel's queue.
 const HANDSHAKES: usize = 64;
 /// Those who are turned away are told of in the log no more often.

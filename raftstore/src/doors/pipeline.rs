@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument as _;
 
 use super::Requests;
-use super::listen::HANDSHAKE_TIMEOUT;
+use super::socket::HANDSHAKE_TIMEOUT;
 
 /// Calls of one stream that are under way.
 const MAX_IN_FLIGHT: usize = 4096;

@@ -1,6 +1,6 @@
 //! The two commands: up from nothing, up again, down, and no trace after a purge.
 
-use super::World;
+use super::{World, test_flags};
 use crate::harness::{Network, Result, Shape, eventually, run};
 
 pub fn up(world: &mut World) -> Result<()> {
@@ -26,18 +26,6 @@ pub fn up(world: &mut World) -> Result<()> {
     let nodes = world.kubectl()?.run("get nodes")?;
     assert_eq!(nodes.matches(" Ready ").count(), usize::from(world.shape.nodes), "{nodes}");
     Ok(())
-}
-
-/// Flags of the clusters under test. The test's registry speaks plain HTTP, as every registry on a private network may that
-/// the nodes are told of; and a machine whose disk is rather full is no reason to keep pods away,
-/// or to remove images that a test has brought.
-pub fn test_flags() -> Vec<String> {
-    let registries: Vec<_> = (0..64).map(|slot| format!("172.29.{slot}.1:5000,172.29.{slot}.1:5001")).collect();
-    vec![
-        format!("nodeagent=--insecure-registry={}", registries.join(",")),
-        "nodeagent=--eviction-hard=memory.available<100Mi,nodefs.available<1%".to_owned(),
-        "nodeagent=--image-gc-high-threshold=100".to_owned(),
-    ]
 }
 
 fn pids(world: &World) -> Result<Vec<(String, i32)>> {

@@ -28,8 +28,7 @@ mod workloads;
 mod world;
 mod years;
 
-pub use life_cycle::test_flags;
-pub use world::World;
+pub use world::{World, test_flags};
 
 use crate::harness::Scenario;
 

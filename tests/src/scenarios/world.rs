@@ -2,7 +2,6 @@
 
 use serde_json::json;
 
-use super::life_cycle;
 use crate::harness::{
     Background, Cluster, Collector, Image, Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, Shape,
     busybox, eventually, nginx, peer, program, redis,
@@ -53,7 +52,7 @@ impl World {
 
     /// The flags of the cluster's processes.
     pub fn flags(&self) -> Vec<String> {
-        let mut flags = life_cycle::test_flags();
+        let mut flags = test_flags();
         flags.extend(self.own_flags.iter().cloned());
         if let Some(collector) = &self.collector {
             let processes = ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent"];
@@ -133,4 +132,16 @@ impl World {
 
 fn web(version: &str) -> Result<Image> {
     nginx(&format!("hello from version {version}"))
+}
+
+/// Flags of the clusters under test. The test's registry speaks plain HTTP, as every registry on a private network may that
+/// the nodes are told of; and a machine whose disk is rather full is no reason to keep pods away,
+/// or to remove images that a test has brought.
+pub fn test_flags() -> Vec<String> {
+    let registries: Vec<_> = (0..64).map(|slot| format!("172.29.{slot}.1:5000,172.29.{slot}.1:5001")).collect();
+    vec![
+        format!("nodeagent=--insecure-registry={}", registries.join(",")),
+        "nodeagent=--eviction-hard=memory.available<100Mi,nodefs.available<1%".to_owned(),
+        "nodeagent=--image-gc-high-threshold=100".to_owned(),
+    ]
 }

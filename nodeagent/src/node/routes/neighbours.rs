@@ -20,7 +20,7 @@ pub struct Cidr {
 
 /// [`ways`] without tunnels.
 pub fn wanted<'a>(own_name: &str, own_ips: &[IpAddr], nodes: impl Iterator<Item = &'a Node>) -> Routes {
-    let route = |(subnet, (Way::Link(ip) | Way::Tunnel(ip))): (IpNet, Way)| {
+    let route = |(subnet, Way::Link(ip) | Way::Tunnel(ip)): (IpNet, Way)| {
         (Cidr { address: subnet.addr(), length: subnet.prefix_len() }, ip)
     };
     ways(own_name, own_ips, None, nodes).into_iter().map(route).collect()
