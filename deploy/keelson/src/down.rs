@@ -54,9 +54,21 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         return Ok(());
     }
     progress.step("Removing network, mounts and cgroups", remove_kernel_state(layout, &cluster)).await?;
+    let linked = linked_places(layout);
     progress.step("Removing the data", async { remove_files(layout, &cluster) }).await?;
-    println!("\nNothing of the cluster is left.");
+    match linked.is_empty() {
+        true => println!("\nNothing of the cluster is left."),
+        false => println!("\nLinks are not followed. Remove the cluster's files yourself from: {}", linked.join(", ")),
+    }
     Ok(())
+}
+
+/// Where those of the cluster's directories lead that somebody has replaced by links.
+fn linked_places(layout: &Layout) -> Vec<String> {
+    let below = ["store", "nodes"].map(|name| layout.state().join(name));
+    let places = [layout.configuration(), layout.state(), layout.logs(), layout.runtime()].into_iter().chain(below);
+    let targets = places.filter(|place| place.is_symlink()).filter_map(|link| link.canonicalize().ok());
+    targets.map(|target| target.display().to_string()).collect()
 }
 
 /// Ends the agents first, so that nothing starts containers anew, then every container of every node.
@@ -204,10 +216,15 @@ fn remove_group(group: &str) {
 /// Unmounts what is below the cluster's directories, the newest mount first. Disks that somebody has given to the store, to a node or to
 /// all of it stay, to be emptied: else their data would outlive the purge.
 fn unmount(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    let directories = [layout.state(), layout.runtime()];
-    let images: Vec<_> = cluster.node_names().iter().map(|node| layout.node_state(node).join("containerd")).collect();
+    // The kernel names mounts without links. One that is missed here would be emptied with the directory that it lies in.
+    let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
+    let nodes: Vec<_> = cluster.node_names().iter().map(|node| real(layout.node_state(node))).collect();
+    let mut directories = nodes.clone();
+    // What else lies where a link leads may be somebody else's, and is not removed.
+    directories.extend([layout.state(), layout.runtime()].into_iter().filter(|path| !path.is_symlink()).map(real));
+    let store = real(layout.state().join("store"));
     let is_disk = |target: &Path| {
-        target.starts_with(layout.state().join("store")) || images.iter().any(|images| images.starts_with(target))
+        target.starts_with(&store) || nodes.iter().any(|node| node.join("containerd").starts_with(target))
     };
     let mounts = Path::new("/proc/self/mounts");
     let text = std::fs::read_to_string(mounts).map_err(|error| Error::file("read", mounts, error))?;

@@ -33,6 +33,20 @@ pub fn emptied_by_a_purge() -> Result<()> {
     machine.up().map(drop)
 }
 
+/// The machine's `/var` is a link, as on one whose data was moved to a larger disk.
+pub fn volumes_outlive_a_purge() -> Result<()> {
+    let fleet = Fleet::new()?;
+    let machine = fleet.machine("alpha")?;
+    let [link, larger, volume] = ["var", "larger", "volume"].map(|below| path(&machine, below));
+    machine.shell(&format!("mkdir {larger} {volume}; ln -s {larger} {link}; echo precious >{volume}/file"))?;
+    machine.up()?;
+    let mounted = path(&machine, "var/lib/keelson/nodes/node-1/agent/mounted");
+    machine.shell(&format!("mkdir {mounted}; mount --bind {volume} {mounted}"))?;
+    let purged = machine.keelson("down", &["--purge"]);
+    assert_eq!(machine.shell(&format!("cat {volume}/file; find {larger} ! -type d"))?, "precious\n");
+    purged.map(drop)
+}
+
 pub fn out_of_space() -> Result<()> {
     the_greedy_pod_goes("ephemeral-storage", "dd if=/dev/zero of=big bs=1M count=48")
 }

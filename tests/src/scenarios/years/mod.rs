@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use super::World;
 use crate::harness::{Machine, Result, Scenario, busybox, eventually};
 
-pub const SCENARIOS: [Scenario<World>; 7] = [
+pub const SCENARIOS: [Scenario<World>; 8] = [
     Scenario::apart("years-certificates", certificates::renewed_and_of_another_ca),
     Scenario::apart("years-backups", backups::restored_on_a_bare_machine),
     Scenario::apart("years-full-disk", disks::full_and_free_again),
     Scenario::apart("years-node-out-of-space", disks::out_of_space),
     Scenario::apart("years-node-out-of-inodes", disks::out_of_inodes),
     Scenario::apart("years-own-disks", disks::emptied_by_a_purge),
+    Scenario::apart("years-linked-disk", disks::volumes_outlive_a_purge),
     Scenario::apart("years-upgrades", upgrades::from_the_oldest_data_forth_and_back),
 ];
 
