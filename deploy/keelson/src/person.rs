@@ -66,12 +66,16 @@ fn is_free(file: &Path) -> bool {
     }
 }
 
-/// The CA in a kubeconfig that knows one cluster, by the name that ours have.
+/// The CA in a kubeconfig that knows one cluster, as `give` writes it. One that `keelson kubeconfig` has printed on another machine has
+/// the same name, and another address.
 fn single_authority(text: &str) -> Option<String> {
     let configuration: Value = serde_yaml_ng::from_str(text).ok()?;
     let [only] = configuration["clusters"].as_array()?.as_slice() else { return None };
     let authority = only["cluster"]["certificate-authority-data"].as_str()?;
-    (only["name"] == "keelson").then(|| authority.to_owned())
+    let is_local = only["cluster"]["server"].as_str()?.starts_with("https://127.0.0.1:");
+    // Who names the server reaches it through a tunnel or a published port.
+    let is_given = is_local && only["cluster"]["tls-server-name"].is_null();
+    (only["name"] == "keelson" && is_given).then(|| authority.to_owned())
 }
 
 #[cfg(test)]
@@ -80,16 +84,21 @@ mod tests {
 
     #[test]
     fn only_what_is_ours_is_replaced() {
-        let ours = "clusters: [{name: keelson, cluster: {certificate-authority-data: QQ==}}]";
+        let entry = |name: &str, server: &str| {
+            format!("{{name: {name}, cluster: {{certificate-authority-data: QQ==, server: {server}}}}}")
+        };
+        let (local, one) = ("'https://127.0.0.1:6443'", |entry: String| format!("clusters: [{entry}]"));
         let table = [
-            (ours, Some("QQ==")),
-            ("clusters: [{name: prod, cluster: {certificate-authority-data: QQ==}}]", None),
-            ("clusters: [{name: keelson, cluster: {certificate-authority-data: QQ==}}, {name: b}]", None),
-            ("clusters: null", None),
-            ("[", None),
+            (one(entry("keelson", local)), Some("QQ==")),
+            (one(entry("prod", local)), None),
+            (one(entry("keelson", "'https://192.0.2.1:6443'")), None),
+            (one(entry("keelson", &format!("{local}, tls-server-name: kubernetes"))), None),
+            (format!("clusters: [{}, {{name: b}}]", entry("keelson", local)), None),
+            ("clusters: null".to_owned(), None),
+            ("[".to_owned(), None),
         ];
         for (text, expected) in table {
-            assert_eq!(single_authority(text).as_deref(), expected, "{text}");
+            assert_eq!(single_authority(&text).as_deref(), expected, "{text}");
         }
     }
 }
