@@ -9,8 +9,6 @@ use sha2::{Digest, Sha256};
 use crate::{meta, nodes};
 
 const PLUGIN: &str = "kubernetes.io/csi/";
-/// An administrator's word that the machine is off (KEP-2268).
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a node that is not ready may keep a volume that no pod wants there.
 pub const PATIENCE: Duration = Duration::from_secs(6 * 60);
 
@@ -48,9 +46,7 @@ pub fn may_detach(attachment: &str, node: Option<&Node>, unwanted: Duration) -> 
     let is_in_use = in_use
         .filter_map(|unique| unique.strip_prefix(PLUGIN)?.split_once('^'))
         .any(|(driver, handle)| name(driver, handle, meta::name(&node.metadata)) == attachment);
-    let is_off =
-        node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE);
-    !is_in_use || is_off || (!nodes::is_ready(node) && unwanted >= PATIENCE)
+    !is_in_use || nodes::is_out_of_service(node) || (!nodes::is_ready(node) && unwanted >= PATIENCE)
 }
 
 #[cfg(test)]
@@ -66,7 +62,7 @@ mod tests {
             ("a^b", "True", "none", PATIENCE, false),
             ("a^b", "Unknown", "none", PATIENCE / 2, false),
             ("a^b", "Unknown", "none", PATIENCE, true),
-            ("a^b", "Unknown", OUT_OF_SERVICE, Duration::ZERO, true),
+            ("a^b", "Unknown", nodes::OUT_OF_SERVICE, Duration::ZERO, true),
         ] {
             let node = json!({
                 "metadata": {"name": "n"},

@@ -62,7 +62,9 @@ impl Collector {
             self.nodes.store().values().map(|node| meta::name(&node.metadata).to_owned()).collect();
         let unknown: HashSet<String> = plan::unknown_nodes(&pods, &known).into_iter().map(str::to_owned).collect();
         let gone = self.gone_nodes(unknown).await;
-        for (pod, why) in plan::plan(&pods, |node| gone.contains(node), self.threshold) {
+        let mut doomed = plan::plan(&pods, |node| gone.contains(node), self.threshold);
+        doomed.extend(plan::stranded(&pods, |node| self.nodes.get("", node)));
+        for (pod, why) in doomed {
             if let Err(error) = self.collect(&pod, why).await {
                 tracing::warn!(pod = meta::key(&pod.metadata), ?why, %error, "cannot collect a pod, trying again later");
             }
@@ -91,20 +93,19 @@ impl Collector {
         let api = self.client.namespaced::<Pod>(meta::namespace(&pod.metadata));
         let name = meta::name(&pod.metadata);
         tracing::info!(pod = meta::key(&pod.metadata), ?why, "collecting a pod");
-        if why == Why::NodeGone && !pods::is_finished(pod) {
-            let patch = Patch::Strategic(json!({
-                "metadata": {"uid": pod.metadata.uid},
-                "status": {
-                    "phase": "Failed",
-                    "conditions": [{
-                        "type": "DisruptionTarget",
-                        "status": "True",
-                        "reason": "DeletionByPodGC",
-                        "message": "PodGC: node no longer exists",
-                        "lastTransitionTime": meta::time(Timestamp::now()),
-                    }],
-                },
-            }));
+        // A Job waits for this before it counts the pod and lets it go.
+        if !pods::is_finished(pod) {
+            let mut status = json!({"phase": "Failed"});
+            if why == Why::NodeGone {
+                status["conditions"] = json!([{
+                    "type": "DisruptionTarget",
+                    "status": "True",
+                    "reason": "DeletionByPodGC",
+                    "message": "PodGC: node no longer exists",
+                    "lastTransitionTime": meta::time(Timestamp::now()),
+                }]);
+            }
+            let patch = Patch::Strategic(json!({"metadata": {"uid": pod.metadata.uid}, "status": status}));
             drop(api.patch_status(name, &patch).await?);
         }
         let options = DeleteOptions::of_uid(meta::uid(&pod.metadata)).grace_period_seconds(0);

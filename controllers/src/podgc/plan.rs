@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Node;
+
 use crate::slim::Pod;
-use crate::{meta, pods};
+use crate::{meta, nodes, pods};
 
 /// Why a pod is collected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -13,6 +15,8 @@ pub enum Why {
     NodeGone,
     /// It was being deleted before it got a node: no agent will confirm.
     NeverScheduled,
+    /// It is being deleted on a node of which an administrator has said that it is switched off (KEP-2268).
+    OutOfService,
     /// It has ended, and more pods have ended than are kept.
     TooManyEnded,
 }
@@ -39,6 +43,14 @@ pub fn plan(pods: &[Arc<Pod>], is_gone: impl Fn(&str) -> bool, threshold: usize)
     ended.sort_by_key(|pod| (!is_evicted(pod), meta::created(&pod.metadata), pod.metadata.name.clone()));
     collected.extend(ended.into_iter().take(surplus).map(|pod| (pod.clone(), Why::TooManyEnded)));
     collected
+}
+
+/// The pods whose end nobody is left to confirm, so that a StatefulSet can make them elsewhere.
+pub fn stranded(pods: &[Arc<Pod>], node: impl Fn(&str) -> Option<Arc<Node>>) -> Vec<(Arc<Pod>, Why)> {
+    let is_off = |node: Arc<Node>| nodes::is_out_of_service(&node) && !nodes::is_ready(&node);
+    let leaving = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_some());
+    let stranded = leaving.filter(|pod| node(pods::node_name(pod)).is_some_and(is_off));
+    stranded.map(|pod| (pod.clone(), Why::OutOfService)).collect()
 }
 
 /// Evicted pods go before others: their logs and status tell least.
@@ -94,5 +106,23 @@ mod tests {
             [&always[..], &[("b".to_owned(), Why::TooManyEnded), ("a".to_owned(), Why::TooManyEnded)]].concat()
         );
         assert_eq!(unknown_nodes(&pods, &HashSet::from(["n1".to_owned()])), HashSet::from(["gone"]));
+    }
+
+    #[test]
+    fn only_what_is_leaving_a_node_that_is_off_is_stranded() {
+        let leaving = |node: &str| {
+            let mut pod = Pod::clone(&pod(node, node, "Running", None));
+            pod.metadata.deletion_timestamp = Some(meta::time(jiff::Timestamp::UNIX_EPOCH));
+            Arc::new(pod)
+        };
+        let node = |name: &str| {
+            let key = if name == "silent" { "other" } else { nodes::OUT_OF_SERVICE };
+            let ready = if name == "alive" { "True" } else { "Unknown" };
+            let node = serde_json::json!({"metadata": {}, "spec": {"taints": [{"key": key, "effect": "NoExecute"}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+            Some(Arc::new(serde_json::from_value::<Node>(node).expect("a node")))
+        };
+        let pods = [leaving("off"), leaving("silent"), leaving("alive"), pod("tolerant", "off", "Running", None)];
+        assert_eq!(stranded(&pods, node), [(pods[0].clone(), Why::OutOfService)]);
     }
 }
