@@ -81,6 +81,19 @@ fn ready(findings: &Findings) -> (bool, String, String) {
     }
 }
 
+/// The reasons of the events that tell what has become otherwise.
+pub fn news(before: &[NodeCondition], now: &[NodeCondition]) -> Vec<&'static str> {
+    const EVENTS: [(&str, &str, &str); 4] = [
+        ("MemoryPressure", "NodeHasInsufficientMemory", "NodeHasSufficientMemory"),
+        ("DiskPressure", "NodeHasDiskPressure", "NodeHasNoDiskPressure"),
+        ("PIDPressure", "NodeHasInsufficientPID", "NodeHasSufficientPID"),
+        ("Ready", "NodeReady", "NodeNotReady"),
+    ];
+    let holds = |all: &[NodeCondition], kind: &str| all.iter().any(|one| one.type_ == kind && one.status == "True");
+    let changed = EVENTS.into_iter().filter(|(kind, ..)| holds(before, kind) != holds(now, kind));
+    changed.map(|(kind, begun, over)| if holds(now, kind) { begun } else { over }).collect()
+}
+
 /// True when two lists say the same at different times.
 pub fn say_the_same(one: &[NodeCondition], other: &[NodeCondition]) -> bool {
     let words = |conditions: &[NodeCondition]| -> Vec<_> {
@@ -138,5 +151,17 @@ mod tests {
             .map(|condition| condition.type_.as_str())
             .collect();
         assert_eq!(changed, ["DiskPressure"]);
+    }
+
+    #[test]
+    fn changes_are_news() {
+        let with = |disk: bool| {
+            let pressure = Pressure { disk, ..Pressure::default() };
+            conditions(&Findings { pressure, is_shutting_down: false, runtime: Ok(()), network: Ok(()) }, &[], at(0))
+        };
+        assert_eq!(news(&[], &with(false)), ["NodeReady"]);
+        assert_eq!(news(&with(false), &with(true)), ["NodeHasDiskPressure"]);
+        assert_eq!(news(&with(true), &with(false)), ["NodeHasNoDiskPressure"]);
+        assert!(news(&with(true), &with(true)).is_empty());
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::conditions::{self, Findings};
 use super::lease;
-use super::object::{Description, status_patch};
+use super::object::{Description, keep_others_resources, status_patch};
 use crate::context::Context;
 use crate::events;
 
@@ -139,7 +139,8 @@ impl Heartbeat {
         let Some(node) = self.nodes.get("", &self.description.name) else { return };
         let version = node.metadata.resource_version.as_deref().unwrap_or_default();
         if keelson_client::is_later(version, &known.version) {
-            known.status.conditions = node.status.as_ref().and_then(|status| status.conditions.clone());
+            let NodeStatus { conditions, capacity, allocatable, .. } = node.status.clone().unwrap_or_default();
+            known.status = NodeStatus { conditions, capacity, allocatable, ..std::mem::take(&mut known.status) };
             known.version = version.to_owned();
         }
     }
@@ -148,6 +149,7 @@ impl Heartbeat {
     async fn report(&self, known: &mut Known, reported_at: Option<Instant>) -> Result<bool, keelson_client::Error> {
         let before = known.status.conditions.clone().unwrap_or_default();
         let mut wanted = self.status(&before).await;
+        keep_others_resources(&known.status, &mut wanted);
         let now = wanted.conditions.clone().unwrap_or_default();
         let aged = reported_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY);
         if !aged && conditions::say_the_same(&owned(&before), &now) {
@@ -156,8 +158,8 @@ impl Heartbeat {
         }
         let Some(patch) = status_patch(&known.status, &wanted) else { return Ok(false) };
         let node = self.context.client.all::<Node>().patch_status(&self.description.name, &patch).await?;
-        if is_ready(&now) && !is_ready(&before) {
-            self.announce("NodeReady", &format!("Node {} status is now: NodeReady", self.description.name));
+        for reason in conditions::news(&before, &now) {
+            self.announce(reason, &format!("Node {} status is now: {reason}", self.description.name));
         }
         *known = Known::from(node);
         Ok(true)
@@ -188,10 +190,6 @@ impl Heartbeat {
 fn owned(all: &[NodeCondition]) -> Vec<NodeCondition> {
     let kinds = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
     kinds.iter().filter_map(|kind| all.iter().find(|condition| condition.type_ == *kind)).cloned().collect()
-}
-
-fn is_ready(all: &[NodeCondition]) -> bool {
-    all.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
 /// The largest images first, as upstream lists them.

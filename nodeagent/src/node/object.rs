@@ -109,6 +109,15 @@ fn handlers() -> Vec<NodeRuntimeHandler> {
     vec![of(""), of("runc")]
 }
 
+/// What an administrator has added to the node's capacity stays, and pods may have all of it.
+pub fn keep_others_resources(known: &NodeStatus, wanted: &mut NodeStatus) {
+    for (name, amount) in known.capacity.iter().flatten() {
+        for list in [&mut wanted.capacity, &mut wanted.allocatable] {
+            list.get_or_insert_default().entry(name.clone()).or_insert_with(|| amount.clone());
+        }
+    }
+}
+
 /// The fields of the status that changed, as a strategic merge patch; `None` when none did.
 pub fn status_patch(known: &NodeStatus, wanted: &NodeStatus) -> Option<Patch> {
     let fields = |status: &NodeStatus| match serde_json::to_value(status) {
@@ -117,8 +126,16 @@ pub fn status_patch(known: &NodeStatus, wanted: &NodeStatus) -> Option<Patch> {
         _ => serde_json::Map::new(),
     };
     let known = fields(known);
-    let changed: serde_json::Map<String, Value> =
+    let mut changed: serde_json::Map<String, Value> =
         fields(wanted).into_iter().filter(|(name, value)| known.get(name) != Some(value)).collect();
+    // A patch adds to a map: what has left the capacity has to be named.
+    if let (Some(Value::Object(before)), Some(Value::Object(now))) =
+        (known.get("allocatable"), changed.get_mut("allocatable"))
+    {
+        for name in before.keys() {
+            now.entry(name.as_str()).or_insert(Value::Null);
+        }
+    }
     (!changed.is_empty()).then(|| Patch::Strategic(json!({ "status": changed })))
 }
 
@@ -176,5 +193,17 @@ mod tests {
             Some(Patch::Strategic(patch)) => assert_eq!(patch, json!({"status": {"images": []}})),
             other => panic!("not a strategic patch: {other:?}"),
         }
+    }
+
+    #[test]
+    fn what_is_added_to_the_capacity_is_allocatable_until_it_is_taken_away() {
+        let status = |capacity: Value, allocatable: Value| -> NodeStatus {
+            serde_json::from_value(json!({"capacity": capacity, "allocatable": allocatable})).expect("a status")
+        };
+        let known = status(json!({"cpu": "2", "a.io/new": "4"}), json!({"cpu": "1", "a.io/gone": "1"}));
+        let mut wanted = status(json!({"cpu": "2"}), json!({"cpu": "1"}));
+        keep_others_resources(&known, &mut wanted);
+        let Some(Patch::Strategic(patch)) = status_patch(&known, &wanted) else { panic!("no strategic patch") };
+        assert_eq!(patch, json!({"status": {"allocatable": {"cpu": "1", "a.io/new": "4", "a.io/gone": null}}}));
     }
 }
