@@ -10,6 +10,7 @@ use crate::spec::{self, Role};
 
 const OWNED: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
 
+const SCHEDULED: &str = "PodScheduled";
 const DISRUPTION: &str = "DisruptionTarget";
 /// Those of a resize are there only while it lasts.
 pub const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
@@ -64,11 +65,27 @@ pub fn conditions(
         .collect();
     conditions.extend(disruption(inputs, previous));
     conditions.extend(resize(inputs, previous));
+    conditions.extend(scheduled(inputs, previous, theirs));
     // PodScheduled, readiness gates …: each belongs to whoever wrote it.
     let is_ours = |kind: &str| RESIZE.contains(&kind) || conditions.iter().any(|condition| condition.type_ == kind);
     let theirs: Vec<PodCondition> = theirs.iter().filter(|condition| !is_ours(&condition.type_)).cloned().collect();
     conditions.extend(theirs);
     conditions
+}
+
+/// A pod that named its node never met a scheduler, which says this of all others.
+fn scheduled(inputs: &Inputs<'_>, previous: &[PodCondition], theirs: &[PodCondition]) -> Option<PodCondition> {
+    if theirs.iter().any(|condition| condition.type_ == SCHEDULED) {
+        return None;
+    }
+    let known = previous.iter().find(|condition| condition.type_ == SCHEDULED).cloned();
+    Some(known.unwrap_or_else(|| PodCondition {
+        type_: SCHEDULED.to_owned(),
+        status: "True".to_owned(),
+        last_transition_time: Some(Time(inputs.now)),
+        observed_generation: inputs.pod.metadata.generation,
+        ..PodCondition::default()
+    }))
 }
 
 /// That an eviction was no fault of the pod's own (KEP-3329): Jobs may count it apart.

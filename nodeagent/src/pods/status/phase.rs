@@ -50,6 +50,7 @@ pub fn phase(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus], ended
     if ended {
         return if stopped > 0 && stopped == succeeded && waiting == 0 { SUCCEEDED } else { FAILED };
     }
+    // Sidecars are waited for by way of the containers: one that begins anew later leaves the pod Running.
     if init.pending || waiting > 0 {
         return PENDING;
     }
@@ -88,15 +89,7 @@ fn summarize_init(pod: &Pod, statuses: &[ContainerStatus]) -> InitSummary {
         let state = status.state.clone().unwrap_or_default();
         let last_code = status.last_state.as_ref().and_then(|last| last.terminated.as_ref()).map(|last| last.exit_code);
         match spec::role_of_init(container) {
-            Role::Sidecar => {
-                let started = status.started.unwrap_or(false);
-                summary.sidecar_running |= state.running.is_some();
-                summary.pending |= match (&state.running, &state.terminated) {
-                    (Some(_), _) => !started,
-                    (None, Some(_)) => false,
-                    (None, None) => last_code.is_none(),
-                };
-            }
+            Role::Sidecar => summary.sidecar_running |= state.running.is_some(),
             _ => match &state.terminated {
                 Some(terminated) if terminated.exit_code == 0 => {}
                 Some(_) => {

@@ -71,6 +71,7 @@ fn a_pod_comes_up() {
     assert_eq!(containers(&new), ["waiting(ContainerCreating) ready=false started=false restarts=0"]);
     assert_eq!(condition(&new, "PodReadyToStartContainers"), "False");
     assert_eq!(condition(&new, "Initialized"), "True");
+    assert_eq!(condition(&new, "PodScheduled"), "True");
     assert_eq!(condition(&new, "Ready"), "False ContainersNotReady containers with unready status: [a]");
     assert_eq!(new.pod_ip, None);
     assert_eq!(new.host_ip.as_deref(), Some("192.0.2.1"));
@@ -237,4 +238,13 @@ fn readiness_gates_and_foreign_conditions_are_respected() {
     let open = status(&pod, &up, &memory);
     assert_eq!(condition(&open, "Ready"), "True");
     assert_eq!(condition(&open, "PodScheduled"), "True");
+}
+
+#[test]
+fn a_sidecar_that_begins_anew_leaves_the_pod_running() {
+    let sidecar = json!({"name": "s", "image": "img", "restartPolicy": "Always"});
+    let pod = pod(json!({"initContainers": [sidecar], "containers": [{"name": "a", "image": "img"}]}));
+    let phase_with = |containers: &[_]| status(&pod, &seen(&[sandbox(0, true)], containers), &prepared(&[])).phase;
+    assert_eq!(phase_with(&[running("s", 0)]).as_deref(), Some("Pending"));
+    assert_eq!(phase_with(&[running("s", 1), running("a", 0)]).as_deref(), Some("Running"));
 }
