@@ -147,8 +147,30 @@ pub fn grace_seconds(pod: &Pod, at_most: Option<i64>) -> i64 {
     at_most.map_or(wanted, |grace| grace.min(wanted)).max(1)
 }
 
-/// The annotation of a pod that stands in a file on its node.
+/// The annotation of a pod that stands in a file on its node, and of its mirror in the API: the uid that it has on the node.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// On the agent's copy of a static pod, while it has a mirror: the mirror's uid.
+pub const MIRROR_UID: &str = "keelson.dev/mirror-uid";
+
+pub fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+}
+
+/// It stands in a file. No pod of the API can pass for one, as nobody chooses its uid.
+pub fn is_static(pod: &Pod) -> bool {
+    annotation(pod, MIRROR) == Some(uid(pod))
+}
+
+/// It only shows a static pod in the API, and is never run itself.
+pub fn is_mirror(pod: &Pod) -> bool {
+    annotation(pod, MIRROR).is_some_and(|shown| shown != uid(pod))
+}
+
+/// The uid of the pod's object in the API. A static pod may have none.
+pub fn api_uid(pod: &Pod) -> Option<&str> {
+    if is_static(pod) { annotation(pod, MIRROR_UID) } else { Some(uid(pod)) }
+}
 
 /// Without it the cluster does not work: the priority classes `system-cluster-critical` and above, and static pods.
 pub fn is_critical(pod: &Pod) -> bool {

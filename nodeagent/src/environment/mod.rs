@@ -2,6 +2,7 @@
 
 pub mod expansion;
 pub mod fields;
+pub mod files;
 pub mod services;
 pub mod variables;
 

@@ -1,18 +1,24 @@
 //! A container's environment: `env`, `envFrom`, and the service variables below them.
 
 use std::collections::HashMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, FileKeySelector, Pod, Secret};
 
 use super::fields::{self, Surroundings};
-use super::{ConfigError, expansion};
+use super::{ConfigError, expansion, files};
 use crate::spec;
 
 /// Where values come from; looks into what the agent has, asks nobody.
 pub trait Sources {
     fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>>;
     fn secret(&self, name: &str) -> Option<Arc<Secret>>;
+    /// Where the content of one of the pod's volumes lies.
+    fn volume(&self, _name: &str) -> Option<PathBuf> {
+        None
+    }
 }
 
 /// The environment of `container`, in the order in which it is defined; a name defined twice keeps its last value.
@@ -108,7 +114,27 @@ fn from_source(
             None => Err(no_key(&reference.key, "Secret", pod, &reference.name)),
         };
     }
+    if let Some(reference) = &source.file_key_ref {
+        return from_file(reference, sources);
+    }
     Ok(Some(String::new()))
+}
+
+fn from_file(reference: &FileKeySelector, sources: &dyn Sources) -> Result<Option<String>, ConfigError> {
+    let FileKeySelector { volume_name, path, key, optional } = reference;
+    let optional = optional.unwrap_or(false);
+    let volume = sources.volume(volume_name);
+    let volume = volume
+        .ok_or_else(|| ConfigError(format!("cannot find the volume {volume_name:?} referenced by FileKeyRef")))?;
+    let unreadable = |why: String| ConfigError(format!("couldn't parse env file {path:?}: {why}"));
+    let text = match files::read(&volume, path) {
+        Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(None),
+        outcome => outcome.map_err(|error| unreadable(error.to_string()))?,
+    };
+    match files::value(&text, key).map_err(|why| unreadable(why.to_owned()))? {
+        None if !optional => Err(ConfigError(format!("environment variable key {key:?} not found in file {path:?}"))),
+        value => Ok(value.map(str::to_owned)),
+    }
 }
 
 fn missing(kind: &str, name: &str) -> ConfigError {

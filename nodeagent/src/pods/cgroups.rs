@@ -1,7 +1,9 @@
 //! Requests and limits as cgroup settings, and the cgroup that a pod lives in.
 
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
 
 use super::qos::{self, Class};
@@ -16,13 +18,16 @@ const MAX_SHARES: i64 = 262_144;
 
 /// `<root>/kubepods/burstable/pod<uid>` and the like.
 pub fn parent(root: &str, pod: &Pod) -> String {
-    let root = root.trim_end_matches('/');
-    let class = match qos::class(pod) {
+    format!("{}/pod{}", group(root, qos::class(pod)), spec::uid(pod))
+}
+
+fn group(root: &str, class: Class) -> String {
+    let class = match class {
         Class::Guaranteed => "",
         Class::Burstable => "/burstable",
         Class::BestEffort => "/besteffort",
     };
-    format!("{root}/kubepods{class}/pod{}", spec::uid(pod))
+    format!("{}/kubepods{class}", root.trim_end_matches('/'))
 }
 
 /// The settings of one container.
@@ -31,34 +36,49 @@ pub fn of_container(container: &Container) -> Resources {
     settings(amounts.cpu_request, amounts.cpu_limit, amounts.memory_limit)
 }
 
-/// The settings of the pod as a whole: limits only where every container has one.
+/// The settings of the pod as a whole: limits only where the pod has one or every container has, init containers too.
 pub fn of_pod(pod: &Pod) -> Resources {
-    if let Some(resources) = spec::spec(pod).resources.as_ref() {
-        let amounts = Amounts::of(Some(resources));
-        return settings(amounts.cpu_request, amounts.cpu_limit, amounts.memory_limit);
-    }
-    let mut cpu_request = 0;
-    let mut cpu_limit = Some(0);
-    let mut memory_limit = Some(0);
-    let mut before = Amounts::default();
-    for (container, role) in spec::all_containers(pod) {
-        let amounts = Amounts::of(container.resources.as_ref());
-        if role == Role::Init {
-            // Init containers run alone: the largest of them counts, not their sum.
-            before.cpu_request = before.cpu_request.max(amounts.cpu_request);
-            before.cpu_limit = before.cpu_limit.max(amounts.cpu_limit);
-            before.memory_limit = before.memory_limit.max(amounts.memory_limit);
-            continue;
-        }
-        cpu_request += amounts.cpu_request;
-        cpu_limit = cpu_limit.zip(amounts.cpu_limit).map(|(sum, limit)| sum + limit);
-        memory_limit = memory_limit.zip(amounts.memory_limit).map(|(sum, limit)| sum + limit);
-    }
+    let limit = |name: &str, read: fn(&Quantity) -> i64, of: fn(&Amounts) -> Option<i64>| {
+        let whole = of(&Amounts::of(spec::spec(pod).resources.as_ref()));
+        Some(whole.or_else(|| at_its_peak(pod, of))?.saturating_add(overhead(pod, name).map_or(0, read)))
+    };
     settings(
-        cpu_request.max(before.cpu_request),
-        cpu_limit.map(|limit| limit.max(before.cpu_limit.unwrap_or(0))),
-        memory_limit.map(|limit| limit.max(before.memory_limit.unwrap_or(0))),
+        cpu_request(pod),
+        limit("cpu", quantity_milli, |amounts| amounts.cpu_limit),
+        limit("memory", quantity_value, |amounts| amounts.memory_limit),
     )
+}
+
+fn cpu_request(pod: &Pod) -> i64 {
+    let whole = Some(Amounts::of(spec::spec(pod).resources.as_ref()).cpu_request).filter(|request| *request > 0);
+    let request = whole.or_else(|| at_its_peak(pod, |amounts| Some(amounts.cpu_request))).unwrap_or(0);
+    request.saturating_add(overhead(pod, "cpu").map_or(0, quantity_milli))
+}
+
+/// What the pod's runtime takes beside the containers (KEP-688).
+fn overhead<'a>(pod: &'a Pod, name: &str) -> Option<&'a Quantity> {
+    spec::spec(pod).overhead.as_ref()?.get(name)
+}
+
+/// The most that the containers have at one time: an init container runs beside the sidecars before it, and nothing else.
+fn at_its_peak(pod: &Pod, of: fn(&Amounts) -> Option<i64>) -> Option<i64> {
+    let (mut lasting, mut peak) = (0_i64, 0);
+    for (container, role) in spec::all_containers(pod) {
+        let together = lasting.saturating_add(of(&Amounts::of(container.resources.as_ref()))?);
+        peak = together.max(peak);
+        if role != Role::Init {
+            lasting = together;
+        }
+    }
+    Some(peak)
+}
+
+/// The groups of the two lower classes, which compete with each Guaranteed pod: each weighs what its pods ask for.
+pub fn of_classes(root: &str, pods: &[Arc<Pod>]) -> [(String, Resources); 2] {
+    let burstable = pods.iter().filter(|pod| qos::class(pod) == Class::Burstable);
+    let asked = burstable.map(|pod| cpu_request(pod)).fold(0, i64::saturating_add);
+    [(Class::Burstable, asked), (Class::BestEffort, 0)]
+        .map(|(class, request)| (group(root, class), settings(request, None, None)))
 }
 
 /// What the containers have, as events of a resize tell it.
@@ -104,6 +124,7 @@ fn settings(cpu_request: i64, cpu_limit: Option<i64>, memory_limit: Option<i64>)
 /// How readily the kernel kills a container for memory, as upstream grades it.
 pub fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 {
     match qos::class(pod) {
+        _ if spec::spec(pod).priority_class_name.as_deref() == Some("system-node-critical") => -997,
         Class::Guaranteed => -997,
         Class::BestEffort => 1000,
         Class::Burstable => {
@@ -148,5 +169,41 @@ mod tests {
         assert_eq!(oom_score_adj(&fixed, &spec::app_containers(&fixed)[0], 8 << 30), -997);
         let burst = pod(json!([{"name": "a", "resources": {"requests": {"memory": "4Gi"}}}]));
         assert_eq!(oom_score_adj(&burst, &spec::app_containers(&burst)[0], 8 << 30), 500);
+    }
+
+    #[test]
+    fn a_pod_is_limited_to_what_its_containers_may_take_at_one_time() {
+        let with = |mebibytes: u8| json!({"name": "c", "resources": {"limits": {"memory": format!("{mebibytes}Mi")}}});
+        let mut sidecar = with(10);
+        sidecar["restartPolicy"] = "Always".into();
+        let table = [
+            (json!({"initContainers": [{"name": "unbounded"}]}), None),
+            (json!({"initContainers": [with(50)]}), Some(50)),
+            (json!({"initContainers": [sidecar, with(50)]}), Some(60)),
+            (json!({"initContainers": [with(25), sidecar]}), Some(30)),
+            (json!({"overhead": {"memory": "5Mi"}}), Some(25)),
+            (json!({"resources": {"limits": {"memory": "90Mi"}}}), Some(90)),
+            (json!({"resources": {"requests": {"cpu": "1"}}}), Some(20)),
+        ];
+        for (mut spec, mebibytes) in table {
+            spec["containers"] = json!([with(20)]);
+            let limit = of_pod(&crate::pods::fixtures::pod(spec.clone())).memory_limit;
+            assert_eq!(limit.map(|bytes| bytes >> 20), mebibytes, "{spec}");
+        }
+    }
+
+    #[test]
+    fn classes_weigh_what_their_pods_ask_for() {
+        let asking = |resources: Value| Arc::new(pod(json!([{"name": "a", "resources": resources}])));
+        let half = asking(json!({"requests": {"cpu": "500m"}}));
+        let pods = [half.clone(), half, asking(json!({})), asking(json!({"limits": {"cpu": "4", "memory": "1Gi"}}))];
+        let shares = of_classes("/n", &pods).map(|(group, settings)| format!("{group} {:?}", settings.cpu_shares));
+        assert_eq!(shares, ["/n/kubepods/burstable Some(1024)", "/n/kubepods/besteffort Some(2)"]);
+    }
+
+    #[test]
+    fn what_the_node_cannot_do_without_is_killed_last() {
+        let pod = crate::pods::fixtures::pod(json!({"priorityClassName": "system-node-critical"}));
+        assert_eq!(oom_score_adj(&pod, &Container::default(), 8 << 30), -997);
     }
 }

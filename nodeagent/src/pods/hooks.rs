@@ -8,10 +8,6 @@ use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 use crate::probes::http;
 use crate::runtime::Runtime;
 
-/// A hook that has no end of its own is given up after this long, as upstream's exec hooks are bounded by the grace
-/// period and its GETs by the client's patience.
-const LONGEST: Duration = Duration::from_secs(600);
-
 /// Runs a hook to its end. The error is the text that the events show.
 pub async fn run(
     runtime: &Runtime,
@@ -21,7 +17,6 @@ pub async fn run(
     pod_ip: Option<IpAddr>,
     limit: Duration,
 ) -> Result<(), String> {
-    let limit = limit.min(LONGEST);
     if let Some(action) = &handler.exec {
         let command = action.command.clone().unwrap_or_default();
         let result = runtime.exec_sync(container_id, &command, limit).await;

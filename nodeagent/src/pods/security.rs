@@ -1,5 +1,6 @@
 //! The security contexts of a pod and of one of its containers, merged: what the container says wins.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SeccompProfile};
@@ -42,6 +43,24 @@ pub fn merged_with(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> 
         seccomp: seccomp(own.seccomp_profile.or(of_pod.seccomp_profile), defaults),
         apparmor: apparmor(own.app_armor_profile.or(of_pod.app_armor_profile)),
     }
+}
+
+/// The pod's own, over what containerd's CRI gives every network of a pod since 2.0: any user may listen on any port, and ping.
+/// Images that run as another user than root rely on that.
+pub fn sysctls(pod: &Pod, has_all_groups: bool) -> BTreeMap<String, String> {
+    let spec = spec::spec(pod);
+    let usual = [
+        ("net.ipv4.ip_unprivileged_port_start", "0", true),
+        ("net.ipv4.ping_group_range", "0 2147483647", has_all_groups && spec.host_users != Some(false)),
+    ];
+    let own = spec.security_context.iter().flat_map(|security| security.sysctls.iter().flatten());
+    let mut all: BTreeMap<String, String> = own.map(|sysctl| (sysctl.name.clone(), sysctl.value.clone())).collect();
+    for (name, value, applies) in usual {
+        if applies && !spec::is_host_network(pod) && !all.keys().any(|own| own.replace('/', ".") == name) {
+            all.insert(name.to_owned(), value.to_owned());
+        }
+    }
+    all
 }
 
 fn seccomp(profile: Option<SeccompProfile>, defaults: Defaults<'_>) -> Seccomp {
@@ -90,5 +109,17 @@ mod tests {
         assert_eq!((a.seccomp, b.seccomp), (Seccomp::Localhost("/profiles/own.json".into()), Seccomp::RuntimeDefault));
         assert_eq!(seccomp(None, defaults), Seccomp::Unconfined);
         assert_eq!(seccomp(None, Defaults { seccomp: true, ..defaults }), Seccomp::RuntimeDefault);
+    }
+
+    #[test]
+    fn low_ports_are_open_to_all_users_of_a_pods_own_network() {
+        let values = |spec: serde_json::Value| -> Vec<String> {
+            sysctls(&crate::pods::fixtures::pod(spec), true).into_values().collect()
+        };
+        let own = serde_json::json!([{"name": "net/ipv4/ip_unprivileged_port_start", "value": "1024"}]);
+        assert_eq!(values(serde_json::json!({})), ["0", "0 2147483647"]);
+        assert_eq!(values(serde_json::json!({"hostUsers": false})), ["0"]);
+        assert_eq!(values(serde_json::json!({"securityContext": {"sysctls": own}})), ["0 2147483647", "1024"]);
+        assert!(values(serde_json::json!({"hostNetwork": true})).is_empty());
     }
 }

@@ -13,6 +13,12 @@ pub fn has_user_namespaces() -> bool {
     is_at_least((6, 3)) && most.is_ok_and(|most| most.trim() != "0")
 }
 
+/// In a user namespace, as a rootless container has one, the agent can name only some groups.
+pub fn has_all_groups() -> bool {
+    let map = std::fs::read_to_string("/proc/self/gid_map");
+    map.map_or(true, |map| map.split_whitespace().eq(["0", "0", "4294967295"]))
+}
+
 fn is_at_least(first: (u32, u32)) -> bool {
     static VERSION: LazyLock<Option<(u32, u32)>> =
         LazyLock::new(|| version(&std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?));

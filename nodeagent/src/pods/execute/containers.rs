@@ -2,24 +2,42 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, Lifecycle, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Container, Lifecycle, Secret, Service};
 
 use super::super::mail::{Done, Failure};
 use super::super::observation::spec_hash;
 use super::super::security;
 use super::super::{cgroups, dns, hooks};
 use super::{Job, blocking};
-use crate::environment::{expansion, services, variables};
+use crate::environment::variables::{self, Sources};
+use crate::environment::{expansion, services};
 use crate::images::reference;
 use crate::runtime::{self, ContainerFilter, ContainerSpec, Sandbox, TerminationMessagePolicy};
 use crate::spec;
-use crate::volumes::{mounts, sub_paths};
+use crate::volumes::{self, mounts, sub_paths};
 
 /// Processes get at least this long to end after the stop signal, even if a hook used up the grace period.
 const SHORTEST_GRACE: Duration = Duration::from_secs(2);
+
+impl Sources for Job {
+    fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
+        self.references.config_map(name)
+    }
+
+    fn secret(&self, name: &str) -> Option<Arc<Secret>> {
+        self.references.secret(name)
+    }
+
+    fn volume(&self, name: &str) -> Option<PathBuf> {
+        let mut declared = spec::spec(&self.pod).volumes.iter().flatten();
+        volumes::path(&self.directory, declared.find(|volume| volume.name == name && volume.empty_dir.is_some())?)
+    }
+}
 
 impl Job {
     pub(super) async fn start_container(&self, name: &str, attempt: u32) -> Result<Done, Failure> {
@@ -60,6 +78,10 @@ impl Job {
     ) -> Result<runtime::Container, Failure> {
         let config_error = |message: String| Failure::because("CreateContainerConfigError", message);
         self.references.synced().await;
+        if !spec::is_static(&self.pod) {
+            // Or a container that starts right after the agent would not be told where the API server is.
+            self.context.services.synced().await;
+        }
         let ips = self.pod_ips();
         let environment = self.environment(container, &ips).map_err(|error| config_error(error.0))?;
         let mounts = {
@@ -111,7 +133,7 @@ impl Job {
         let known = self.context.services.store();
         let all = known.values().map(|service| -> &Service { service });
         let services = services::variables(all, spec::namespace(&self.pod), links);
-        variables::resolve(&self.pod, container, self.references.as_ref(), &self.surroundings(ips), services)
+        variables::resolve(&self.pod, container, self, &self.surroundings(ips), services)
     }
 
     fn container_spec(

@@ -38,7 +38,7 @@ impl Job {
             self.remove_sandbox(sandbox.id).await?;
         }
         self.release_volumes().await?;
-        let logs = runtime.pod_log_directory(&self.identity());
+        let logs = runtime.pod_log_directory(&super::identity(&self.pod));
         let directory = self.directory.clone();
         let remove = move |()| {
             volumes::tear_down(&directory)?;

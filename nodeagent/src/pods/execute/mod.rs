@@ -21,11 +21,13 @@ use super::plan::Action;
 use super::references::PodReferences;
 use super::state_file;
 use crate::context::Context;
+use crate::environment::variables::Sources as _;
 use crate::events::PodEvents;
 use crate::images::ensure;
 use crate::runtime;
 use crate::spec;
 
+pub(super) use sandbox::identity;
 pub use turns::Turns;
 
 /// One operation with all that it works on, taken at the moment when it begins.
@@ -105,11 +107,25 @@ impl Job {
         Ok(Done::Nothing)
     }
 
+    fn tell_of_missing_secrets(&self) {
+        let named = spec::spec(&self.pod).image_pull_secrets.iter().flatten().map(|secret| secret.name.as_str());
+        let missing: Vec<&str> =
+            named.filter(|name| !name.is_empty() && self.references.secret(name).is_none()).collect();
+        if !missing.is_empty() {
+            let message = format!(
+                "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+                missing.join(", ")
+            );
+            self.events.pod_warning("FailedToRetrieveImagePullSecret", &message);
+        }
+    }
+
     async fn ensure_image(&self, name: &str) -> Result<Done, Failure> {
         let container = self.container(name)?;
         let named = spec::spec(&self.pod).image_pull_secrets.as_ref().is_some_and(|secrets| !secrets.is_empty());
         if named {
             self.references.synced().await;
+            self.tell_of_missing_secrets();
         }
         let secrets = self.references.pull_secrets(&self.pod);
         match ensure::ensure(&self.context.runtime, &self.events, &container, &secrets).await {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::ContainerPort;
+use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use keelson_client::Error;
 
 use super::super::mail::{Done, Failure};
-use super::super::{cgroups, dns};
+use super::super::{cgroups, dns, security};
 use super::Job;
 use crate::runtime::{PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
 use crate::spec;
@@ -80,14 +80,6 @@ impl Job {
         }
     }
 
-    pub(super) fn identity(&self) -> PodIdentity {
-        PodIdentity {
-            namespace: spec::namespace(&self.pod).to_owned(),
-            name: spec::name(&self.pod).to_owned(),
-            uid: spec::uid(&self.pod).to_owned(),
-        }
-    }
-
     fn sandbox_spec(&self, attempt: u32) -> SandboxSpec {
         let pod = spec::spec(&self.pod);
         let node = &self.context.node;
@@ -97,11 +89,9 @@ impl Job {
         }
         let (hostname, fqdn) = dns::hostname(&self.pod, &node.name, &node.dns.domain);
         let aliases = pod.host_aliases.iter().flatten();
-        let security = pod.security_context.as_ref();
-        let sysctls = security.iter().flat_map(|security| security.sysctls.iter().flatten());
         let ports = spec::app_containers(&self.pod).iter().flat_map(|container| container.ports.iter().flatten());
         SandboxSpec {
-            pod: self.identity(),
+            pod: identity(&self.pod),
             attempt,
             cgroup_parent: cgroups::parent(&node.cgroup_root, &self.pod),
             handler: String::new(),
@@ -119,10 +109,18 @@ impl Job {
             host_pid: pod.host_pid.unwrap_or(false),
             host_ipc: pod.host_ipc.unwrap_or(false),
             share_process_namespace: pod.share_process_namespace.unwrap_or(false),
-            sysctls: sysctls.map(|sysctl| (sysctl.name.clone(), sysctl.value.clone())).collect(),
+            sysctls: security::sysctls(&self.pod, kernel::has_all_groups()),
             port_mappings: ports.filter_map(port_mapping).collect(),
             annotations: BTreeMap::new(),
         }
+    }
+}
+
+pub fn identity(pod: &Pod) -> PodIdentity {
+    PodIdentity {
+        namespace: spec::namespace(pod).to_owned(),
+        name: spec::name(pod).to_owned(),
+        uid: spec::uid(pod).to_owned(),
     }
 }
 

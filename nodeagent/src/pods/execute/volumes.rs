@@ -5,12 +5,15 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_client::storage::claim_behind;
 
+use super::super::cgroups;
 use super::super::mail::{Done, Failure};
 use super::Job;
 use crate::csi::Wanted;
 use crate::environment::fields::Surroundings;
+use crate::resources::quantity_value;
 use crate::spec;
 use crate::volumes;
 use crate::volumes::claimed;
@@ -56,12 +59,14 @@ impl Job {
         let pod = self.pod.clone();
         let directory = self.directory.clone();
         let directories = Directories::new(&self.context.node.root_dir, &self.context.node.name);
+        let allocatable = self.context.node.allocatable.get("memory").map(quantity_value);
+        let memory = cgroups::of_pod(&pod).memory_limit.into_iter().chain(allocatable).min();
         let write = move |contents: Vec<_>| {
             let declared = spec::spec(&pod).volumes.as_deref().unwrap_or_default();
             let mut failed = Vec::new();
             for ((volume, files), source) in declared.iter().zip(contents).zip(sources) {
                 let outcome = source.and_then(|source| match source {
-                    Source::Pod => volumes::set_up(&directory, &pod, volume, files),
+                    Source::Pod => volumes::set_up(&directory, &pod, &within(volume, memory), files),
                     Source::Claim(persistent) => {
                         volumes::set_up_claimed(&directories, &directory, &pod, volume, &persistent)
                     }
@@ -146,4 +151,14 @@ impl Job {
     pub(super) fn surroundings<'a>(&'a self, ips: &'a [IpAddr]) -> Surroundings<'a> {
         Surroundings { pod_ips: ips, host_ips: &self.context.node.ips, allocatable: &self.context.node.allocatable }
     }
+}
+
+/// An emptyDir in memory is no larger than the memory that the pod may have: programs size their work by what they see free.
+fn within(volume: &Volume, memory: Option<i64>) -> Volume {
+    let mut volume = volume.clone();
+    if let Some(source) = volume.empty_dir.as_mut().filter(|source| source.medium.as_deref() == Some("Memory")) {
+        let asked = source.size_limit.as_ref().map(quantity_value).filter(|size| *size > 0);
+        source.size_limit = asked.into_iter().chain(memory).min().map(|bytes| Quantity(bytes.to_string()));
+    }
+    volume
 }
