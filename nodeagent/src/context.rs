@@ -19,6 +19,7 @@ use crate::node::pressure::Pressure;
 use crate::pods::dns::ClusterDns;
 use crate::pods::references::References;
 use crate::policy_gate::PolicyGate;
+use crate::probes::tally::Tally;
 use crate::runtime::Runtime;
 use crate::volumes::tokens::Tokens;
 
@@ -42,6 +43,7 @@ pub struct Parts {
     pub shutting_down: AtomicBool,
     pub services: Informer<Service>,
     pub policy_gate: PolicyGate,
+    pub probes: Tally,
     pub node: NodeFacts,
     /// What the node is short of.
     pub pressure: watch::Receiver<Pressure>,
@@ -70,6 +72,10 @@ pub struct NodeFacts {
     pub unsafe_sysctls: Vec<String>,
     /// Processes of one pod at most.
     pub pod_max_pids: Option<i64>,
+    /// Where the manifests of static pods lie.
+    pub static_pods: Option<PathBuf>,
+    /// What is in force, as a KubeletConfiguration says it.
+    pub configuration: serde_json::Value,
 }
 
 impl Context {

@@ -1,5 +1,6 @@
 //! The agent's options, by the kubelet's names.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use clap::Parser;
 use ipnet::IpNet;
 use keelson_objects::durations;
 use keelson_process::TelemetryOptions;
+use serde_json::{Value, json};
 
 /// Runs the pods that are bound to this node.
 #[derive(Clone, Debug, Parser)]
@@ -196,6 +198,67 @@ pub struct Options {
     pub telemetry: TelemetryOptions,
 }
 
+impl Options {
+    /// What is in force, for `/configz`.
+    pub(crate) fn as_kubelet_configuration(&self) -> Value {
+        let map = |pairs: &[String], sign: char| -> BTreeMap<String, String> {
+            let pairs = pairs.iter().filter_map(|pair| pair.split_once(sign));
+            pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        };
+        let door = json!({
+            "address": self.address,
+            "port": self.port,
+            "tlsCertFile": self.tls_cert_file.to_string_lossy(),
+            "tlsPrivateKeyFile": self.tls_private_key_file.to_string_lossy(),
+            "authentication": {
+                "x509": {"clientCAFile": self.client_ca_file.to_string_lossy()},
+                "webhook": {"enabled": true},
+                "anonymous": {"enabled": false},
+            },
+            "authorization": {"mode": "Webhook"},
+            "healthzBindAddress": self.healthz_bind_address,
+            "healthzPort": self.healthz_port,
+            "nodeStatusUpdateFrequency": durations::text(Duration::from_secs(self.node_status_update_frequency)),
+        });
+        let pods = json!({
+            "staticPodPath": self.pod_manifest_path.as_ref().map(|path| path.to_string_lossy()),
+            "podLogsDir": self.pod_logs_dir.to_string_lossy(),
+            "containerLogMaxSize": self.container_log_max_size,
+            "containerLogMaxFiles": self.container_log_max_files,
+            "containerRuntimeEndpoint": self.container_runtime_endpoint,
+            "cgroupDriver": "cgroupfs",
+            "cgroupRoot": self.cgroup_root,
+            "clusterDNS": self.cluster_dns,
+            "clusterDomain": self.cluster_domain,
+            "resolvConf": self.resolv_conf.to_string_lossy(),
+            "maxPods": self.max_pods,
+            "podPidsLimit": self.pod_max_pids,
+            "maxParallelImagePulls": self.max_parallel_image_pulls,
+            "seccompDefault": self.seccomp_default,
+            "singleProcessOOMKill": self.single_process_oom_kill,
+            "allowedUnsafeSysctls": self.allowed_unsafe_sysctls,
+        });
+        let care = json!({
+            "systemReserved": map(&self.system_reserved, '='),
+            "kubeReserved": map(&self.kube_reserved, '='),
+            "evictionHard": map(&self.eviction_hard, '<'),
+            "evictionSoft": map(&self.eviction_soft, '<'),
+            "evictionSoftGracePeriod": map(&self.eviction_soft_grace_period, '='),
+            "evictionMaxPodGracePeriod": self.eviction_max_pod_grace_period,
+            "evictionPressureTransitionPeriod": self.eviction_pressure_transition_period,
+            "imageGCHighThresholdPercent": self.image_gc_high_threshold,
+            "imageGCLowThresholdPercent": self.image_gc_low_threshold,
+            "imageMinimumGCAge": self.minimum_image_ttl_duration,
+            "shutdownGracePeriod": durations::text(self.shutdown_grace_period),
+            "shutdownGracePeriodCriticalPods": durations::text(self.shutdown_grace_period_critical_pods),
+        });
+        let mut all = json!({"kind": "KubeletConfiguration", "apiVersion": "kubelet.config.k8s.io/v1beta1"});
+        // A merge leaves out what is not set.
+        [door, pods, care].iter().for_each(|part| json_patch::merge(&mut all, part));
+        all
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,5 +274,17 @@ mod tests {
         let command = Options::command();
         let silent = command.get_arguments().filter(|argument| argument.get_help().is_none());
         assert_eq!(silent.map(|argument| argument.get_id().to_string()).collect::<Vec<_>>(), Vec::<String>::new());
+    }
+
+    #[test]
+    fn what_is_shown_as_the_configuration_is_taken_as_one() {
+        let given = "nodeagent --kubeconfig=k --cert=c --key=k --client-ca-file=ca --max-pods=7 --kube-reserved=cpu=1";
+        let shown = Options::parse_from(given.split(' ')).as_kubelet_configuration();
+        assert_eq!((&shown["maxPods"], &shown["evictionHard"]["memory.available"]), (&json!(7), &json!("100Mi")));
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, shown.to_string()).expect("written");
+        let arguments = vec!["nodeagent".into(), "--kubeconfig=k".into(), "--config".into(), file.path().into()];
+        let arguments = crate::kubelet_configuration::expand(arguments, |warning| panic!("{warning}")).expect("taken");
+        assert_eq!(Options::parse_from(arguments).as_kubelet_configuration(), shown);
     }
 }

@@ -28,8 +28,8 @@ use crate::node::{addresses, capacity, cni_config, forwarding, info, watch};
 use crate::pods::dispatcher::{self, Directory};
 use crate::pods::dns::ClusterDns;
 use crate::pods::references::References;
-use crate::pods::static_pods;
 use crate::policy_gate::PolicyGate;
+use crate::probes::tally::Tally;
 use crate::registries::providers::Providers;
 use crate::runtime::{self, Registries, Runtime};
 use crate::shutdown::Warden;
@@ -96,6 +96,8 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         seccomp_default: options.seccomp_default,
         pod_max_pids: (options.pod_max_pids > 0).then_some(options.pod_max_pids),
         unsafe_sysctls: options.allowed_unsafe_sysctls.clone(),
+        static_pods: options.pod_manifest_path.clone(),
+        configuration: options.as_kubelet_configuration(),
     };
 
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeagent/", env!("CARGO_PKG_VERSION")))?;
@@ -144,6 +146,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         tokens,
         services,
         policy_gate: PolicyGate::new(&options.runtime_dir),
+        probes: Tally::default(),
         node: facts,
         pressure: known_pressure,
         starts: Semaphore::new(PARALLEL_STARTS),
@@ -153,7 +156,6 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         runtime,
     });
 
-    let static_pods = static_pods::run(context.clone(), pods.clone(), options.pod_manifest_path.clone());
     let directory = Directory::default();
     let tls = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
     let address = SocketAddr::new(options.address, options.port);
@@ -215,7 +217,6 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         async { evictor.run().await.map_err(part("the eviction of pods")) },
         async { dispatcher::run(context.clone(), pods, nodes, directory).await.map_err(part("the pods' dispatcher")) },
         async { door.await.map_err(part("the streaming door")) },
-        async { static_pods.await.map_err(part("the pods of files")) },
         async { meter.run(&context).await.map_err(part("the measuring of usage")) },
     )?;
     Ok(())

@@ -76,7 +76,8 @@ impl Factory {
             references: Arc::new(self.context.references.watch(&pod, &self.link)),
             reported: pod.status.clone().unwrap_or_default(),
             reported_version: spec::version(&pod).to_owned(),
-            wanted: pod.status.clone().unwrap_or_default(),
+            // A mirror may tell of an earlier life of its pod.
+            wanted: pod.status.clone().filter(|_| !spec::is_static(&pod)).unwrap_or_default(),
             factory: self.clone(),
             known,
             pod,
@@ -186,6 +187,9 @@ impl PodRole {
         let visible = pod.metadata.labels != self.pod.metadata.labels
             || pod.metadata.annotations != self.pod.metadata.annotations;
         let before = std::mem::replace(&mut self.pod, pod);
+        if spec::api_uid(&before) != spec::api_uid(&self.pod) {
+            self.report_anew();
+        }
         self.heed_others_status();
         for name in spec::changed_images(&before, &self.pod) {
             // Neither what was pulled nor how often that failed says anything of another image.

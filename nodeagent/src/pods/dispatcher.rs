@@ -1,5 +1,6 @@
 //! Hands each pod's news to its actor: makes actors for new pods, lets go of those that are done.
 
+mod files;
 mod refusals;
 mod resize;
 
@@ -13,7 +14,7 @@ use keelson_client::informer::{Event, Informer};
 use keelson_process::BoxError;
 use keelson_process::supervision::{Escalation, Spec, supervise};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::actor::{Factory, Pending};
 use super::admission::{self, Host};
@@ -22,7 +23,8 @@ use super::execute::Turns;
 use super::link::Link;
 use super::mail::Mail;
 use super::memory::{NODE_SHUTDOWN, PodVerdict};
-use super::state_file;
+use super::static_pods::Files;
+use super::{cgroups, mirrors, state_file};
 use crate::context::Context;
 use crate::events::{PodEvents, Reason};
 use crate::runtime;
@@ -79,8 +81,8 @@ pub async fn run(
     nodes: Informer<Node>,
     directory: Directory,
 ) -> Result<(), BoxError> {
-    let mut runtime_events = context.runtime.events();
-    let (finished, mut done) = mpsc::unbounded_channel();
+    let runtime_events = context.runtime.events();
+    let (finished, done) = mpsc::unbounded_channel();
     let mut dispatcher = Dispatcher {
         context: context.clone(),
         pods: pods.clone(),
@@ -90,31 +92,15 @@ pub async fn run(
         refusals: refusals::Refusals::default(),
         directory,
         finished,
+        files: Files::new(context.node.static_pods.clone(), &context.node.name),
+        in_files: Vec::new(),
+        mirrored: watch::Sender::default(),
+        weights: Vec::new(),
     };
-    if !pods.synced().await {
-        return Ok(());
-    }
-    let mut changes = pods.subscribe();
-    dispatcher.take_up(&pods).await?;
-    loop {
-        tokio::select! {
-            change = changes.next() => match change {
-                Some(change) => {
-                    dispatcher.pod_changed(change).await;
-                    dispatcher.resize_waiting().await;
-                }
-                None => return Ok(()),
-            },
-            event = runtime_events.recv() => match event {
-                Some(event) => dispatcher.runtime_changed(event).await,
-                None => return Err("the container runtime's events ended".into()),
-            },
-            due = context.csi.due() => for uid in due {
-                dispatcher.send(&uid, Mail::SourcesChanged).await;
-            },
-            Some(uid) = done.recv() => dispatcher.let_go(&uid),
-            () = context.process.shutdown.begun() => return Ok(()),
-        }
+    dispatcher.take_up_files().await?;
+    tokio::select! {
+        () = mirrors::run(context, pods, dispatcher.mirrored.subscribe()) => Ok(()),
+        outcome = dispatcher.serve(runtime_events, done) => outcome,
     }
 }
 
@@ -127,15 +113,77 @@ struct Dispatcher {
     refusals: refusals::Refusals,
     directory: Directory,
     finished: mpsc::UnboundedSender<String>,
+    files: Files,
+    /// The static pods as they were read last.
+    in_files: Vec<Arc<Pod>>,
+    /// The static pods that have an actor.
+    mirrored: watch::Sender<Vec<Arc<Pod>>>,
+    /// What the cgroups of the classes were given last.
+    weights: Vec<(String, runtime::Resources)>,
 }
 
 impl Dispatcher {
+    /// Until the API server has shown its pods, only the static ones are looked after.
+    async fn serve(
+        &mut self,
+        mut runtime_events: runtime::EventReceiver,
+        mut done: mpsc::UnboundedReceiver<String>,
+    ) -> Result<(), BoxError> {
+        let (context, pods) = (self.context.clone(), self.pods.clone());
+        let mut changes = pods.subscribe();
+        let mut is_synced = false;
+        loop {
+            tokio::select! {
+                synced = pods.synced(), if !is_synced => {
+                    if !synced {
+                        return Ok(());
+                    }
+                    is_synced = true;
+                    changes = pods.subscribe();
+                    self.take_up(&pods).await?;
+                }
+                change = changes.next(), if is_synced => {
+                    let Some(change) = change else { return Ok(()) };
+                    self.pod_changed(change).await;
+                    self.resize_waiting().await;
+                    self.weigh_classes();
+                }
+                () = self.files.changed() => {
+                    self.in_files = self.files.read();
+                    self.follow_files().await;
+                    self.weigh_classes();
+                }
+                event = runtime_events.recv() => match event {
+                    Some(event) => self.runtime_changed(event).await,
+                    None => return Err("the container runtime's events ended".into()),
+                },
+                due = context.csi.due() => for uid in due {
+                    self.send(&uid, Mail::SourcesChanged).await;
+                },
+                Some(uid) = done.recv() => self.let_go(&uid).await,
+                () = context.process.shutdown.begun() => return Ok(()),
+            }
+        }
+    }
+
+    fn weigh_classes(&mut self) {
+        let weights = cgroups::of_classes(&self.context.node.cgroup_root, &self.let_in());
+        for (group, resources) in weights.iter().filter(|weight| !self.weights.contains(weight)) {
+            if let Err(error) = self.context.runtime.limit_pod(group, resources) {
+                tracing::warn!(group, %error, "cannot weigh a class of pods by its requests");
+            }
+        }
+        self.weights = weights.into();
+    }
+
     /// What was on the node when the agent began: pods of the API that were started before, and pods that went away
     /// while the agent was dead.
     async fn take_up(&mut self, pods: &Informer<Pod>) -> Result<(), BoxError> {
         let store = pods.store();
-        let wanted: HashMap<&str, &Arc<Pod>> = store.values().map(|pod| (spec::uid(pod), pod)).collect();
-        let saved = state_file::known_pods(&self.context.node.root_dir)?;
+        let wanted: HashMap<&str, &Arc<Pod>> =
+            store.values().filter(|pod| !spec::is_mirror(pod)).map(|pod| (spec::uid(pod), pod)).collect();
+        let mut saved = state_file::known_pods(&self.context.node.root_dir)?;
+        saved.retain(|pod| !spec::is_static(pod));
         let sandboxes = self.context.runtime.sandboxes().await?;
         let mut known: Vec<String> = saved.iter().map(|pod| spec::uid(pod).to_owned()).collect();
         known.extend(sandboxes.iter().map(|sandbox| sandbox.pod.uid.clone()));
@@ -144,7 +192,7 @@ impl Dispatcher {
                 self.admit((*pod).clone(), true, false, None);
             }
         }
-        for pod in store.values().filter(|pod| known.iter().any(|uid| uid == spec::uid(pod))) {
+        for pod in known.iter().filter_map(|uid| wanted.get(uid.as_str()).copied()) {
             // What it asked for while the agent was away.
             self.apply(pod.clone()).await;
         }
@@ -162,12 +210,22 @@ impl Dispatcher {
     }
 
     async fn pod_changed(&mut self, change: Event<Pod>) {
+        let is_of_a_mirror = match &change {
+            Event::Applied { old, new } => old.iter().chain([new]).any(|pod| spec::is_mirror(pod)),
+            Event::Deleted(pod) => spec::is_mirror(pod),
+            Event::Resync => false,
+        };
+        if is_of_a_mirror {
+            self.show_mirrors().await;
+        }
         match change {
             Event::Applied { old, new } => {
                 if let Some(old) = old.filter(|old| spec::uid(old) != spec::uid(&new)) {
                     self.send(spec::uid(&old), Mail::Gone).await;
                 }
-                self.apply(new).await;
+                if !spec::is_mirror(&new) {
+                    self.apply(new).await;
+                }
             }
             Event::Deleted(pod) => {
                 // The last version tells how much grace the deletion left.
@@ -247,7 +305,8 @@ impl Dispatcher {
             let entry = self.entries.get(spec::uid(pod)).filter(|entry| !entry.refused)?;
             Some(allocation::applied(pod, &entry.allocation))
         };
-        self.pods.store().values().filter(|pod| !spec::has_ended(pod)).filter_map(given).collect()
+        let (store, own) = (self.pods.store(), self.static_pods());
+        store.values().chain(&own).filter(|pod| !spec::has_ended(pod)).filter_map(given).collect()
     }
 
     fn admit(&mut self, pod: Arc<Pod>, known: bool, gone: bool, refusal: Option<PodVerdict>) {
@@ -307,10 +366,13 @@ impl Dispatcher {
         }
     }
 
-    fn let_go(&mut self, uid: &str) {
+    async fn let_go(&mut self, uid: &str) {
         self.directory.pods.lock().remove(uid);
-        if let Some(entry) = self.entries.remove(uid) {
-            entry.link.cut();
+        let Some(entry) = self.entries.remove(uid) else { return };
+        entry.link.cut();
+        let was_static = spec::is_static(&entry.newest.lock());
+        if was_static {
+            self.follow_files().await;
         }
     }
 }

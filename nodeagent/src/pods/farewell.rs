@@ -41,7 +41,9 @@ pub async fn end_all(runtime: &Runtime, client: &Client, root: &Path, at_most: u
 async fn leave_services(client: &Client, pod: &Pod) {
     let unready = json!({ "type": "Ready", "status": "False", "reason": "NodeShutdown",
         "lastTransitionTime": format!("{:.0}", jiff::Timestamp::now()) });
-    let patch = json!({ "metadata": { "uid": spec::uid(pod) }, "status": { "conditions": [unready] } });
+    // The pod's directory does not know a static pod's present mirror.
+    let metadata = if spec::is_static(pod) { json!({}) } else { json!({ "uid": spec::uid(pod) }) };
+    let patch = json!({ "metadata": metadata, "status": { "conditions": [unready] } });
     let pods = client.namespaced::<Pod>(spec::namespace(pod));
     if let Err(error) = pods.patch_status(spec::name(pod), &Patch::Strategic(patch)).await {
         tracing::info!(pod = spec::long_name(pod), %error, "cannot say that the pod is ready no more");

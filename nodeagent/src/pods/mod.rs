@@ -21,6 +21,7 @@ pub mod hooks;
 pub mod link;
 pub mod mail;
 pub mod memory;
+mod mirrors;
 pub mod observation;
 pub mod plan;
 pub mod qos;

@@ -141,6 +141,11 @@ impl Sources for PodReferences {
     }
 }
 
+/// Whether the pod needs any ConfigMap, Secret or claim.
+pub fn names_any(pod: &Pod) -> bool {
+    Named::by(pod) != Named::default()
+}
+
 /// The names that a pod's spec mentions.
 #[derive(Debug, Default, PartialEq)]
 struct Named {

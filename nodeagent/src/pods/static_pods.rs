@@ -1,178 +1,224 @@
 //! Pods that stand in files on the node (`--pod-manifest-path`).
 //!
-//! Each is made in the API as upstream's mirror pods are, and the agent runs it from there as any other: it goes when its file
-//! goes, and comes back when somebody deletes it in the API only. Other than upstream's agent, this one needs the API server to
-//! start them.
+//! They run without the API server, so what it does for other pods is done here: the defaults that the agent relies on, and a
+//! look at the names that become paths. A pod's uid is the hash of what its file says: one that says otherwise is another pod.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Toleration};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use keelson_client::DeleteOptions;
-use keelson_client::informer::Informer;
-use keelson_process::BoxError;
+use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, PodSpec, Toleration, Volume};
+use keelson_objects::names;
 use sha2::{Digest, Sha256};
 
-use super::memory::{NODE_SHUTDOWN, TERMINATED};
-use crate::context::Context;
+use super::references;
 use crate::spec::{self, MIRROR};
+use crate::volumes::payload;
 use crate::watch_file::DirectoryWatch;
 
 const HASH: &str = "kubernetes.io/config.hash";
 const SOURCE: &str = "kubernetes.io/config.source";
 /// Upstream's agent looks as often, beside being told of changes.
 const PERIOD: Duration = Duration::from_secs(20);
+/// A file that is written in place is empty for a moment, which is no reason to end its pod.
+const SETTLE: Duration = Duration::from_millis(200);
 const LARGEST: u64 = 1 << 20;
 
-/// By namespace and name.
-type Pods = BTreeMap<(String, String), Pod>;
+/// A directory of manifests, or one file.
+pub struct Files {
+    path: Option<PathBuf>,
+    node: String,
+    watch: Option<DirectoryWatch>,
+    /// What was wrong at the last look: it is said once.
+    complaints: HashSet<String>,
+    next_look: tokio::time::Instant,
+}
 
-/// Runs until the process stops.
-pub async fn run(context: Context, pods: Informer<Pod>, directory: Option<PathBuf>) -> Result<(), BoxError> {
-    // Also without a directory: a pod that only says that it is static would never be evicted.
-    if !pods.synced().await {
-        return Ok(());
+impl Files {
+    pub fn new(path: Option<PathBuf>, node: &str) -> Files {
+        let next_look = tokio::time::Instant::now();
+        Files { path, node: node.to_owned(), watch: None, complaints: HashSet::new(), next_look }
     }
-    let mut changes = pods.subscribe();
-    let mut refused = HashSet::new();
-    loop {
+
+    /// Resolves when it is time to read again. May be given up and asked anew.
+    pub async fn changed(&mut self) {
+        if self.path.is_none() {
+            return std::future::pending().await;
+        }
+        if let Some(watch) = &self.watch {
+            let _ = tokio::time::timeout_at(self.next_look, watch.changed()).await;
+            self.watch = None;
+            self.next_look = self.next_look.min(tokio::time::Instant::now() + SETTLE);
+        }
+        tokio::time::sleep_until(self.next_look).await;
+    }
+
+    /// Of two files that name the same pod, the first counts.
+    pub fn read(&mut self) -> Vec<Arc<Pod>> {
+        let Some(path) = &self.path else { return Vec::new() };
         // There may be no such directory yet.
-        let watch = directory.as_ref().and_then(|directory| DirectoryWatch::new(directory).ok());
-        let wanted = directory.as_ref().map(|directory| read(directory, &context.node.name)).unwrap_or_default();
-        settle(&context, &pods, wanted, &mut refused).await;
-        let changed = async {
-            match &watch {
-                Some(watch) => drop(watch.changed().await),
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            () = changed => {}
-            change = changes.batch() => if change.is_none() { return Ok(()) },
-            () = tokio::time::sleep(PERIOD) => {}
-            () = context.process.shutdown.begun() => return Ok(()),
-        }
-    }
-}
-
-/// Removes what has no file any more, or another one, and makes what is missing.
-async fn settle(context: &Context, pods: &Informer<Pod>, wanted: Pods, refused: &mut HashSet<String>) {
-    let present: Vec<Arc<Pod>> =
-        pods.store().values().filter(|pod| annotation(pod, MIRROR).is_some()).cloned().collect();
-    let key = |pod: &Pod| (spec::namespace(pod).to_owned(), spec::name(pod).to_owned());
-    for pod in &present {
-        let is_wanted = wanted.get(&key(pod)).is_some_and(|wanted| annotation(wanted, HASH) == annotation(pod, HASH));
-        // One that a shutdown has ended is made anew when the node is back.
-        let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
-        let is_spent = matches!(reason, Some(TERMINATED | NODE_SHUTDOWN)) && !context.is_shutting_down();
-        if (is_wanted && !is_spent) || spec::is_deleted(pod) {
-            continue;
-        }
-        let api = context.client.namespaced::<Pod>(spec::namespace(pod));
-        match api.delete(spec::name(pod), &DeleteOptions::of_uid(spec::uid(pod))).await {
-            Err(error) if !error.is_not_found() && !error.is_conflict() => {
-                tracing::warn!(pod = spec::long_name(pod), %error, "cannot remove a static pod");
-            }
-            _ => {}
-        }
-    }
-    for (place, pod) in &wanted {
-        if present.iter().any(|known| key(known) == *place) {
-            continue;
-        }
-        if let Err(error) = make(context, pod).await {
-            let hash = annotation(pod, HASH).unwrap_or_default().to_owned();
-            // Said once for each version of the file.
-            if refused.insert(hash) {
-                tracing::warn!(pod = place.1, namespace = place.0, %error, "cannot make a static pod");
+        self.watch = DirectoryWatch::new(path).ok();
+        self.next_look = tokio::time::Instant::now() + PERIOD;
+        let (mut pods, mut complaints) = (BTreeMap::new(), HashSet::new());
+        for file in manifests(path) {
+            let text = std::fs::read_to_string(&file).map_err(|error| error.to_string());
+            match text.and_then(|text| pod_of(&text, &self.node)) {
+                Ok(pod) => {
+                    pods.entry((pod.metadata.namespace.clone(), pod.metadata.name.clone())).or_insert(Arc::new(pod));
+                }
+                Err(why) => drop(complaints.insert(format!("{}: {why}", file.display()))),
             }
         }
-    }
-}
-
-async fn make(context: &Context, pod: &Pod) -> Result<(), keelson_client::Error> {
-    let node = context.client.all::<Node>().get(&context.node.name).await?;
-    let mut pod = pod.clone();
-    pod.metadata.owner_references = Some(vec![OwnerReference {
-        api_version: "v1".to_owned(),
-        kind: "Node".to_owned(),
-        name: context.node.name.clone(),
-        uid: node.metadata.uid.unwrap_or_default(),
-        controller: Some(true),
-        ..OwnerReference::default()
-    }]);
-    match context.client.namespaced::<Pod>(spec::namespace(&pod)).create(&pod).await {
-        Err(error) if error.is_already_exists() => Ok(()),
-        outcome => outcome.map(drop),
-    }
-}
-
-fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
-    pod.metadata.annotations.as_ref()?.get(name).map(String::as_str)
-}
-
-fn read(directory: &Path, node: &str) -> Pods {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let files = entries.filter(|entry| {
-        let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
-        !is_hidden && entry.path().metadata().is_ok_and(|file| file.is_file() && file.len() <= LARGEST)
-    });
-    let mut pods = Pods::new();
-    for file in files {
-        let text = std::fs::read_to_string(file.path()).unwrap_or_default();
-        match serde_yaml_ng::from_str::<Pod>(&text) {
-            Ok(pod) => {
-                let pod = mirrored(pod, &text, node);
-                pods.insert((spec::namespace(&pod).to_owned(), spec::name(&pod).to_owned()), pod);
-            }
-            Err(error) => tracing::warn!(file = %file.path().display(), %error, "holds no pod"),
+        for complaint in complaints.difference(&self.complaints) {
+            tracing::warn!(error = complaint, "a file holds no static pod");
         }
+        self.complaints = complaints;
+        pods.into_values().collect()
     }
-    pods
 }
 
-/// As upstream's agent shows it in the API.
-fn mirrored(mut pod: Pod, text: &str, node: &str) -> Pod {
-    let hash = hex::encode(&Sha256::digest(format!("{node}\n{text}"))[..16]);
+fn manifests(path: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let mut files: Vec<PathBuf> = visible.map(|entry| entry.path()).chain([path.to_owned()]).collect();
+    files.retain(|file| file.metadata().is_ok_and(|file| file.is_file() && file.len() <= LARGEST));
+    files.sort();
+    files
+}
+
+fn pod_of(text: &str, node: &str) -> Result<Pod, String> {
+    let mut pod: Pod = serde_yaml_ng::from_str(text).map_err(|error| error.to_string())?;
+    let said = serde_json::to_string(&pod).map_err(|error| error.to_string())?;
+    let hash = hex::encode(&Sha256::digest(format!("{node}\n{said}"))[..16]);
+    let said = std::mem::take(&mut pod.metadata);
     let metadata = &mut pod.metadata;
-    metadata.name = Some(format!("{}-{node}", metadata.name.as_deref().unwrap_or_default()));
-    metadata.namespace = Some(metadata.namespace.take().unwrap_or_else(|| "default".to_owned()));
-    metadata.uid = None;
-    let annotations = metadata.annotations.get_or_insert_default();
+    metadata.name = Some(format!("{}-{node}", said.name.unwrap_or_default()));
+    metadata.namespace = Some(said.namespace.filter(|name| !name.is_empty()).unwrap_or_else(|| "default".to_owned()));
+    metadata.uid = Some(hash.clone());
+    metadata.labels = said.labels;
+    let annotations = metadata.annotations.insert(said.annotations.unwrap_or_default());
+    annotations.remove(spec::MIRROR_UID);
     for (name, value) in [(HASH, hash.as_str()), (MIRROR, hash.as_str()), (SOURCE, "file")] {
         annotations.insert(name.to_owned(), value.to_owned());
     }
+    pod.status = None;
     let spec = pod.spec.get_or_insert_default();
     spec.node_name = Some(node.to_owned());
+    fill_in(spec);
+    check(&pod).map(|()| pod)
+}
+
+fn fill_in(spec: &mut PodSpec) {
     // Whoever put the file there wants the pod to stay, whatever befalls the node.
     spec.tolerations.get_or_insert_default().push(Toleration {
         operator: Some("Exists".to_owned()),
         effect: Some("NoExecute".to_owned()),
         ..Toleration::default()
     });
-    pod
+    for container in spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten()) {
+        if let Some(resources) = &mut container.resources {
+            for (name, limit) in resources.limits.iter().flatten() {
+                resources.requests.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
+            }
+        }
+        if spec.host_network == Some(true) {
+            container.ports.iter_mut().flatten().for_each(|port| port.host_port = Some(port.container_port));
+        }
+    }
+    for volume in spec.volumes.iter_mut().flatten() {
+        if *volume == (Volume { name: volume.name.clone(), ..Volume::default() }) {
+            volume.empty_dir = Some(EmptyDirVolumeSource::default());
+        }
+    }
+}
+
+fn check(pod: &Pod) -> Result<(), String> {
+    let spec = spec::spec(pod);
+    if spec.containers.is_empty() {
+        return Err("spec.containers: Required value".to_owned());
+    }
+    let containers: Vec<&str> = spec::all_containers(pod).map(|(container, _)| container.name.as_str()).collect();
+    let volumes: Vec<&str> = spec.volumes.iter().flatten().map(|volume| volume.name.as_str()).collect();
+    for names in [vec![spec::namespace(pod)], containers, volumes] {
+        for (place, name) in names.iter().enumerate() {
+            if let Some(why) = names::dns1123_label(name).first() {
+                return Err(format!("Invalid value: {name:?}: {why}"));
+            }
+            if names[..place].contains(name) {
+                return Err(format!("Duplicate value: {name:?}"));
+            }
+        }
+    }
+    if let Some(why) = names::dns1123_subdomain(spec::name(pod)).first() {
+        return Err(format!("metadata.name: Invalid value: {:?}: {why}", spec::name(pod)));
+    }
+    let has_account = spec.service_account_name.as_ref().is_some_and(|name| !name.is_empty());
+    if has_account || references::names_any(pod) || !payload::token_requests(pod).is_empty() {
+        return Err(
+            "static pods may not reference API objects: service accounts, ConfigMaps, Secrets, claims".to_owned()
+        );
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
-    #[test]
-    fn a_file_is_a_pod_of_this_node() {
+    const WEB: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: a, image: b}]}\n";
+
+    #[tokio::test]
+    async fn a_file_is_a_pod_of_this_node() {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("written");
-        let text = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: a, image: b}]}\n";
-        write("web.yaml", text);
-        write(".web.yaml.swp", text);
+        write("web.yaml", WEB);
+        write("web.yaml.old", &WEB.replace("image: b", "image: a"));
+        write(".other.swp", &WEB.replace("web", "other"));
         write("broken.yaml", "kind: [");
-        let pods = read(directory.path(), "n1");
-        assert_eq!(pods.keys().collect::<Vec<_>>(), [&("default".to_owned(), "web-n1".to_owned())]);
-        let pod = pods.into_values().next().expect("one");
-        assert_eq!(spec::spec(&pod).node_name.as_deref(), Some("n1"));
-        assert_eq!(annotation(&pod, HASH), annotation(&pod, MIRROR));
-        assert!(read(&directory.path().join("none"), "n1").is_empty());
+        let read = |name: &str| Files::new(Some(directory.path().join(name)), "n1").read();
+        let pods = read("");
+        assert_eq!(pods, read("web.yaml"));
+        assert_eq!((spec::namespace(&pods[0]), spec::name(&pods[0])), ("default", "web-n1"));
+        assert_eq!(spec::spec(&pods[0]).node_name.as_deref(), Some("n1"));
+        assert!(spec::is_static(&pods[0]) && spec::api_uid(&pods[0]).is_none());
+        assert!(read("none").is_empty());
+    }
+
+    #[test]
+    fn only_another_meaning_or_another_node_makes_another_pod() {
+        let uid = |text: &str, node: &str| pod_of(text, node).expect("a pod").metadata.uid;
+        assert_eq!(uid(WEB, "n1"), uid(&format!("# a remark\n{WEB}"), "n1"));
+        assert_ne!(uid(WEB, "n1"), uid(WEB, "n2"));
+        assert_ne!(uid(WEB, "n1"), uid(&WEB.replace("image: b", "image: c"), "n1"));
+    }
+
+    #[test]
+    fn it_gets_the_defaults_that_the_agent_relies_on() {
+        let container = json!({"name": "a", "ports": [{"containerPort": 80}], "resources": {"limits": {"cpu": "1"}}});
+        let spec = json!({"hostNetwork": true, "containers": [container], "volumes": [{"name": "v"}]});
+        let pod = pod_of(&json!({"metadata": {"name": "web"}, "spec": spec}).to_string(), "n1").expect("a pod");
+        let spec = serde_json::to_value(&pod.spec).expect("plain data");
+        assert_eq!(spec["containers"][0]["ports"][0]["hostPort"], 80);
+        assert_eq!(spec["containers"][0]["resources"]["requests"]["cpu"], "1");
+        assert_eq!(spec["volumes"][0]["emptyDir"], json!({}));
+    }
+
+    #[test]
+    fn what_the_api_server_would_refuse_or_have_to_give_is_refused() {
+        let table = [
+            ("name: web", "name: ../web", "metadata.name: Invalid value"),
+            ("name: web", "name: web, namespace: a/b", "Invalid value: \"a/b\""),
+            ("name: a,", "name: ..,", "Invalid value: \"..\""),
+            ("image: b}", "image: b}, {name: a}", "Duplicate value"),
+            ("{name: a, image: b}", "", "spec.containers: Required"),
+            ("image: b", "envFrom: [{secretRef: {name: s}}]", "static pods may not"),
+        ];
+        for (from, to, complaint) in table {
+            let refusal = pod_of(&WEB.replace(from, to), "n1").expect_err(to);
+            assert!(refusal.starts_with(complaint), "{refusal}");
+        }
     }
 }

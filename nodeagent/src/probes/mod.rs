@@ -6,6 +6,7 @@ mod execution;
 mod grpc;
 pub mod http;
 mod redirect;
+pub mod tally;
 mod tcp;
 pub mod thresholds;
 pub mod worker;

@@ -1,6 +1,8 @@
 //! The task that runs one probe of one container instance until it is dropped.
 
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -11,6 +13,7 @@ use tokio::task::JoinHandle;
 use super::check::check;
 use super::execution::Outcome;
 pub use super::execution::Target;
+use super::tally::Results;
 use super::thresholds::Thresholds;
 use crate::events::PodEvents;
 
@@ -23,7 +26,7 @@ pub enum Kind {
 
 impl Kind {
     /// As upstream's event messages begin.
-    fn title(self) -> &'static str {
+    pub fn title(self) -> &'static str {
         match self {
             Kind::Liveness => "Liveness",
             Kind::Readiness => "Readiness",
@@ -44,6 +47,7 @@ pub struct Report {
 /// A running probe; dropping it stops it.
 pub struct Worker {
     task: JoinHandle<()>,
+    pub results: Arc<Results>,
 }
 
 impl Drop for Worker {
@@ -66,10 +70,11 @@ pub fn start<F>(tasks: &Handle, assignment: Assignment, report: impl Fn(Report) 
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    Worker { task: tasks.spawn(run(assignment, report)) }
+    let results = Arc::<Results>::default();
+    Worker { task: tasks.spawn(run(assignment, results.clone(), report)), results }
 }
 
-async fn run<F>(assignment: Assignment, report: impl Fn(Report) -> F + Send)
+async fn run<F>(assignment: Assignment, results: Arc<Results>, report: impl Fn(Report) -> F + Send)
 where
     F: Future<Output = ()> + Send,
 {
@@ -89,7 +94,14 @@ where
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let success = match check(&target, &probe, timeout).await {
+        let outcome = check(&target, &probe, timeout).await;
+        let count = match outcome {
+            Outcome::Success | Outcome::Warning(_) => &results.successful,
+            Outcome::Failure(_) => &results.failed,
+            Outcome::Unknown(_) => &results.unknown,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        let success = match outcome {
             Outcome::Success => true,
             Outcome::Warning(text) => {
                 let message = format!("{} probe warning: {text}", kind.title());

@@ -3,10 +3,12 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Probe};
 
+use super::super::execute;
 use super::super::mail::Mail;
 use super::super::memory::Verdict;
 use super::super::plan;
 use super::PodRole;
+use crate::probes::tally::Probed;
 use crate::probes::worker::{self, Assignment, Target};
 use crate::probes::{Kind, Report};
 use crate::spec::{self, Role};
@@ -68,6 +70,9 @@ impl PodRole {
                 Some(_) if self.probes.contains_key(&key) => {}
                 Some(probe) => {
                     let worker = self.start_probe(kind, probe.clone(), container, &id, started_at);
+                    let probed =
+                        Probed { pod: execute::identity(&self.pod), container: name.clone(), kind: kind.title() };
+                    self.context().probes.add(probed, &worker.results);
                     self.probes.insert(key, (id.clone(), worker));
                 }
             }

@@ -35,6 +35,14 @@ impl PodRole {
         }
     }
 
+    /// A static pod has another mirror, which has heard nothing of what was told to the one before.
+    pub(super) fn report_anew(&mut self) {
+        self.give_up(&Operation::ReportStatus);
+        self.memory.retries.remove(&Operation::ReportStatus);
+        self.reported = self.pod.status.clone().unwrap_or_default();
+        spec::version(&self.pod).clone_into(&mut self.reported_version);
+    }
+
     /// Computes the status anew and sends it on its way. What changes meanwhile goes with the next patch.
     pub(super) fn report(&mut self, now: Timestamp) {
         let pending = self.factory.pending.lock().clone();
@@ -55,7 +63,8 @@ impl PodRole {
         if silent || waiting || held || self.memory.is_running(&Operation::ReportStatus) {
             return;
         }
-        let Some(patch) = status_patch::patch(spec::uid(&self.pod), &self.reported, &self.wanted) else {
+        let Some(uid) = spec::api_uid(&self.pod) else { return };
+        let Some(patch) = status_patch::patch(uid, &self.reported, &self.wanted) else {
             self.reported = self.wanted.clone();
             return;
         };

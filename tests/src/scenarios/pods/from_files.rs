@@ -2,11 +2,16 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::json;
 
-use super::{idle, phase, pod};
-use crate::harness::{Network, REGISTRY_PASSWORD, REGISTRY_USER, Result, Scenario, Shape, catching};
+use super::{idle, phase, pod, shows};
+use crate::harness::{
+    Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Result, Scenario, Shape, catching, eventually,
+};
 use crate::scenarios::World;
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("pods-from-files", from_files)];
@@ -38,9 +43,61 @@ fn story(world: &mut World) -> Result<()> {
     world.start_servers()?;
 
     // It has no pull secret, and the registry wants a password.
-    let (kubectl, file) = (world.kubectl()?, home.join("pods/own.json"));
-    fs::write(&file, pod("own", idle(world)?))?;
+    let kubectl = world.kubectl()?;
+    fs::write(home.join("pods/own.json"), noting(world, &home, "own", "first")?)?;
     phase(&kubectl, "own-node-1", "Running")?;
-    fs::remove_file(file)?;
-    kubectl.run("wait --for=delete pod/own-node-1 --timeout=120s").map(drop)
+    mirror_deleted(&kubectl)?;
+
+    let server = Pid::from_raw(world.cluster.pid_of("apiserver")?);
+    kill(server, Signal::SIGSTOP)?;
+    let outcome = catching(|| alone(world, &home));
+    // The supervisor may have replaced it.
+    let _ = kill(server, Signal::SIGCONT);
+    outcome?;
+    phase(&kubectl, "late-node-1", "Running")?;
+    assert_eq!(fs::read_to_string(home.join("own"))?, "first\n", "it ran on through all of that");
+
+    fs::write(home.join("pods/own.json"), noting(world, &home, "own", "second")?)?;
+    noted(&home, "own", "first\nsecond\n")?;
+    fs::remove_file(home.join("pods/own.json"))?;
+    eventually("the mirror goes with the file", || match kubectl.run("get pods --output=name")?.trim() {
+        "pod/late-node-1" => Ok(()),
+        listed => Err(listed.into()),
+    })
+}
+
+/// A pod that adds a word to the file of its name at each start.
+fn noting(world: &World, home: &Path, name: &str, word: &str) -> Result<String> {
+    let mut spec = idle(world)?;
+    let script = format!("echo {word} | tee -a /home/{name}; exec sleep 3600");
+    spec["containers"][0]["command"] = json!(["sh", "-c", script]);
+    spec["containers"][0]["volumeMounts"] = json!([{ "name": "home", "mountPath": "/home" }]);
+    spec["volumes"] = json!([{ "name": "home", "hostPath": { "path": home } }]);
+    Ok(pod(name, spec))
+}
+
+fn noted(home: &Path, name: &str, wanted: &str) -> Result<()> {
+    eventually(&format!("{name} has noted {wanted:?}"), || {
+        let noted = fs::read_to_string(home.join(name))?;
+        if noted == wanted { Ok(()) } else { Err(noted.into()) }
+    })
+}
+
+fn mirror_deleted(kubectl: &Kubectl) -> Result<()> {
+    let before = kubectl.get("pod own-node-1")?;
+    kubectl.run("delete pod own-node-1")?;
+    let container = "/status/containerStatuses/0/containerID";
+    shows(kubectl, "own-node-1", container, before.pointer(container).ok_or("it has a container")?)?;
+    assert_ne!(kubectl.get("pod own-node-1")?["metadata"]["uid"], before["metadata"]["uid"]);
+    eventually("its log is found by the new mirror", || match kubectl.run("logs own-node-1")?.trim() {
+        "first" => Ok(()),
+        log => Err(log.into()),
+    })
+}
+
+/// An agent that has never heard from the API server starts a pod.
+fn alone(world: &World, home: &Path) -> Result<()> {
+    kill(Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?), Signal::SIGKILL)?;
+    fs::write(home.join("pods/late.json"), noting(world, home, "late", "alone")?)?;
+    noted(home, "late", "alone\n")
 }
