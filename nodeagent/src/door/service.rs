@@ -45,7 +45,13 @@ impl Node for NodeService {
 
     async fn measure(&self, _: Request<MeasureRequest>) -> Result<Response<Measurement>, Status> {
         let measured = self.meter.measure(&self.context).await;
-        measured.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+        let mut measured = measured.map_err(|error| Status::internal(error.to_string()))?;
+        for pod in self.directory.all().iter().filter(|pod| spec::is_static(pod)) {
+            for container in measured.containers.iter_mut().filter(|container| container.pod_uid == spec::uid(pod)) {
+                container.pod_uid = spec::api_uid(pod).unwrap_or_default().to_owned();
+            }
+        }
+        Ok(Response::new(measured))
     }
 
     async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
@@ -124,8 +130,11 @@ impl Node for NodeService {
 
 impl NodeService {
     fn pod(&self, namespace: &str, name: &str, uid: &str) -> Result<Arc<Pod>, Status> {
-        let found = self.directory.find(namespace, name);
-        let found = found.filter(|pod| uid.is_empty() || spec::uid(pod) == uid);
+        // A pod that was deleted by force may still be ending beside the one that has its name now.
+        let found = match uid {
+            "" => self.directory.find(namespace, name),
+            uid => self.directory.all().into_iter().find(|pod| spec::api_uid(pod) == Some(uid)),
+        };
         found.ok_or_else(|| Status::not_found(format!("pods \"{name}\" not found")))
     }
 
@@ -158,26 +167,19 @@ impl NodeService {
                 ))
             };
             // While the newest waits to be replaced it is itself the one that ended last.
-            return instances
-                .next()
-                .or(newest.filter(|newest| newest.exit().is_some() && self.waits(pod, name)))
-                .ok_or_else(missing);
+            let waits = waiting_reason(pod, name).is_some();
+            let last = newest.filter(|newest| newest.exit().is_some() && waits);
+            return last.or_else(|| instances.next()).ok_or_else(missing);
         }
         newest.filter(|newest| newest.state != ContainerState::Created).ok_or_else(|| {
-            Status::invalid_argument(format!(
-                "container \"{name}\" in pod \"{}\" is waiting to start: {}",
-                spec::name(pod),
-                waiting_reason(pod, name)
-            ))
+            let why = match waiting_reason(pod, name).unwrap_or("ContainerCreating") {
+                "ErrImagePull" => "image can't be pulled",
+                "ImagePullBackOff" => "trying and failing to pull image",
+                reason => reason,
+            };
+            let pod = spec::name(pod);
+            Status::invalid_argument(format!("container \"{name}\" in pod \"{pod}\" is waiting to start: {why}"))
         })
-    }
-
-    /// The API shows the container as waiting to be started again.
-    fn waits(&self, pod: &Pod, name: &str) -> bool {
-        let status = pod.status.as_ref();
-        let all = status.into_iter().flat_map(|status| status.container_statuses.iter().flatten());
-        all.filter(|status| status.name == name)
-            .any(|status| status.state.as_ref().is_some_and(|state| state.waiting.is_some()))
     }
 
     async fn running_container(&self, start: &ExecStart) -> Result<Container, Status> {
@@ -216,14 +218,10 @@ fn at_least_zero(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn waiting_reason(pod: &Pod, name: &str) -> String {
-    let status = pod.status.as_ref();
-    let all = status.into_iter().flat_map(|status| {
-        let lists = [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses];
-        lists.into_iter().flat_map(|list| list.iter().flatten())
-    });
-    let reason = all
-        .filter(|status| status.name == name)
-        .find_map(|status| status.state.as_ref()?.waiting.as_ref()?.reason.clone());
-    reason.unwrap_or_else(|| "ContainerCreating".to_owned())
+/// Why the API shows the container as waiting, if it does.
+fn waiting_reason<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    let status = pod.status.as_ref()?;
+    let lists = [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses];
+    let status = lists.into_iter().flatten().flatten().find(|status| status.name == name)?;
+    status.state.as_ref()?.waiting.as_ref()?.reason.as_deref()
 }

@@ -99,7 +99,8 @@ fn crash(world: &World) -> Result<()> {
     let kubectl = world.namespace("crash")?;
     kubectl.feed(
         "create --filename=-",
-        &pod("crasher", json!({ "containers": [{ "name": "main", "image": world.image("busybox:1")?, "command": ["sh", "-c", "echo life; exit 3"] }] })),
+        &pod("crasher", json!({ "containers": [{ "name": "main", "image": world.image("busybox:1")?, "command": ["sh", "-c", "echo life >> /lives/all; cat /lives/all; exit 3"],
+            "volumeMounts": [{ "name": "lives", "mountPath": "/lives" }] }], "volumes": [{ "name": "lives" }] })),
     )?;
     const RESTARTS_AND_REASON: &str =
         r#"{.status.containerStatuses[0].restartCount}{.status.containerStatuses[0].state.waiting.reason}{"\n"}"#;
@@ -115,7 +116,10 @@ fn crash(world: &World) -> Result<()> {
     })?;
     let told = watch.until("1CrashLoopBackOff")?;
     assert!(!told.contains("0CrashLoopBackOff"), "the first restart waits for nothing: {told}");
-    assert_eq!(kubectl.run("logs crasher --previous")?.trim(), "life");
+    eventually("while it is held back, the previous log is that of its last life", || {
+        let (last, previous) = (kubectl.run("logs crasher")?, kubectl.run("logs crasher --previous")?);
+        if last == previous && last.lines().count() > 1 { Ok(()) } else { Err(previous.into()) }
+    })?;
     let events = kubectl.run("get events --field-selector=involvedObject.name=crasher")?;
     assert!(events.contains("Back-off restarting failed container main in pod crasher"), "{events}");
     kubectl.run("delete pod crasher").map(drop)
