@@ -54,7 +54,7 @@ pub async fn open_with(
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
     let shutdown = context.process.shutdown.clone();
     let connections = tls::accept(listener, configuration, shutdown.clone());
-    let pages = pages::Pages::new(context.clone(), directory.clone());
+    let pages = pages::Pages::new(context.clone(), directory.clone(), meter.clone());
     let service = service::NodeService { context, directory, meter };
     Ok(Box::pin(serve::run(connections, service, pages, shutdown)))
 }

@@ -148,6 +148,13 @@ impl Cgroups {
         })
     }
 
+    /// A file of the group, from wherever its controller is.
+    pub fn read(&self, group: &str, file: &str) -> Option<String> {
+        let controller = file.split('.').next()?;
+        let root = if self.is_unified() { self.unified.as_deref() } else { self.hierarchy(controller) }?;
+        fs::read_to_string(root.join(group.trim_start_matches('/')).join(file)).ok()
+    }
+
     pub fn usage(&self, group: &str) -> Option<Usage> {
         let relative = group.trim_start_matches('/');
         let number = |path: PathBuf| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();

@@ -11,6 +11,7 @@
 mod cgroup;
 mod container;
 mod containerd;
+mod counts;
 mod declared_volumes;
 pub(crate) mod error;
 mod events;
@@ -37,6 +38,7 @@ mod table;
 mod user_namespace;
 
 pub use crate::registries::RegistryAuth;
+pub use counts::{Count, Counts};
 pub use error::Error;
 pub use exec::Resizer;
 pub use options::{Options, Registries};
@@ -119,13 +121,9 @@ impl Runtime {
         Ok(Version { name: "containerd".into(), version: version.trim_start_matches('v').to_string() })
     }
 
-    /// `Err`: why pods cannot have a network now, as the node's Ready condition words it.
+    /// `Err`: why pods cannot have a network now.
     pub async fn network_ready(&self) -> Result<(), String> {
-        self.inner.network.ready().await.map_err(|error| {
-            format!(
-                "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{error}"
-            )
-        })
+        self.inner.network.ready().await.map_err(|error| error.to_string())
     }
 
     /// Has every pod's plugins look whether its network is as they made it. Ours puts back what the node's tables have lost.
@@ -188,6 +186,12 @@ impl Runtime {
     pub fn usage(&self, cgroup: &str) -> Option<Usage> {
         let of_container = self.inner.table.row(cgroup).map(|row| row.record.cgroup);
         self.inner.cgroups.usage(of_container.as_deref().unwrap_or(cgroup))
+    }
+
+    /// What else the kernel counts of a container. Blocks.
+    pub fn counts(&self, id: &str) -> Counts {
+        let row = self.inner.table.row(id);
+        row.map(|row| Counts::read(&self.inner.cgroups, &row.record.cgroup)).unwrap_or_default()
     }
 }
 

@@ -52,18 +52,23 @@ impl Space {
 impl Runtime {
     /// What a container wrote over its image, and its logs.
     pub async fn space(&self, container: &Container) -> Result<Space, Error> {
+        let written = self.written(container).await?;
+        let logs = container.log_path.parent().map(Space::below).transpose();
+        let logs = logs.map_err(Error::io("measuring", &container.log_path))?;
+        Ok([written, logs.unwrap_or_default()].into_iter().sum())
+    }
+
+    /// The same without its logs.
+    pub async fn written(&self, container: &Container) -> Result<Space, Error> {
         let snapshotter = self.inner.options.snapshotter.clone();
         let request = UsageRequest { snapshotter, key: container.id.clone() };
         let containerd = &self.inner.containerd;
         let answer = containerd.snapshots().usage(containerd.request(request)).await;
         let written = missing_is_fine(answer, "measuring snapshot")?.map(|answer| answer.into_inner());
-        let written = written.map_or_else(Space::default, |usage| Space {
+        Ok(written.map_or_else(Space::default, |usage| Space {
             bytes: u64::try_from(usage.size).unwrap_or_default(),
             inodes: u64::try_from(usage.inodes).unwrap_or_default(),
-        });
-        let logs = container.log_path.parent().map(Space::below).transpose();
-        let logs = logs.map_err(Error::io("measuring", &container.log_path))?;
-        Ok([written, logs.unwrap_or_default()].into_iter().sum())
+        }))
     }
 }
 

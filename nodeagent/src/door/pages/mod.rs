@@ -3,22 +3,31 @@
 //! Metrics servers ask for it directly, people through the API server's `nodes/NAME/proxy`. Containers' streams are not here:
 //! the API server has them by gRPC.
 
+mod cadvisor;
+mod disks;
+mod family;
 mod files;
+mod look;
 mod permission;
 mod summary;
 mod texts;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use http::request::Parts;
 use http::{Method, Response, StatusCode, header};
 use http_body_util::Full;
+use keelson_process::BoxError;
 use keelson_process::identity::Identity;
 use serde_json::{Value, json};
 use tonic::body::Body;
 
 use crate::context::Context;
 use crate::pods::dispatcher::Directory;
+use crate::usage::Meter;
+use disks::Gauge;
+use look::Look;
 use permission::Judge;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
@@ -29,14 +38,16 @@ pub struct Pages {
     context: Context,
     directory: Directory,
     judge: Judge,
+    meter: Arc<Meter>,
+    gauge: Gauge,
     /// Where the machine's logs lie.
     logs: PathBuf,
 }
 
 impl Pages {
-    pub fn new(context: Context, directory: Directory) -> Pages {
+    pub fn new(context: Context, directory: Directory, meter: Arc<Meter>) -> Pages {
         let logs = context.runtime.log_root();
-        Pages { judge: Judge::new(context.clone()), context, directory, logs }
+        Pages { judge: Judge::new(context.clone()), context, directory, meter, gauge: Gauge::default(), logs }
     }
 
     pub async fn answer(&self, peer: Option<&Identity>, request: &Parts) -> Response<Body> {
@@ -50,32 +61,41 @@ impl Pages {
         if let Some(rest) = path.strip_prefix("/logs") {
             return files::answer(&self.logs, rest).await;
         }
-        match path.trim_end_matches('/') {
-            "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => text(StatusCode::OK, PLAIN, "ok"),
-            "/pods" | "/runningpods" => text(StatusCode::OK, JSON, self.pods().to_string()),
-            "/metrics" => text(StatusCode::OK, METRICS, self.context.process.metrics.text()),
-            "/metrics/probes" => text(StatusCode::OK, METRICS, ""),
-            "/metrics/resource" => self.measured(texts::resource).await,
-            "/metrics/cadvisor" => self.measured(texts::cadvisor).await,
-            "/stats/summary" => match summary::of(&self.context).await {
-                Ok(summary) => text(StatusCode::OK, JSON, summary.to_string()),
-                Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string()),
-            },
-            _ => text(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n"),
+        match self.page(path.trim_end_matches('/')).await {
+            Ok(Some((kind, page))) => text(StatusCode::OK, kind, page),
+            Ok(None) => text(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n"),
+            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string()),
         }
+    }
+
+    /// With its content type.
+    async fn page(&self, path: &str) -> Result<Option<(&'static str, String)>, BoxError> {
+        let context = &self.context;
+        let look = || Look::take(context, self.directory.all());
+        let disks = || self.gauge.read(context, self.directory.all());
+        Ok(Some(match path {
+            "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => (PLAIN, "ok".to_owned()),
+            "/pods" | "/runningpods" => (JSON, self.pods().to_string()),
+            "/configz" => (JSON, json!({"kubeletconfig": context.node.configuration}).to_string()),
+            "/metrics" => {
+                let disks = disks().await;
+                (METRICS, texts::kubelet(&look().await?, &disks) + context.process.metrics.text().as_str())
+            }
+            "/metrics/probes" => (METRICS, texts::probes(&context.probes)),
+            "/metrics/resource" => (METRICS, texts::resource(&look().await?)),
+            "/metrics/cadvisor" => (METRICS, cadvisor::of(&look().await?)),
+            "/stats/summary" => {
+                let (disks, rates) = (disks().await, self.meter.measure(context).await?);
+                (JSON, summary::of(&look().await?, &rates, &disks).to_string())
+            }
+            _ => return Ok(None),
+        }))
     }
 
     fn pods(&self) -> Value {
         let pods: Vec<_> = self.directory.all();
         let items: Vec<&k8s_openapi::api::core::v1::Pod> = pods.iter().map(AsRef::as_ref).collect();
         json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
-    }
-
-    async fn measured(&self, write: fn(&summary::Look) -> String) -> Response<Body> {
-        match summary::Look::take(&self.context).await {
-            Ok(look) => text(StatusCode::OK, METRICS, write(&look)),
-            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string()),
-        }
     }
 }
 

@@ -46,13 +46,13 @@ impl Judge {
             return Ok(());
         }
         let bearer = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-        let (verb, subresource) = (verb(method), subresource(path));
+        let (verb, subresources) = (verb(method), subresources(path));
         let mut key = Sha256::new();
         for part in [
             peer.map(|peer| format!("{peer:?}")).unwrap_or_default().as_str(),
             bearer.unwrap_or_default(),
             verb,
-            subresource,
+            subresources[0],
         ] {
             key.update(part.len().to_le_bytes());
             key.update(part);
@@ -62,7 +62,7 @@ impl Judge {
         let verdict = match known {
             Some((_, verdict)) => verdict,
             None => {
-                let verdict = self.ask(peer, bearer, verb, subresource).await;
+                let verdict = self.ask(peer, bearer, verb, subresources).await;
                 let mut verdicts = self.verdicts.lock();
                 if verdicts.len() >= KEPT {
                     verdicts.clear();
@@ -74,7 +74,7 @@ impl Judge {
         verdict.map_err(|(code, why)| text(code, PLAIN, why))
     }
 
-    async fn ask(&self, peer: Option<&Identity>, bearer: Option<&str>, verb: &str, subresource: &str) -> Verdict {
+    async fn ask(&self, peer: Option<&Identity>, bearer: Option<&str>, verb: &str, subresources: &[&str]) -> Verdict {
         let user = match (peer, bearer) {
             (Some(peer), _) => Some(UserInfo {
                 username: Some(peer.common_name.clone()),
@@ -85,7 +85,17 @@ impl Judge {
             (None, None) => None,
         };
         let user = user.ok_or((StatusCode::UNAUTHORIZED, "Unauthorized".to_owned()))?;
-        let name = user.username.clone().unwrap_or_default();
+        for subresource in subresources {
+            if self.allows(user.clone(), verb, subresource).await? {
+                return Ok(());
+            }
+        }
+        let (name, subresources) = (user.username.unwrap_or_default(), subresources.join(" "));
+        let why = format!("Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{subresources}])\n");
+        Err((StatusCode::FORBIDDEN, why))
+    }
+
+    async fn allows(&self, user: UserInfo, verb: &str, subresource: &str) -> Result<bool, (StatusCode, String)> {
         let spec = SubjectAccessReviewSpec {
             user: user.username,
             groups: user.groups,
@@ -103,11 +113,7 @@ impl Judge {
         };
         let review = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
         let review = self.context.client.all::<SubjectAccessReview>().create(&review).await.map_err(unanswered)?;
-        if review.status.is_some_and(|status| status.allowed) {
-            return Ok(());
-        }
-        let why = format!("Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{subresource}])\n");
-        Err((StatusCode::FORBIDDEN, why))
+        Ok(review.status.is_some_and(|status| status.allowed))
     }
 
     async fn user_of(&self, token: &str) -> Result<Option<UserInfo>, (StatusCode, String)> {
@@ -132,13 +138,19 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-/// Each part of what a node tells is a subresource of it.
-fn subresource(path: &str) -> &'static str {
+/// Each part of what a node tells is a subresource of it. Any one of them is enough (KEP-2862).
+fn subresources(path: &str) -> &'static [&'static str] {
+    const PARTS: [(&str, &[&str]); 7] = [
+        ("/stats", &["stats"]),
+        ("/metrics", &["metrics"]),
+        ("/logs", &["log"]),
+        ("/pods", &["pods", "proxy"]),
+        ("/runningpods", &["pods", "proxy"]),
+        ("/healthz", &["healthz", "proxy"]),
+        ("/configz", &["configz", "proxy"]),
+    ];
     let is_below = |part: &str| path.strip_prefix(part).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    [("/stats", "stats"), ("/metrics", "metrics"), ("/logs", "log")]
-        .into_iter()
-        .find_map(|(part, name)| is_below(part).then_some(name))
-        .unwrap_or("proxy")
+    PARTS.into_iter().find_map(|(part, names)| is_below(part).then_some(names)).unwrap_or(&["proxy"])
 }
 
 #[cfg(test)]
@@ -153,10 +165,11 @@ mod tests {
             ("/metricsx", "proxy"),
             ("/stats/summary", "stats"),
             ("/logs/", "log"),
-            ("/pods", "proxy"),
+            ("/pods", "pods proxy"),
+            ("/configz", "configz proxy"),
         ];
         for (path, name) in table {
-            assert_eq!(subresource(path), name, "{path}");
+            assert_eq!(subresources(path).join(" "), name, "{path}");
         }
     }
 }

@@ -1,82 +1,150 @@
-//! What the node and its containers have used until now.
-
-use std::time::{Duration, SystemTime};
+//! `/stats/summary` (stats.k8s.io/v1alpha1).
 
 use jiff::Timestamp;
-use keelson_process::BoxError;
+use keelson_wire::node::Measurement;
 use serde_json::{Value, json};
 
-use crate::context::Context;
-use crate::node::machine::busy;
-use crate::runtime::{Container, ContainerFilter, ContainerState, Usage};
-use crate::usage;
+use super::disks::{Disks, FileSystem, Volume};
+use super::look::{Counted, Interface, Look, Running};
+use crate::runtime::{Count, Space};
 
-pub struct Look {
-    pub at: Timestamp,
-    /// Processor time of the whole machine.
-    pub node_busy: Duration,
-    /// Bytes.
-    pub node_memory: u64,
-    /// Those of a pod stand together.
-    pub containers: Vec<(Container, Usage)>,
+struct Summary<'a> {
+    at: String,
+    rates: &'a Measurement,
+    disks: &'a Disks,
 }
 
-impl Look {
-    pub async fn take(context: &Context) -> Result<Look, BoxError> {
-        let containers = context.runtime.containers(&ContainerFilter::default()).await?;
-        let running = containers.into_iter().filter(Container::is_running);
-        let measured = running.filter_map(|container| Some((context.runtime.usage(&container.id)?, container)));
-        let mut containers: Vec<(Container, Usage)> = measured.map(|(usage, container)| (container, usage)).collect();
-        containers.sort_by(|(one, _), (other, _)| {
-            let place = |container: &Container| (container.pod.namespace.clone(), container.pod.name.clone());
-            (place(one), &one.pod.uid, &one.name).cmp(&(place(other), &other.pod.uid, &other.name))
-        });
-        Ok(Look { containers, node_busy: busy()?, node_memory: usage::memory()?, at: Timestamp::now() })
-    }
-
-    /// The containers of each pod.
-    pub fn pods(&self) -> Vec<&[(Container, Usage)]> {
-        self.containers.chunk_by(|(one, _), (other, _)| one.pod == other.pod).collect()
-    }
+pub fn of(look: &Look, rates: &Measurement, disks: &Disks) -> Value {
+    let summary = Summary { at: time(look.at), rates, disks };
+    let pods: Vec<Value> = look.pods.iter().map(|running| summary.pod(running)).collect();
+    json!({"node": summary.node(look), "pods": pods})
 }
 
-pub fn started(container: &Container) -> Option<SystemTime> {
-    match container.state {
-        ContainerState::Running { started_at } => Some(started_at),
-        _ => None,
-    }
+fn time(time: Timestamp) -> String {
+    format!("{time:.0}")
 }
 
-/// `/stats/summary` (stats.k8s.io/v1alpha1), as far as the kernel counts it for every container.
-pub async fn of(context: &Context) -> Result<Value, BoxError> {
-    let look = Look::take(context).await?;
-    let at = look.at.to_string();
-    let cpu = |nanoseconds: u64| json!({"time": at, "usageCoreNanoSeconds": nanoseconds});
-    let memory = |used: u64, working_set: u64| json!({"time": at, "usageBytes": used, "workingSetBytes": working_set});
-    let of_container = |(container, usage): &(Container, Usage)| {
+impl Summary<'_> {
+    fn node(&self, look: &Look) -> Value {
+        let (at, memory, pids) = (&self.at, look.readings.memory, look.readings.pids);
+        let busy = u64::try_from(look.node_busy.as_nanos()).unwrap_or(u64::MAX);
+        let images = self.on_the_node(Space { bytes: self.disks.images, inodes: 0 });
+        let written = self.on_the_node(self.disks.containers.values().map(|(written, _)| *written).sum());
         json!({
-            "name": container.name,
-            "startTime": started(container).and_then(|time| Timestamp::try_from(time).ok()).map(|time| time.to_string()),
-            "cpu": cpu(usage.cpu_nanoseconds),
-            "memory": memory(usage.memory_bytes, usage.memory_working_set_bytes),
+            "nodeName": look.node,
+            "startTime": look.booted.map(time),
+            "cpu": self.cpu(busy, self.rates.node.as_ref().map(|usage| usage.cpu_nanocores)),
+            "memory": {
+                "time": at,
+                "availableBytes": memory.free,
+                "usageBytes": look.node_memory,
+                "workingSetBytes": look.node_memory,
+            },
+            "network": self.network(&look.node_interfaces),
+            "fs": self.file_system(&self.disks.node),
+            "runtime": {"imageFs": images, "containerFs": written},
+            "rlimit": {"time": at, "maxpid": pids.whole, "curproc": pids.whole - pids.free},
         })
-    };
-    let pods = look.pods().into_iter().filter_map(|containers| {
-        let (first, _) = containers.first()?;
-        let sum = |read: fn(&Usage) -> u64| containers.iter().map(|(_, usage)| read(usage)).sum::<u64>();
-        Some(json!({
-            "podRef": {"name": first.pod.name, "namespace": first.pod.namespace, "uid": first.pod.uid},
-            "cpu": cpu(sum(|usage| usage.cpu_nanoseconds)),
-            "memory": memory(sum(|usage| usage.memory_bytes), sum(|usage| usage.memory_working_set_bytes)),
-            "process_stats": {"process_count": sum(|usage| usage.pids)},
-            "containers": containers.iter().map(of_container).collect::<Vec<_>>(),
-        }))
-    });
-    let busy = u64::try_from(look.node_busy.as_nanos()).unwrap_or(u64::MAX);
-    let node = json!({
-        "nodeName": context.node.name,
-        "cpu": cpu(busy),
-        "memory": memory(look.node_memory, look.node_memory),
-    });
-    Ok(json!({"node": node, "pods": pods.collect::<Vec<_>>()}))
+    }
+
+    fn pod(&self, running: &Running) -> Value {
+        let (pod, all) = (&running.pod, &running.containers);
+        let volumes: Vec<&Volume> = self.disks.volumes.iter().filter(|volume| volume.pod_uid == pod.uid).collect();
+        let of_volumes = volumes.iter().filter(|volume| volume.is_ephemeral).map(|volume| volume.file_system.used);
+        let of_containers = all.iter().filter_map(|one| self.disks.containers.get(&one.container.id));
+        let ephemeral = of_containers.flat_map(|(written, logs)| [*written, *logs]).chain(of_volumes).sum();
+        let rate = all.iter().filter_map(|one| self.rate(one)).reduce(u64::saturating_add);
+        json!({
+            "podRef": {"name": pod.name, "namespace": pod.namespace, "uid": pod.uid},
+            "startTime": Timestamp::try_from(running.sandbox.created_at).ok().map(time),
+            "containers": all.iter().map(|one| self.container(one)).collect::<Vec<_>>(),
+            "cpu": self.cpu(running.sum(|one| one.usage.cpu_nanoseconds), rate),
+            "memory": self.memory(all),
+            "network": self.network(&running.interfaces),
+            "volume": volumes.iter().map(|volume| self.volume(volume)).collect::<Vec<_>>(),
+            "ephemeral-storage": self.on_the_node(ephemeral),
+            "process_stats": {"process_count": running.sum(|one| one.usage.pids)},
+        })
+    }
+
+    fn container(&self, one: &Counted) -> Value {
+        let space = self.disks.containers.get(&one.container.id);
+        json!({
+            "name": one.container.name,
+            "startTime": time(one.started_at),
+            "cpu": self.cpu(one.usage.cpu_nanoseconds, self.rate(one)),
+            "memory": self.memory(std::slice::from_ref(one)),
+            "rootfs": space.map(|(written, _)| self.on_the_node(*written)),
+            "logs": space.map(|(_, logs)| self.on_the_node(*logs)),
+        })
+    }
+
+    fn rate(&self, one: &Counted) -> Option<u64> {
+        let mut rates = self.rates.containers.iter();
+        let rate = rates.find(|rate| rate.pod_uid == one.container.pod.uid && rate.name == one.container.name)?;
+        Some(rate.usage.as_ref()?.cpu_nanocores)
+    }
+
+    fn cpu(&self, nanoseconds: u64, nanocores: Option<u64>) -> Value {
+        json!({"time": self.at, "usageNanoCores": nanocores, "usageCoreNanoSeconds": nanoseconds})
+    }
+
+    /// Something is available only below a limit.
+    fn memory(&self, all: &[Counted]) -> Value {
+        let count = |count: Count| all.iter().map(|one| one.counts.get(count)).sum::<Option<u64>>();
+        let working_set: u64 = all.iter().map(|one| one.usage.memory_working_set_bytes).sum();
+        let limit: Option<u64> = all.iter().map(|one| u64::try_from(one.given.memory_limit?).ok()).sum();
+        json!({
+            "time": self.at,
+            "availableBytes": limit.map(|limit| limit.saturating_sub(working_set)),
+            "usageBytes": all.iter().map(|one| one.usage.memory_bytes).sum::<u64>(),
+            "workingSetBytes": working_set,
+            "rssBytes": count(Count::Resident),
+            "pageFaults": count(Count::PageFaults),
+            "majorPageFaults": count(Count::MajorPageFaults),
+        })
+    }
+
+    /// `eth0` stands at the top, too.
+    fn network(&self, interfaces: &[Interface]) -> Option<Value> {
+        let of = |Interface { name, received, sent }: &Interface| {
+            json!({
+                "name": name,
+                "rxBytes": received.bytes,
+                "rxErrors": received.errors,
+                "txBytes": sent.bytes,
+                "txErrors": sent.errors,
+            })
+        };
+        let usual = interfaces.iter().find(|one| one.name == "eth0").or(interfaces.first())?;
+        let mut network = of(usual);
+        network["time"] = self.at.as_str().into();
+        network["interfaces"] = interfaces.iter().map(of).collect();
+        Some(network)
+    }
+
+    fn volume(&self, volume: &Volume) -> Value {
+        let mut stats = self.file_system(&volume.file_system);
+        stats["name"] = volume.name.as_str().into();
+        if let Some(claim) = &volume.claim {
+            stats["pvcRef"] = json!({"name": claim, "namespace": volume.namespace});
+        }
+        stats
+    }
+
+    fn on_the_node(&self, used: Space) -> Value {
+        self.file_system(&FileSystem { used, ..self.disks.node })
+    }
+
+    fn file_system(&self, FileSystem { capacity, available, used }: &FileSystem) -> Value {
+        json!({
+            "time": time(self.disks.at),
+            "capacityBytes": capacity.bytes,
+            "availableBytes": available.bytes,
+            "usedBytes": used.bytes,
+            "inodes": capacity.inodes,
+            "inodesFree": available.inodes,
+            "inodesUsed": used.inodes,
+        })
+    }
 }

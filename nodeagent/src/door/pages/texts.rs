@@ -1,164 +1,111 @@
-//! Usage in the text form that metrics servers and Prometheus read.
+//! The metrics that upstream's agent has of its own, under its names.
 
-use std::fmt::Write as _;
-use std::time::SystemTime;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
-use super::summary::{Look, started};
-use crate::runtime::{Container, Usage};
-
-type OfUsage = fn(&Usage) -> f64;
-
-/// What is written of one thing that is counted.
-struct Family<'a> {
-    text: &'a mut String,
-    name: &'static str,
-    milliseconds: i64,
-}
-
-impl<'a> Family<'a> {
-    fn begin(text: &'a mut String, name: &'static str, kind: &str, help: &str, milliseconds: i64) -> Family<'a> {
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        Family { text, name, milliseconds }
-    }
-
-    fn line(&mut self, labels: &[(&str, &str)], value: f64) {
-        let _ = write!(self.text, "{}", self.name);
-        for (index, (name, value)) in labels.iter().enumerate() {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.text, "{}{name}=\"{value}\"", if index == 0 { '{' } else { ',' });
-        }
-        let end = if labels.is_empty() { "" } else { "}" };
-        let _ = writeln!(self.text, "{end} {value} {}", self.milliseconds);
-    }
-}
-
-fn seconds(nanoseconds: u64) -> f64 {
-    nanoseconds as f64 / 1e9
-}
-
-fn began(container: &Container) -> f64 {
-    let since = started(container).and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-    since.unwrap_or_default().as_secs_f64()
-}
+use super::disks::{Disks, FileSystem};
+use super::family::{Family, Row, seconds};
+use super::look::{Counted, Look};
+use crate::probes::tally::Tally;
 
 /// `/metrics/resource`: all that autoscaling takes.
 pub fn resource(look: &Look) -> String {
-    type Read = fn(&Container, &Usage) -> f64;
-    let at = look.at.as_millisecond();
-    let mut text = String::new();
-    let of_containers: [(&str, &str, &str, Read); 3] = [
+    const OF_CONTAINERS: [Row<Counted, f64>; 3] = [
         (
             "container_cpu_usage_seconds_total",
-            "counter",
             "[STABLE] Cumulative cpu time consumed by the container in core-seconds",
-            |_, usage| seconds(usage.cpu_nanoseconds),
+            |one| seconds(one.usage.cpu_nanoseconds),
         ),
-        (
-            "container_memory_working_set_bytes",
-            "gauge",
-            "[STABLE] Current working set of the container in bytes",
-            |_, usage| usage.memory_working_set_bytes as f64,
-        ),
-        (
-            "container_start_time_seconds",
-            "gauge",
-            "[STABLE] Start time of the container since unix epoch in seconds",
-            |container, _| began(container),
-        ),
+        ("container_memory_working_set_bytes", "[STABLE] Current working set of the container in bytes", |one| {
+            one.usage.memory_working_set_bytes as f64
+        }),
+        ("container_start_time_seconds", "[STABLE] Start time of the container since unix epoch in seconds", |one| {
+            one.started_at.as_duration().as_secs_f64()
+        }),
     ];
-    for (name, kind, help, read) in of_containers {
-        let mut family = Family::begin(&mut text, name, kind, help, at);
-        for (container, usage) in &look.containers {
-            let pod = &container.pod;
-            let labels = [
-                ("container", container.name.as_str()),
-                ("namespace", pod.namespace.as_str()),
-                ("pod", pod.name.as_str()),
-            ];
-            family.line(&labels, read(container, usage));
+    const OF_PODS: [Row<Counted, f64>; 2] = [
+        ("pod_cpu_usage_seconds_total", "[STABLE] Cumulative cpu time consumed by the pod in core-seconds", |one| {
+            seconds(one.usage.cpu_nanoseconds)
+        }),
+        ("pod_memory_working_set_bytes", "[STABLE] Current working set of the pod in bytes", |one| {
+            one.usage.memory_working_set_bytes as f64
+        }),
+    ];
+    let at = Some(look.at);
+    let mut text = String::new();
+    for (name, help, read) in OF_CONTAINERS {
+        let mut family = Family::begin(&mut text, name, help, at);
+        for one in look.containers() {
+            let (name, pod) = (&one.container.name, &one.container.pod);
+            family.line(&[("container", name), ("namespace", &pod.namespace), ("pod", &pod.name)], read(one));
         }
     }
     let help = "[STABLE] Cumulative cpu time consumed by the node in core-seconds";
-    let mut family = Family::begin(&mut text, "node_cpu_usage_seconds_total", "counter", help, at);
-    family.line(&[], look.node_busy.as_secs_f64());
+    Family::begin(&mut text, "node_cpu_usage_seconds_total", help, at).line(&[], look.node_busy.as_secs_f64());
     let help = "[STABLE] Current working set of the node in bytes";
-    let mut family = Family::begin(&mut text, "node_memory_working_set_bytes", "gauge", help, at);
-    family.line(&[], look.node_memory as f64);
-    let of_pods: [(&str, &str, &str, OfUsage); 2] = [
-        (
-            "pod_cpu_usage_seconds_total",
-            "counter",
-            "[STABLE] Cumulative cpu time consumed by the pod in core-seconds",
-            |usage| seconds(usage.cpu_nanoseconds),
-        ),
-        ("pod_memory_working_set_bytes", "gauge", "[STABLE] Current working set of the pod in bytes", |usage| {
-            usage.memory_working_set_bytes as f64
-        }),
-    ];
-    for (name, kind, help, read) in of_pods {
-        let mut family = Family::begin(&mut text, name, kind, help, at);
-        for containers in look.pods() {
-            let Some((first, _)) = containers.first() else { continue };
-            let labels = [("namespace", first.pod.namespace.as_str()), ("pod", first.pod.name.as_str())];
-            family.line(&labels, containers.iter().map(|(_, usage)| read(usage)).sum());
+    Family::begin(&mut text, "node_memory_working_set_bytes", help, at).line(&[], look.node_memory as f64);
+    for (name, help, read) in OF_PODS {
+        let mut family = Family::begin(&mut text, name, help, at);
+        for running in &look.pods {
+            let labels = [("namespace", running.pod.namespace.as_str()), ("pod", &running.pod.name)];
+            family.line(&labels, running.containers.iter().map(read).sum());
         }
     }
-    text.push_str(
-        "# HELP resource_scrape_error [STABLE] 1 if there was an error while getting container metrics, 0 otherwise\n",
-    );
-    text.push_str("# TYPE resource_scrape_error gauge\nresource_scrape_error 0\n");
+    let help = "[STABLE] 1 if there was an error while getting container metrics, 0 otherwise";
+    Family::begin(&mut text, "resource_scrape_error", help, None).line(&[], 0.0);
     text
 }
 
-/// `/metrics/cadvisor`: the same containers under the names that dashboards look for.
-pub fn cadvisor(look: &Look) -> String {
-    let at = look.at.as_millisecond();
+/// Of `/metrics`: what dashboards and alerts about nodes and full volumes ask for.
+pub fn kubelet(look: &Look, disks: &Disks) -> String {
+    const OF_CLAIMS: [Row<FileSystem, u64>; 6] = [
+        ("kubelet_volume_stats_capacity_bytes", "Size of the volume.", |disk| disk.capacity.bytes),
+        ("kubelet_volume_stats_available_bytes", "What can still be written to it.", |disk| disk.available.bytes),
+        ("kubelet_volume_stats_used_bytes", "What is taken of it.", |disk| disk.used.bytes),
+        ("kubelet_volume_stats_inodes", "Inodes of the volume.", |disk| disk.capacity.inodes),
+        ("kubelet_volume_stats_inodes_free", "Inodes that are free.", |disk| disk.available.inodes),
+        ("kubelet_volume_stats_inodes_used", "Inodes that are taken.", |disk| disk.used.inodes),
+    ];
     let mut text = String::new();
-    let families: [(&str, &str, &str, OfUsage); 4] = [
-        ("container_cpu_usage_seconds_total", "counter", "Cumulative cpu time consumed in seconds.", |usage| {
-            seconds(usage.cpu_nanoseconds)
-        }),
-        ("container_memory_usage_bytes", "gauge", "Current memory usage in bytes, including all memory.", |usage| {
-            usage.memory_bytes as f64
-        }),
-        ("container_memory_working_set_bytes", "gauge", "Current working set in bytes.", |usage| {
-            usage.memory_working_set_bytes as f64
-        }),
-        ("container_processes", "gauge", "Number of processes running inside the container.", |usage| {
-            usage.pids as f64
-        }),
-    ];
-    for (name, kind, help, read) in families {
-        let mut family = Family::begin(&mut text, name, kind, help, at);
-        for (container, usage) in &look.containers {
-            let pod = &container.pod;
-            let labels = [
-                ("container", container.name.as_str()),
-                ("id", container.id.as_str()),
-                ("image", container.image.as_str()),
-                ("name", container.id.as_str()),
-                ("namespace", pod.namespace.as_str()),
-                ("pod", pod.name.as_str()),
-            ];
-            family.line(&labels, read(usage));
+    Family::begin(&mut text, "kubelet_node_name", "The node's name.", None).line(&[("node", &look.node)], 1.0);
+    Family::begin(&mut text, "kubelet_running_pods", "Pods that run.", None).line(&[], look.pods.len() as f64);
+    let mut family = Family::begin(&mut text, "kubelet_running_containers", "Containers that run.", None);
+    family.line(&[("container_state", "running")], look.containers().count() as f64);
+    // Several pods may have one claim.
+    let claims: BTreeMap<_, _> = disks
+        .volumes
+        .iter()
+        .filter_map(|volume| Some(((&volume.namespace, volume.claim.as_ref()?), &volume.file_system)))
+        .collect();
+    for (name, help, read) in OF_CLAIMS {
+        let mut family = Family::begin(&mut text, name, help, None);
+        for ((namespace, claim), disk) in &claims {
+            family.line(&[("namespace", namespace), ("persistentvolumeclaim", claim)], read(disk) as f64);
         }
     }
     text
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_are_as_prometheus_reads_them() {
-        let mut text = String::new();
-        let mut family = Family::begin(&mut text, "a_total", "counter", "Help", 5);
-        family.line(&[], 1.5);
-        family.line(&[("x", "a\"b"), ("y", "")], 2.0);
-        assert_eq!(
-            text,
-            "# HELP a_total Help\n# TYPE a_total counter\na_total 1.5 5\na_total{x=\"a\\\"b\",y=\"\"} 2 5\n"
-        );
+/// `/metrics/probes`
+pub fn probes(tally: &Tally) -> String {
+    let mut text = String::new();
+    let mut family = Family::begin(&mut text, "prober_probe_total", "Probes of a container, by result.", None);
+    for (probed, results) in tally.all() {
+        let all = [("successful", &results.successful), ("failed", &results.failed), ("unknown", &results.unknown)];
+        for (result, count) in all {
+            let labels = [
+                ("container", probed.container.as_str()),
+                ("namespace", &probed.pod.namespace),
+                ("pod", &probed.pod.name),
+                ("pod_uid", &probed.pod.uid),
+                ("probe_type", probed.kind),
+                ("result", result),
+            ];
+            match count.load(Ordering::Relaxed) {
+                0 => {}
+                count => family.line(&labels, count as f64),
+            }
+        }
     }
+    text
 }

@@ -5,8 +5,10 @@ mod confinement;
 mod drivers;
 mod endings;
 mod from_files;
+mod habits;
 mod identity;
 mod images;
+mod monitoring;
 mod probes;
 mod reports;
 mod running;
@@ -27,6 +29,8 @@ pub fn scenarios() -> Vec<Scenario<World>> {
     all.extend(images::SCENARIOS);
     all.extend(confinement::SCENARIOS);
     all.extend(running::SCENARIOS);
+    all.extend(monitoring::SCENARIOS);
+    all.extend(habits::SCENARIOS);
     all.extend(drivers::SCENARIOS);
     all.extend(from_files::SCENARIOS);
     all

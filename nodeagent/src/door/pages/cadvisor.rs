@@ -1,0 +1,104 @@
+//! `/metrics/cadvisor`: containers and the networks of pods, under the names that dashboards look for.
+
+use super::family::{Family, Row, seconds};
+use super::look::{Counted, Look, Traffic};
+use crate::runtime::Count;
+
+const OF_CONTAINERS: [Row<Counted, Option<f64>>; 10] = [
+    ("container_cpu_usage_seconds_total", "Processor time.", |one| Some(seconds(one.usage.cpu_nanoseconds))),
+    ("container_cpu_cfs_throttled_seconds_total", "Time for which its limit held it back.", |one| {
+        one.counts.get(Count::ThrottledTime).map(seconds)
+    }),
+    ("container_memory_usage_bytes", "All memory.", |one| Some(one.usage.memory_bytes as f64)),
+    ("container_memory_working_set_bytes", "Memory without the idle part of the page cache.", |one| {
+        Some(one.usage.memory_working_set_bytes as f64)
+    }),
+    ("container_processes", "Processes and their threads.", |one| Some(one.usage.pids as f64)),
+    ("container_start_time_seconds", "When it started.", |one| Some(one.started_at.as_second() as f64)),
+    ("container_spec_cpu_shares", "Its weight.", |one| Some(one.given.cpu_shares? as f64)),
+    ("container_spec_cpu_quota", "Microseconds that it may run in a period.", |one| Some(one.given.cpu_quota? as f64)),
+    ("container_spec_cpu_period", "Microseconds of a period.", |one| Some(one.given.cpu_period? as f64)),
+    (
+        "container_spec_memory_limit_bytes",
+        "Its limit, or zero.",
+        |one| Some(one.given.memory_limit.unwrap_or(0) as f64),
+    ),
+];
+
+const COUNTS: [(&str, &str, Count); 10] = [
+    ("container_cpu_cfs_periods_total", "Periods in which it ran under a limit.", Count::Periods),
+    ("container_cpu_cfs_throttled_periods_total", "Periods in which it reached it.", Count::ThrottledPeriods),
+    ("container_memory_rss", "Bytes of anonymous memory.", Count::Resident),
+    ("container_memory_cache", "Bytes of page cache.", Count::Cache),
+    ("container_memory_swap", "Bytes in swap.", Count::Swap),
+    ("container_oom_events_total", "Processes that were killed for memory.", Count::KilledForMemory),
+    ("container_fs_reads_total", "Reads from all disks.", Count::Reads),
+    ("container_fs_writes_total", "Writes to all disks.", Count::Writes),
+    ("container_fs_reads_bytes_total", "Bytes read from all disks.", Count::BytesRead),
+    ("container_fs_writes_bytes_total", "Bytes written to all disks.", Count::BytesWritten),
+];
+
+const OF_TRAFFIC: [Row<Traffic, u64>; 4] = [
+    ("bytes", "Bytes.", |traffic| traffic.bytes),
+    ("packets", "Packets.", |traffic| traffic.packets),
+    ("errors", "Errors.", |traffic| traffic.errors),
+    ("packets_dropped", "Packets that were dropped.", |traffic| traffic.dropped),
+];
+
+pub fn of(look: &Look) -> String {
+    let mut text = String::new();
+    for (name, help, read) in OF_CONTAINERS {
+        containers(&mut text, look, (name, help), &read);
+    }
+    for (name, help, count) in COUNTS {
+        containers(&mut text, look, (name, help), &|one| Some(one.counts.get(count)? as f64));
+    }
+    containers(&mut text, look, ("container_last_seen", "When it last ran."), &|_| Some(look.at.as_second() as f64));
+    networks(&mut text, look);
+    Family::begin(&mut text, "machine_cpu_cores", "Logical processors.", None).line(&[], look.machine.cpus as f64);
+    Family::begin(&mut text, "machine_memory_bytes", "All memory.", None).line(&[], look.machine.memory_bytes as f64);
+    text
+}
+
+fn containers(text: &mut String, look: &Look, (name, help): (&str, &str), read: &dyn Fn(&Counted) -> Option<f64>) {
+    let mut family = Family::begin(text, name, help, Some(look.at));
+    for running in &look.pods {
+        for (container, value) in running.containers.iter().filter_map(|one| Some((&one.container, read(one)?))) {
+            let group = format!("{}/{}", running.sandbox.cgroup_parent, container.id);
+            let labels = [
+                ("container", container.name.as_str()),
+                ("id", &group),
+                ("image", &container.image),
+                ("name", &container.id),
+                ("namespace", &running.pod.namespace),
+                ("pod", &running.pod.name),
+            ];
+            family.line(&labels, value);
+        }
+    }
+}
+
+/// A network is the sandbox's, which has no container's name. Queries tell it from a mere cgroup by its having an image.
+fn networks(text: &mut String, look: &Look) {
+    for (direction, is_sent) in [("receive", false), ("transmit", true)] {
+        for (what, help, read) in OF_TRAFFIC {
+            let name = format!("container_network_{direction}_{what}_total");
+            let mut family = Family::begin(text, &name, help, Some(look.at));
+            for running in &look.pods {
+                let group = format!("{}/{}", running.sandbox.cgroup_parent, running.sandbox.id);
+                for interface in &running.interfaces {
+                    let labels = [
+                        ("container", ""),
+                        ("id", &group),
+                        ("image", "pause"),
+                        ("interface", &interface.name),
+                        ("name", &running.sandbox.id),
+                        ("namespace", &running.pod.namespace),
+                        ("pod", &running.pod.name),
+                    ];
+                    family.line(&labels, read(if is_sent { &interface.sent } else { &interface.received }) as f64);
+                }
+            }
+        }
+    }
+}
