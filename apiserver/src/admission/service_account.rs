@@ -88,6 +88,10 @@ fn check_mirror(attributes: &Attributes<'_>) -> Result<(), StatusError> {
 }
 
 async fn find(attributes: &Attributes<'_>, name: &str) -> Result<Option<Arc<Entry>>, StatusError> {
+    // A pod that follows a change of its account at once would otherwise lack the pull secrets for good.
+    if let Some(accounts) = attributes.cluster.registry().served_resource("", "serviceaccounts") {
+        attributes.cluster.cache().shows_own_writes(&accounts).await?;
+    }
     if let Some(entry) = attributes.cluster.cached("", "serviceaccounts", attributes.namespace, name) {
         return Ok(Some(entry));
     }

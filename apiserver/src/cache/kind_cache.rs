@@ -5,7 +5,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -39,6 +39,8 @@ pub(super) struct KindCache {
     filling: Mutex<Filling>,
     /// It is served no more.
     is_retired: AtomicBool,
+    /// The revision of this process's newest write of the kind, which the cache may not show yet.
+    pub written: AtomicI64,
 }
 
 /// A change that came before the kind could take it.
@@ -99,6 +101,7 @@ impl KindCache {
             kept: Mutex::default(),
             filling: Mutex::new(filling),
             is_retired: AtomicBool::new(false),
+            written: AtomicI64::new(0),
         }
     }
 

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use keelson_objects::status::StatusError;
 
 use super::{Cache, changes::Changes};
 use crate::registry::Kind;
@@ -24,13 +25,22 @@ impl Cache {
         self.own_writes.0.fetch_add(1, Ordering::Relaxed);
         OwnWrite(self)
     }
+
+    /// Waits until the cache shows what this process has written of the kind. Unlike `caught_up` it does not ask the store.
+    pub async fn shows_own_writes(&self, kind: &Kind) -> Result<(), StatusError> {
+        let written = self.of(kind).written.load(Ordering::Relaxed);
+        if self.revision() >= written { Ok(()) } else { self.reached(written).await }
+    }
 }
 
 impl OwnWrite<'_> {
     /// The write was committed as the only change of `revision`; `stored` is what the key holds now (None: it was deleted).
-    /// Does nothing unless the write is alone, and the cache holds all that was committed before it.
+    /// It is shown only if the write is alone, and the cache holds all that was committed before it.
     pub fn committed(&self, kind: &Kind, namespace: &str, name: &str, stored: Option<&Bytes>, revision: i64) {
         let cache = self.0;
+        if let Some(place) = cache.places.load().of(kind) {
+            place.written.fetch_max(revision, Ordering::Relaxed);
+        }
         if cache.own_writes.0.load(Ordering::Relaxed) > 1 {
             return;
         }
@@ -57,6 +67,8 @@ impl Drop for OwnWrite<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use keelson_wire::etcdserverpb::WatchResponse;
     use keelson_wire::mvccpb::{Event, KeyValue, event::EventType};
 
@@ -121,7 +133,11 @@ mod tests {
         put("not-alone", 13);
         drop(beside);
         assert_eq!((cache.revision(), events()), (12, vec![11, 12]));
+        let mut reader = std::pin::pin!(cache.shows_own_writes(&kind));
+        let early = reader.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(early.is_pending(), "a reader waits for what was answered");
         feed::apply(&cache, told(&[("not-alone", 13), ("behind-a-gap", 14)]));
+        assert!(reader.await.is_ok());
         put("not-alone", 13);
         assert_eq!((cache.revision(), events()), (14, vec![11, 12, 13, 14]), "the watch was faster");
 
