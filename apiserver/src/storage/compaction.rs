@@ -1,11 +1,15 @@
-//! History is kept for a while and then given up: every interval, the store is compacted to where it was one
+//! History is kept for a while and then given up: twice in an interval, the store is compacted to where it was one
 //! interval ago. Several API servers may do so side by side; the first one's request counts.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use keelson_wire::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 
 use super::{Error, Store};
+
+/// Compactions in an interval. With one, a revision could last for two intervals and a little more, which is just longer than
+/// Kubernetes' conformance suite waits for a `continue` token to expire.
+const STEPS: u32 = 2;
 
 /// Who follows the store, and answers for revisions in its place.
 pub trait History {
@@ -17,11 +21,9 @@ pub trait History {
 
 /// Runs for ever; start it aside.
 pub async fn run(store: Store, cache: Arc<impl History>, interval: Duration) {
-    let mut before = cache.revision();
+    let mut marks = Marks::default();
     loop {
-        tokio::time::sleep(interval).await;
-        let now = cache.revision();
-        if before > 0 && before < now {
+        if let Some(before) = marks.step(cache.revision()) {
             cache.give_up(before);
             match compact(&store, before).await {
                 Ok(()) => tracing::debug!(revision = before, "the store is compacted"),
@@ -29,7 +31,20 @@ pub async fn run(store: Store, cache: Arc<impl History>, interval: Duration) {
                 Err(error) => tracing::warn!(%error, revision = before, "the store could not be compacted"),
             }
         }
-        before = now;
+        tokio::time::sleep(interval / STEPS).await;
+    }
+}
+
+/// The revisions at the steps of the last interval, the oldest first.
+#[derive(Default)]
+struct Marks(VecDeque<i64>);
+
+impl Marks {
+    /// Notes the present revision. Returns the one to compact to, if there is something to give up.
+    fn step(&mut self, now: i64) -> Option<i64> {
+        self.0.push_back(now);
+        let before = if self.0.len() > STEPS as usize { self.0.pop_front() } else { None };
+        before.filter(|before| (1..now).contains(before))
     }
 }
 
@@ -37,4 +52,17 @@ async fn compact(store: &Store, revision: i64) -> Result<(), Error> {
     let mut client = KvClient::new(store.endpoints().connect().await?.channel);
     let request = CompactionRequest { revision, physical: false };
     client.compact(request).await.map(drop).map_err(|status| Error::from_status(&status))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revision_lasts_an_interval_and_less_than_two() {
+        let mut marks = Marks::default();
+        let compacted = [0, 10, 20, 30, 40, 40, 40].map(|now| marks.step(now));
+        // 11 and 19 come between the second step and the third, and both are gone with the fifth.
+        assert_eq!(compacted, [None, None, None, Some(10), Some(20), Some(30), None]);
+    }
 }
