@@ -1,6 +1,7 @@
 //! Requests to the API server as the admin, without a program that starts for each: for what tests prepare, and for what
 //! they ask again and again while they wait.
 
+use std::io::Read;
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::Result;
-use super::http::exchange;
+use super::http::{Answer, begin, exchange};
 
 /// Where the objects stand that tests look at: a kind as kubectl takes it, its API, and whether it lives in namespaces.
 const PLACES: [(&str, &str, bool); 10] = [
@@ -83,6 +84,17 @@ impl Api {
             };
         }
         self.call("GET", &path, None)
+    }
+
+    /// Any request. Returns the head of its answer, whatever the code, and the body as it comes.
+    pub fn begin(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<(Answer, impl Read + use<>)> {
+        begin(self.connect()?, method, path, &[&[("Host", self.address.as_str())], headers].concat(), body)
     }
 
     /// Demands success. A PATCH is a merge patch.

@@ -1,6 +1,6 @@
 //! One HTTP/1.1 request on a connection of its own.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
 use super::Result;
 
@@ -17,14 +17,27 @@ impl Answer {
     }
 }
 
-/// Sends the request and reads the answer, whose length must stand in its head.
+/// Sends the request and reads the whole answer.
 pub fn exchange(
-    mut stream: impl Read + Write,
+    stream: impl Read + Write,
     method: &str,
     target: &str,
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> Result<Answer> {
+    let (mut answer, mut rest) = begin(stream, method, target, headers, body)?;
+    rest.read_to_end(&mut answer.body)?;
+    Ok(answer)
+}
+
+/// Sends the request and reads the head of the answer. Its body is left to be read.
+pub fn begin<Stream: Read + Write>(
+    mut stream: Stream,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Result<(Answer, Body<Stream>)> {
     let mut request = format!("{method} {target} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
     for (name, value) in headers {
         request.push_str(&format!("{name}: {value}\r\n"));
@@ -45,8 +58,31 @@ pub fn exchange(
     while let Some((name, value)) = line()?.split_once(':') {
         answer.headers.push((name.to_lowercase(), value.trim().to_owned()));
     }
-    let length = answer.header("content-length").ok_or("an answer tells its length")?.parse()?;
-    answer.body.resize(length, 0);
-    reader.read_exact(&mut answer.body)?;
-    Ok(answer)
+    let has_chunks = answer.header("transfer-encoding") == Some("chunked");
+    let left =
+        if has_chunks { 0 } else { answer.header("content-length").ok_or("an answer tells its length")?.parse()? };
+    Ok((answer, Body { reader, left, has_chunks }))
+}
+
+pub struct Body<Stream> {
+    reader: BufReader<Stream>,
+    /// Bytes of the body, or of the chunk that has begun.
+    left: usize,
+    has_chunks: bool,
+}
+
+impl<Stream: Read> Read for Body<Stream> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.left == 0 && self.has_chunks {
+            // An empty line ends the chunk before.
+            let mut size = String::new();
+            while size.trim().is_empty() && self.reader.read_line(&mut size)? > 0 {}
+            self.left = usize::from_str_radix(size.trim(), 16).map_err(io::Error::other)?;
+            self.has_chunks = self.left > 0;
+        }
+        let count = self.left.min(buffer.len());
+        self.reader.read_exact(&mut buffer[..count])?;
+        self.left -= count;
+        Ok(count)
+    }
 }

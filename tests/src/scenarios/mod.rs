@@ -5,6 +5,7 @@ mod applications;
 mod asking;
 mod bad_input;
 mod between_nodes;
+mod conformance;
 mod faults;
 mod host_ports;
 mod in_cluster;
@@ -48,6 +49,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(pods::scenarios());
     on_the_cluster.extend(policies::SCENARIOS);
     on_the_cluster.extend(admission_policies::SCENARIOS);
+    on_the_cluster.extend(conformance::SCENARIOS);
     on_the_cluster.extend(operator::SCENARIOS);
     on_the_cluster.extend(bad_input::SCENARIOS);
     on_the_cluster.extend(faults::SCENARIOS);
