@@ -35,6 +35,19 @@ fn estimates_and_runs_cost_what_they_cost_upstream() {
 }
 
 #[test]
+fn types_and_items_of_computed_lists_are_not_of_unknown_size() {
+    let cases = [
+        ("type(self.count) == int", 4),
+        ("type(self.name) == google.protobuf.Duration", 4),
+        ("(has(self.names) ? self.names : []).exists(n, n.contains('/'))", 100),
+    ];
+    for (expression, most) in cases {
+        let program = environment().compile(expression).unwrap_or_else(|issues| panic!("{issues}"));
+        assert!(program.estimate().max <= most, "{expression}: {:?}", program.estimate());
+    }
+}
+
+#[test]
 fn what_costs_too_much_is_stopped_and_nothing_absorbs_it() {
     let list = serde_json::json!(vec![1; 2000]);
     for expression in [

@@ -64,6 +64,10 @@ impl Estimator<'_> {
             // A variable with points in its name costs what the fields would.
             Kind::Select(_) if self.checked.references.contains_key(&node.id) => {
                 let name = node.qualified_name().unwrap_or_default();
+                if self.checked.of(node).generic(Constructor::Type).is_some() {
+                    self.paths.insert(node.id, vec![name.as_str().into()]);
+                    return ONE;
+                }
                 Range::exactly(1 + name.matches('.').count() as u64)
             }
             Kind::Select(select) => {
@@ -276,10 +280,13 @@ impl Estimator<'_> {
     }
 
     /// How large the data at a path can be, by its schema.
+    ///
+    /// Upstream takes whatever a path begins with for `self`: the name of a type, or an item of a list that was computed. Published
+    /// definitions stay within their budget only by that, and the limit at run time holds them all the same.
     pub fn size_at(&self, path: &[Name]) -> Option<Range> {
         let (root, path) = path.split_first()?;
-        let (place, _) = self.environment.find(root)?;
-        let mut schema = self.environment.schema(place)?;
+        let schema_of = |name: &str| self.environment.schema(self.environment.find(name)?.0);
+        let mut schema = schema_of(root).or_else(|| schema_of("self"))?;
         for name in path {
             schema = match (&schema.shape, &**name) {
                 (Shape::List(list), ITEMS) => &list.element,
