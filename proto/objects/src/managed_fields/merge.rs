@@ -9,6 +9,15 @@ use super::{Malformed, PathElement, list};
 
 /// The live value with what the configuration says.
 pub(super) fn merge(place: Place<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
+    let has_parts = |value: &Value| match (place.form(value), value) {
+        (Form::Members, Value::Object(members)) => !members.is_empty(),
+        (Form::Items, Value::Array(items)) => !items.is_empty(),
+        _ => false,
+    };
+    // A template that renders `annotations:` and nothing below it names no annotation; those of others stay.
+    if config.is_null() && has_parts(live) {
+        return Ok(live.clone());
+    }
     match (place.form(config), live, config) {
         (Form::Members, Value::Object(live), Value::Object(config)) => members(place, live, config),
         (Form::Items, Value::Array(old), Value::Array(new)) if !old.is_empty() || !new.is_empty() => {

@@ -169,6 +169,17 @@ fn kubectl_moves_over_from_its_old_way_without_a_conflict() {
 }
 
 #[test]
+fn null_takes_from_a_map_or_a_list_only_what_was_ones_own() {
+    let template = |labels: Value, volumes: Value| json!({"template": {"metadata": {"labels": labels}, "spec": {"volumes": volumes}}});
+    let theirs = template(json!({"theirs": "1"}), json!([{"name": "theirs"}]));
+    let shared =
+        applied(&created(theirs.clone()), "helm", template(json!({"own": "1"}), json!([{"name": "own"}])), false)
+            .unwrap();
+    let (left, _) = applied(&shared, "helm", template(Value::Null, Value::Null), false).unwrap();
+    assert_eq!(left["spec"], theirs);
+}
+
+#[test]
 fn the_oldest_updaters_are_joined() {
     let (mut live, mut entries) = (json!({}), Entries::default());
     for number in 0..20 {
