@@ -1,13 +1,11 @@
 //! DefaultStorageClass: a claim that names no class gets the default one, if there is one.
 
-use std::cmp::Reverse;
-
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use keelson_objects::storage::BETA_CLASS;
 use serde_json::Value;
 
-use super::is_claim;
+use super::{is_claim, youngest};
 use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
@@ -43,11 +41,8 @@ fn names_class(claim: &Value) -> bool {
     claim.at(&["metadata", "annotations"]).present(BETA_CLASS) || claim.sub("spec").present("storageClassName")
 }
 
-/// Of several the youngest.
 fn default_class(classes: &[Value]) -> Option<&str> {
-    let defaults = classes.iter().filter(|class| is_default_class(class));
-    let metadata = defaults.map(|class| class.sub("metadata"));
-    metadata.map(|class| (Reverse(class.text("creationTimestamp")), class.text("name"))).min().map(|(_, name)| name)
+    youngest(classes.iter().filter(|class| is_default_class(class)))
 }
 
 #[cfg(test)]

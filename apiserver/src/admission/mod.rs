@@ -6,6 +6,7 @@ mod asked;
 mod certificate_approval;
 mod certificate_signing;
 mod certificate_subject_restriction;
+mod default_ingress_class;
 mod default_storage_class;
 mod default_toleration_seconds;
 mod limit_ranger;
@@ -15,6 +16,8 @@ mod mutating_admission_webhook;
 mod namespace_lifecycle;
 mod node_restriction;
 mod persistent_volume_claim_resize;
+mod pod_security;
+mod pod_topology_labels;
 mod policies;
 mod priority;
 mod resource_quota;
@@ -28,12 +31,13 @@ mod validating_admission_policy;
 mod validating_admission_webhook;
 mod webhooks;
 
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use keelson_objects::{
     meta,
     status::{GroupResource, StatusError},
 };
+use serde_json::Value;
 
 use crate::pipeline::{Attributes, Chain, Plugin};
 use crate::settings::Settings;
@@ -98,6 +102,15 @@ fn forbidden(attributes: &Attributes<'_>, why: impl std::fmt::Display) -> Status
     let name = [attributes.name, meta::name(attributes.object), meta::generate_name(attributes.object), "Unknown"];
     let name = name.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
     StatusError::forbidden(&resource, name, why)
+}
+
+/// The name of the one that counts where several classes are marked as the default.
+fn youngest<'a>(classes: impl Iterator<Item = &'a Value>) -> Option<&'a str> {
+    classes.map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class))).min().map(|(_, name)| name)
+}
+
+fn is_namespace(kind: &crate::registry::Kind) -> bool {
+    kind.group.is_empty() && kind.resource == "namespaces"
 }
 
 fn is_pod(kind: &crate::registry::Kind) -> bool {

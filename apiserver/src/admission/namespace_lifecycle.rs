@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 
-use super::forbidden;
+use super::{forbidden, is_namespace};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 
@@ -45,8 +45,4 @@ impl Plugin for NamespaceLifecycle {
         }
         Ok(())
     }
-}
-
-fn is_namespace(kind: &Kind) -> bool {
-    kind.group.is_empty() && kind.resource == "namespaces"
 }

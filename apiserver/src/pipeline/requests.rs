@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::{
     Answer, Attributes, Operation, Pipeline, Request,
     admission::{Subject, Warnings},
+    metadata,
 };
 use crate::{
     cluster::{Change, Ground, Requests},
@@ -45,6 +46,9 @@ impl Requests for Pipeline {
         let action = request.kind.find_subresource(&request.subresource).map(|subresource| &subresource.action);
         let is_connection = matches!(action, Some(Action::Connect(_)));
         let operation = if is_connection { Operation::Connect } else { Operation::Create };
+        if !is_connection {
+            metadata::fill_namespace(body, request)?;
+        }
         let subject = Subject { operation, name: &request.name, object: body, old_object: None };
         let (cluster, warnings, now) = (self.cluster(), Warnings::default(), time::now_seconds());
         let mut attributes = Attributes::new(request, subject, &cluster, &warnings, &now);

@@ -15,11 +15,12 @@ pub struct Bind;
 
 #[async_trait]
 impl Exchange for Bind {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, body: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Answer, StatusError> {
         let name = body.sub("metadata").text("name");
         if !name.is_empty() && name != request.name {
             return Err(StatusError::bad_request("name in URL does not match name in Binding object"));
         }
+        let warnings = cluster.admit(request, &mut body).await?;
         let errors = validate(body.sub("target"));
         if !errors.is_empty() {
             return Err(StatusError::invalid("", "Binding", &request.name, &errors.into_vec()));
@@ -30,7 +31,7 @@ impl Exchange for Bind {
             assign(pod, &body, &now).map_err(|why| StatusError::conflict(&resource, &request.name, why))
         };
         cluster.modify(request, &request.kind, &request.namespace, &request.name, bind).await?;
-        Ok(super::created())
+        Ok(Answer { warnings, ..super::created() })
     }
 }
 
@@ -66,8 +67,10 @@ fn assign(pod: &mut Value, binding: &Value, now: &str) -> Result<(), String> {
         return Err(format!("pod {name} has non-empty .spec.schedulingGates"));
     }
     pod.object("spec").put("nodeName", binding.sub("target").text("name"));
-    for (key, value) in binding.sub("metadata").entries("annotations") {
-        pod.object("metadata").object("annotations").put(key, value);
+    for field in ["annotations", "labels"] {
+        for (key, value) in binding.sub("metadata").entries(field) {
+            pod.object("metadata").object(field).put(key, value);
+        }
     }
     // the room that preemption made, if any, has served its purpose
     pod.object("status").remove_field("nominatedNodeName");

@@ -1,0 +1,45 @@
+//! DefaultIngressClass: an Ingress that names no class gets the default one, if there is one.
+
+use async_trait::async_trait;
+use keelson_objects::{meta, status::StatusError};
+use serde_json::Value;
+
+use super::youngest;
+use crate::fields::{Fields, FieldsMut};
+use crate::pipeline::{Attributes, Operation, Plugin};
+use crate::registry::Kind;
+
+const GROUP: &str = "networking.k8s.io";
+const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+/// How a class was named before there was a field.
+const CLASS: &str = "kubernetes.io/ingress.class";
+
+pub struct DefaultIngressClass;
+
+#[async_trait]
+impl Plugin for DefaultIngressClass {
+    fn name(&self) -> &'static str {
+        "DefaultIngressClass"
+    }
+
+    fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
+        operation == Operation::Create && kind.resource == "ingresses" && kind.group == GROUP && subresource.is_empty()
+    }
+
+    async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
+        let ingress = &*attributes.object;
+        if ingress.sub("spec").present("ingressClassName") || meta::annotation(ingress, CLASS).is_some() {
+            return Ok(());
+        }
+        // A chart makes its class a moment before its Ingress, and nothing would mend that one later.
+        attributes.cluster.caught_up().await?;
+        let Some(classes) = attributes.cluster.snapshot(GROUP, "ingressclasses") else { return Ok(()) };
+        let classes: Vec<Value> = classes.iter().filter_map(|class| class.value().ok()).collect();
+        if let Some(class) =
+            youngest(classes.iter().filter(|class| meta::annotation(class, IS_DEFAULT) == Some("true")))
+        {
+            attributes.object.object("spec").put("ingressClassName", class);
+        }
+        Ok(())
+    }
+}
