@@ -20,5 +20,6 @@ mod relay;
 mod respond;
 pub mod rest;
 mod views;
+mod warnings;
 mod watching;
 mod yaml;

@@ -14,7 +14,7 @@ use super::{
     accept::{Accepted, Encoding, View},
     body,
     connection::Line,
-    encode, views, watching,
+    encode, views, warnings, watching,
 };
 use crate::{
     pipeline::{Answer, Content},
@@ -62,8 +62,8 @@ pub(super) fn answer(
     let code = StatusCode::from_u16(answer.code).unwrap_or(StatusCode::OK);
     let mut builder = HttpResponse::build(code);
     builder.insert_header((header::CACHE_CONTROL, "no-cache, private"));
-    for warning in &answer.warnings {
-        builder.append_header((header::WARNING, warning_header(warning)));
+    for warning in warnings::headers(&answer.warnings) {
+        builder.append_header((header::WARNING, warning));
     }
     let result = match answer.content {
         Content::Object(json) => object(kind, &json, form).map(|bytes| send(&mut builder, bytes, form)),
@@ -91,9 +91,16 @@ pub(super) fn answer(
 }
 
 pub(super) fn error(failure: &StatusError, form: Form) -> HttpResponse {
+    refusal(failure, &[], form)
+}
+
+pub(super) fn refusal(failure: &StatusError, warnings: &[String], form: Form) -> HttpResponse {
     let code = StatusCode::from_u16(failure.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut builder = HttpResponse::build(code);
     builder.insert_header((header::CACHE_CONTROL, "no-cache, private"));
+    for warning in warnings::headers(warnings) {
+        builder.append_header((header::WARNING, warning));
+    }
     if let Some(seconds) = failure.retry_after_seconds() {
         builder.insert_header((header::RETRY_AFTER, seconds.to_string()));
     }
@@ -142,17 +149,4 @@ fn plain_list(builder: &mut HttpResponseBuilder, listing: crate::cache::Listing,
     let chunks = body::list_chunks(listing).map(Ok::<Bytes, std::convert::Infallible>);
     // The length is known, so clients can make room at once.
     builder.no_chunking(length as u64).streaming(chunks)
-}
-
-/// `299 - "text"`, with what a header cannot carry taken out.
-fn warning_header(text: &str) -> String {
-    let safe: String = text
-        .chars()
-        .filter(|character| !character.is_control())
-        .flat_map(|character| match character {
-            '"' | '\\' => vec!['\\', character],
-            other => vec![other],
-        })
-        .collect();
-    format!("299 - \"{safe}\"")
 }

@@ -2,6 +2,7 @@
 
 use std::{
     net::{SocketAddr, TcpListener},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
@@ -32,7 +33,7 @@ use crate::{
     aggregation::{Remote, Remotes},
     authentication::{Authenticator, Credentials, User},
     cluster::Cluster,
-    pipeline::{Body, Pipeline, Request},
+    pipeline::{Body, Pipeline, Request, refused},
     registry::{Action, Derived, Verb},
     streams::{self, websocket},
 };
@@ -306,8 +307,15 @@ async fn try_resource(
     if http.method() == Method::DELETE && !request.body.bytes.is_empty() {
         request.options.forget_delete_options();
     }
-    let answer = pipeline.handle(request).await?;
-    Ok(respond::answer(&kind, answer, form, &http, payload.take()))
+    let (answer, mut warnings) = refused::gather(pin!(pipeline.handle(request))).await;
+    match answer {
+        Ok(answer) => Ok(respond::answer(&kind, answer, form, &http, payload.take())),
+        Err(failure) if warnings.is_empty() && kind.deprecation.is_none() => Err(failure),
+        Err(failure) => {
+            warnings.extend(kind.deprecation.as_deref().map(str::to_owned));
+            Ok(respond::refusal(&failure, &warnings, form))
+        }
+    }
 }
 
 fn verb_of(method: &Method, target: &path::ResourcePath<'_>, query: &query::Query) -> Result<Verb, StatusError> {

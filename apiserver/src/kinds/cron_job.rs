@@ -86,11 +86,14 @@ impl Strategy for CronJobStrategy {
         errors.into_vec()
     }
 
-    fn warnings(&self, _context: &Context<'_>, job: &Value, _old: Option<&Value>) -> Vec<String> {
-        let mut texts: Vec<String> = job::warnings_of_spec(job.at(&TEMPLATE[..3])).into_iter().collect();
+    fn warnings(&self, _context: &Context<'_>, job: &Value, old: Option<&Value>) -> Vec<String> {
+        if old.is_some_and(|old| old.sub("spec") == job.sub("spec")) {
+            return Vec::new();
+        }
+        let mut texts = Vec::from_iter(crate::kinds::pod::template::name_warning(job, old));
+        texts.extend(job::warnings_of_spec(job.at(&TEMPLATE[..3])));
         let path = TEMPLATE.join(".");
-        let template = Path::root(&path);
-        texts.extend(warnings::of_spec(job.at(TEMPLATE).sub("spec"), &template.child("spec")));
+        texts.extend(warnings::of_pod(job.at(TEMPLATE), Some(&Path::root(&path))));
         texts
     }
 }

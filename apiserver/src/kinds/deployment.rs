@@ -126,7 +126,7 @@ impl Strategy for DeploymentStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, deployment: &Value, old: Option<&Value>) -> Vec<String> {
-        template::warnings(deployment, old)
+        template::name_warning(deployment, old).into_iter().chain(template::warnings(deployment, old)).collect()
     }
 }
 

@@ -10,7 +10,7 @@ pub use crate::validation::ips::reachable_ip;
 use crate::validation::{Errors, Path, names, ports};
 
 pub fn kind() -> Kind {
-    Kind::new("", "v1", "Endpoints", "endpoints")
+    let kind = Kind::new("", "v1", "Endpoints", "endpoints")
         .short_names(&["ep"])
         .storage_prefix("/registry/services/endpoints/")
         .columns(vec![
@@ -23,7 +23,11 @@ pub fn kind() -> Kind {
             ),
             cells::age_column(),
         ])
-        .strategy(EndpointsStrategy)
+        .strategy(EndpointsStrategy);
+    Kind {
+        deprecation: Some("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".into()),
+        ..kind
+    }
 }
 
 /// The first three, and how many more.

@@ -98,7 +98,9 @@ impl Strategy for IngressStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, ingress: &Value, old: Option<&Value>) -> Vec<String> {
-        let is_used = old.is_none() && ingress.at(&["metadata", "annotations"]).present(CLASS);
+        let is_used = old.is_none()
+            && !ingress.sub("spec").present("ingressClassName")
+            && ingress.at(&["metadata", "annotations"]).present(CLASS);
         let text = || format!("annotation {CLASS:?} is deprecated, please use 'spec.ingressClassName' instead");
         is_used.then(text).into_iter().collect()
     }

@@ -3,8 +3,8 @@
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
-use super::pod::placement;
 use super::pod::volumes::{self, SourceRule};
+use super::pod::{placement, warnings};
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
@@ -81,6 +81,18 @@ pub fn kind() -> Kind {
 struct VolumeStrategy;
 
 impl Strategy for VolumeStrategy {
+    fn warnings(&self, _context: &Context<'_>, volume: &Value, _old: Option<&Value>) -> Vec<String> {
+        let (spec, mut all) = (volume.sub("spec"), Vec::from_iter(storage::class_warning(volume)));
+        if spec.text("persistentVolumeReclaimPolicy") == "Recycle" {
+            let advice = "Instead, the recommended approach is to use dynamic provisioning.";
+            all.push(format!("spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. {advice}"));
+        }
+        for (index, term) in spec.at(&["nodeAffinity", "required"]).items("nodeSelectorTerms").iter().enumerate() {
+            warnings::node_term(term, format_args!("spec.nodeAffinity.required.nodeSelectorTerms[{index}]"), &mut all);
+        }
+        all
+    }
+
     fn prepare_for_create(&self, context: &Context<'_>, volume: &mut Value) {
         volume.put("status", json!({ "phase": "Pending", "lastPhaseTransitionTime": context.now }));
     }

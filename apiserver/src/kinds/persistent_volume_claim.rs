@@ -68,7 +68,7 @@ impl Strategy for ClaimStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, claim: &Value, _old: Option<&Value>) -> Vec<String> {
-        warnings_of_spec(claim.sub("spec"), "")
+        storage::class_warning(claim).into_iter().chain(warnings_of_spec(claim.sub("spec"), "")).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use super::pod::{defaults, template};
+use super::pod::{defaults, template, warnings};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
@@ -37,5 +37,12 @@ impl Strategy for TemplateStrategy {
         let mut errors = Errors::new();
         template::validate(object.sub("template"), &Path::root("template"), &mut errors);
         errors.into_vec()
+    }
+
+    fn warnings(&self, _context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<String> {
+        match old.is_some_and(|old| old.sub("template") == object.sub("template")) {
+            true => Vec::new(),
+            false => warnings::of_pod(object.sub("template"), Some(&Path::root("template"))),
+        }
     }
 }

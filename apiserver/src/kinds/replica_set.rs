@@ -92,6 +92,6 @@ impl Strategy for ReplicaSetStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, set: &Value, old: Option<&Value>) -> Vec<String> {
-        template::warnings(set, old)
+        template::name_warning(set, old).into_iter().chain(template::warnings(set, old)).collect()
     }
 }

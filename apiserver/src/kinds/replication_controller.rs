@@ -85,7 +85,7 @@ impl Strategy for ControllerStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, owner: &Value, old: Option<&Value>) -> Vec<String> {
-        template::warnings(owner, old)
+        template::name_warning(owner, old).into_iter().chain(template::warnings(owner, old)).collect()
     }
 
     /// Clients of old expect its pods to stay unless they say otherwise.

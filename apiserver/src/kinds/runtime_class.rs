@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
-use super::pod::{placement, resources};
+use super::pod::{placement, resources, warnings};
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
@@ -25,6 +25,11 @@ pub fn kind() -> Kind {
 struct ClassStrategy;
 
 impl Strategy for ClassStrategy {
+    fn warnings(&self, _context: &Context<'_>, class: &Value, _old: Option<&Value>) -> Vec<String> {
+        let old = class.sub("scheduling").entries("nodeSelector").filter_map(|(key, _)| warnings::node_label(key));
+        old.map(|advice| format!("scheduling.nodeSelector: {advice}")).collect()
+    }
+
     fn validate(&self, _context: &Context<'_>, class: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let handler = class.text("handler");

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
+use super::pod::warnings;
 use crate::fields::{Fields, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
@@ -44,6 +45,17 @@ pub fn kind() -> Kind {
 struct ClassStrategy;
 
 impl Strategy for ClassStrategy {
+    fn warnings(&self, _context: &Context<'_>, class: &Value, _old: Option<&Value>) -> Vec<String> {
+        let mut all = Vec::new();
+        for (index, topology) in class.items("allowedTopologies").iter().enumerate() {
+            for (place, expression) in topology.items("matchLabelExpressions").iter().enumerate() {
+                let told = |advice| format!("allowedTopologies[{index}].matchLabelExpressions[{place}].key: {advice}");
+                all.extend(warnings::node_label(expression.text("key")).map(told));
+            }
+        }
+        all
+    }
+
     fn validate(&self, _context: &Context<'_>, class: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate(class, &mut errors);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{
     Answer, Attributes, Pipeline, Request,
     admission::{Company, Subject, Warnings},
-    codec, metadata, ownership, validation,
+    codec, metadata, ownership, refused, validation,
     write::Written,
 };
 use crate::{
@@ -34,9 +34,24 @@ impl Pipeline {
     pub(super) async fn create_object(
         self: &Arc<Pipeline>,
         request: &Request,
-        mut object: Value,
+        object: Value,
         mut warnings: Vec<String>,
     ) -> Result<Answer, StatusError> {
+        match self.try_create(request, object, &mut warnings).await {
+            Ok(json) => Ok(Answer { warnings, ..Answer::bytes(201, json) }),
+            Err(refusal) => {
+                refused::leave(warnings);
+                Err(refusal)
+            }
+        }
+    }
+
+    async fn try_create(
+        self: &Arc<Pipeline>,
+        request: &Request,
+        mut object: Value,
+        warnings: &mut Vec<String>,
+    ) -> Result<bytes::Bytes, StatusError> {
         if request.verb != Verb::Create {
             self.authorize_verb(request, Verb::Create).await?;
         }
@@ -65,7 +80,9 @@ impl Pipeline {
         if let Some(status) = status {
             object.put("status", status);
         }
-        self.admit(request, Subject::created(&name, &mut object), &cluster, &mut warnings, &now).await?;
+        self.admit(request, Subject::created(&name, &mut object), &cluster, warnings, &now).await?;
+        // Webhooks cannot move it either.
+        metadata::fill_namespace(&mut object, request)?;
         warnings.extend(metadata::tidy(&mut object, request));
         let generated = metadata::generate_name(&mut object);
         if generated {
@@ -79,11 +96,10 @@ impl Pipeline {
         let context = self.context(request, &cluster, &now);
         kind.strategy.prepare_for_create(&context, &mut object);
         validation::of_new(&context, &object)?;
-        let name = meta::name(&object).to_owned();
-        self.admit_final(request, Subject::created(&name, &mut object), &cluster, &mut warnings, &now).await?;
         warnings.extend(kind.strategy.warnings(&context, &object, None));
-        let json = self.store_new(request, &context, object, generated).await?;
-        Ok(Answer { warnings, ..Answer::bytes(201, json) })
+        let name = meta::name(&object).to_owned();
+        self.admit_final(request, Subject::created(&name, &mut object), &cluster, warnings, &now).await?;
+        self.store_new(request, &context, object, generated).await
     }
 
     async fn store_new(
@@ -182,12 +198,12 @@ impl Pipeline {
     ) -> Result<(), StatusError> {
         let told = Warnings::default();
         let mut attributes = Attributes::new(request, subject, cluster, &told, now);
-        let touched = self.admission.admit(&mut attributes).await?;
-        if touched && !attributes.object.is_null() {
+        let touched = self.admission.admit(&mut attributes).await;
+        if matches!(touched, Ok(true)) && !attributes.object.is_null() {
             codec::default_shown(&request.kind, &request.subresource, attributes.object);
         }
         warnings.extend(told.into_vec());
-        Ok(())
+        touched.map(drop)
     }
 
     /// The validating plugins.
@@ -200,9 +216,9 @@ impl Pipeline {
         now: &str,
     ) -> Result<(), StatusError> {
         let told = Warnings::default();
-        self.admission.validate(&Attributes::new(request, subject, cluster, &told, now)).await?;
+        let verdict = self.admission.validate(&Attributes::new(request, subject, cluster, &told, now)).await;
         warnings.extend(told.into_vec());
-        Ok(())
+        verdict
     }
 
     /// What the plugins store together with the object.

@@ -17,6 +17,7 @@ mod modify;
 mod ownership;
 mod patch;
 mod read;
+pub(crate) mod refused;
 mod replicas;
 mod requests;
 mod rounds;

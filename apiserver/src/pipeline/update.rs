@@ -12,7 +12,7 @@ use super::{
     admission::Subject,
     codec,
     create::with_old_version,
-    metadata, ownership,
+    metadata, ownership, refused,
     replicas::{scaled, view},
     validation,
     write::{Current, Written},
@@ -65,9 +65,9 @@ impl Pipeline {
                 return Err(StatusError::invalid(&kind.group, &kind.kind, &request.name, &[error]));
             }
         }
-        let mut make = |_: &Current| Ok((object.clone(), Vec::new()));
-        let (json, more) = self.rewrite(request, style_of(&kind, &request.subresource)?, Wish::Made(&mut make)).await?;
-        let warnings = warnings.into_iter().chain(more).collect();
+        let mut make = |_: &Current| Ok((object.clone(), warnings.clone()));
+        let (json, warnings) =
+            self.rewrite(request, style_of(&kind, &request.subresource)?, Wish::Made(&mut make)).await?;
         Ok(Answer { warnings, ..Answer::bytes(200, json) })
     }
 
@@ -122,7 +122,11 @@ impl Pipeline {
                 };
                 match newest.filter(|newest| newest.revision != current.revision || newest.is_outdated) {
                     Some(newest) => current = newest,
-                    None => return judged.map(|()| (current.json, warnings)),
+                    None if judged.is_ok() => return Ok((current.json, warnings)),
+                    None => {
+                        refused::leave(warnings);
+                        return judged.map(|()| Default::default());
+                    }
                 }
                 continue;
             }
@@ -203,6 +207,7 @@ impl Pipeline {
         }
         warnings.extend(metadata::tidy(object, request));
         // Webhooks cannot change it either.
+        metadata::fill_namespace(object, request)?;
         metadata::keep_from_old(object, old);
         match style {
             Style::Main | Style::Scale(_) => kind.strategy.prepare_for_update(&context, object, old),
@@ -217,14 +222,14 @@ impl Pipeline {
             Style::Status => validation::of_status(&context, object, old)?,
             Style::Variant(variant) => validation::of_variant(&context, variant, object, old)?,
         }
+        if matches!(style, Style::Main | Style::Scale(_)) {
+            warnings.extend(kind.strategy.warnings(&context, object, Some(old)));
+        }
         if let Style::Scale(paths) = style {
             let (mut shown, before) = (view(object, paths), view(old, paths));
             self.admit_final(request, Subject::updated(name, &mut shown, &before), cluster, warnings, now).await?;
         } else {
             self.admit_final(request, Subject::updated(name, object, old), cluster, warnings, now).await?;
-        }
-        if matches!(style, Style::Main | Style::Scale(_)) {
-            warnings.extend(kind.strategy.warnings(&context, object, Some(old)));
         }
         if request.is_apply() {
             ownership::settle(object, old);

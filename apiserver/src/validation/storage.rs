@@ -68,3 +68,12 @@ pub fn phase(object: &Value) -> &str {
 pub fn or_unset(text: &str) -> &str {
     if text.is_empty() { "<unset>" } else { text }
 }
+
+/// Of a claim or a volume that names its class in the old way.
+pub fn class_warning(object: &Value) -> Option<String> {
+    let advice = "deprecated since v1.8; use \"storageClassName\" attribute instead";
+    object
+        .at(&["metadata", "annotations"])
+        .present(BETA_CLASS)
+        .then(|| format!("metadata.annotations[{BETA_CLASS}]: {advice}"))
+}

@@ -1,5 +1,6 @@
 //! The API server end to end, in this process, over a real store.
 
+mod admission;
 mod aggregation;
 mod allocations;
 mod apply;

@@ -97,15 +97,7 @@ impl Strategy for JobStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, job: &Value, old: Option<&Value>) -> Vec<String> {
-        let mut warnings = Vec::new();
-        let name = job.sub("metadata").text("name");
-        let problems = names::dns1123_label(name);
-        if old.is_none() && !problems.is_empty() {
-            let problems = problems.join(" ");
-            warnings.push(format!(
-                "metadata.name: this is used in Pod names and hostnames, which can result in surprising behavior; a DNS label is recommended: [{problems}]"
-            ));
-        }
+        let mut warnings = Vec::from_iter(template::name_warning(job, old));
         warnings.extend(warnings_of_spec(job.sub("spec")));
         warnings.extend(template::warnings(job, old));
         warnings

@@ -1,6 +1,7 @@
 //! Pod (core/v1): its place in the API, and what it takes for one to be accepted, changed and deleted.
 
 pub mod annotations;
+mod app_armor;
 pub mod columns;
 pub mod containers;
 pub mod defaults;

@@ -4,7 +4,7 @@ use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::spec::{self, Place};
-use super::{annotations, containers, defaults, label_keys, qos, update};
+use super::{annotations, app_armor, containers, defaults, label_keys, qos, update, warnings};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Context, DeleteOptions, Strategy, Termination};
 use crate::validation::{Errors, Path};
@@ -18,6 +18,7 @@ impl Strategy for PodStrategy {
 
     fn prepare_for_create(&self, context: &Context<'_>, pod: &mut Value) {
         label_keys::resolve(pod);
+        context.remarks.lock().extend(app_armor::adopt(pod));
         let class = qos::class(pod.sub("spec"));
         let mut status = json!({ "phase": "Pending", "qosClass": class });
         if !pod.sub("spec").items("schedulingGates").is_empty() {
@@ -82,8 +83,15 @@ impl Strategy for PodStrategy {
         errors.into_vec()
     }
 
-    fn warnings(&self, _context: &Context<'_>, pod: &Value, _old: Option<&Value>) -> Vec<String> {
-        super::warnings::of_spec(pod.sub("spec"), &Path::root("spec"))
+    /// Of an update nothing is said: it can mend next to nothing.
+    fn warnings(&self, context: &Context<'_>, pod: &Value, old: Option<&Value>) -> Vec<String> {
+        if old.is_some() {
+            return Vec::new();
+        }
+        let mut all = std::mem::take(&mut *context.remarks.lock());
+        all.extend(warnings::of_name(pod, "the Pod's hostname"));
+        all.extend(warnings::of_pod(pod, None));
+        all
     }
 
     /// The caller's grace, else the pod's own; none for a pod that runs nowhere or has ended.

@@ -67,6 +67,10 @@ pub fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
         return Vec::new();
     }
     let spec = Path::root("spec");
-    let template = spec.child("template");
-    warnings::of_spec(object.at(&["spec", "template", "spec"]), &template.child("spec"))
+    warnings::of_pod(object.at(&["spec", "template"]), Some(&spec.child("template")))
+}
+
+/// What is said of the name of a new object whose pods are named after it.
+pub fn name_warning(object: &Value, old: Option<&Value>) -> Option<String> {
+    warnings::of_name(object, "Pod names and hostnames").filter(|_| old.is_none())
 }

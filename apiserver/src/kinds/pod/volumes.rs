@@ -256,9 +256,6 @@ fn projected(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
                 _ => file_path(part.text("path"), &path.child("path"), errors),
             }
         }
-        if count == 0 {
-            errors.required(&path, "must specify a volume type");
-        }
         for file in written {
             if !file.is_empty() && !paths.insert(file) {
                 errors.invalid(&path, Value::Null, format!("conflicting duplicate paths: {file}"));

@@ -10,6 +10,7 @@ mod lifecycle;
 pub mod node_ports;
 mod rules;
 mod update;
+mod warnings;
 
 use keelson_objects::{field::FieldError, status::StatusError};
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use crate::fields::{Fields, FieldsMut};
 use crate::proxy::OfService;
 use crate::registry::{Context, Kind, Strategy, Subresource, Verb};
 use crate::storage::Companion;
-use crate::validation::{Errors, Path, ips, names};
+use crate::validation::{Errors, names};
 
 pub fn kind() -> Kind {
     Kind::new("", "v1", "Service", "services")
@@ -121,15 +122,7 @@ impl Strategy for ServiceStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, service: &Value, _old: Option<&Value>) -> Vec<String> {
-        let (spec, path) = (service.sub("spec"), Path::root("spec"));
-        let of = |field: &'static str, judge: fn(&str, &Path) -> Option<String>| {
-            let path = path.child(field);
-            spec.strings(field).enumerate().filter_map(move |(index, text)| judge(text, &path.index(index)))
-        };
-        of("clusterIPs", ips::ip_warning)
-            .chain(of("externalIPs", ips::ip_warning))
-            .chain(of("loadBalancerSourceRanges", ips::cidr_warning))
-            .collect()
+        warnings::of(service)
     }
 
     /// A label of RFC 1123: a Service's name may start with a digit (KEP-5311).
