@@ -196,7 +196,7 @@ impl Cluster {
         self.0.remove(request).await
     }
 
-    /// A further request through the whole pipeline after authentication (an eviction's delete, for example).
+    /// A further request through the whole pipeline after authentication.
     pub async fn call(&self, request: Request) -> Result<Answer, StatusError> {
         self.0.clone().call(request).await
     }

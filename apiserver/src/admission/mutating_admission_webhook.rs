@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use keelson_objects::{patch, status::StatusError};
+use keelson_objects::{managed_fields::Entries, patch, status::StatusError};
 use serde_json::Value;
 
 use super::asked::converted;
@@ -11,6 +11,7 @@ use super::matching::is_configuration;
 use super::seen::holds;
 use super::webhooks::{Failure, Hook, Hooks, Verdict, call};
 use crate::cluster::Cluster;
+use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin, conform};
 use crate::registry::Kind;
 
@@ -100,7 +101,23 @@ async fn change(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, patch
     let mut changed = converted(changed, kind, attributes.kind, attributes.subresource).await?;
     conform(attributes.kind, attributes.subresource, &mut changed)
         .map_err(|error| StatusError::internal(error.to_string()))?;
+    keep_owners_readable(&mut changed, attributes);
     let is_other = changed != *attributes.object;
     *attributes.object = changed;
     Ok(is_other)
+}
+
+/// No apply could be made to an object whose managedFields cannot be read.
+fn keep_owners_readable(changed: &mut Value, attributes: &Attributes<'_>) {
+    const OWNERS: &[&str] = &["metadata", "managedFields"];
+    let (before, after) = (attributes.object.at(OWNERS), changed.at(OWNERS));
+    if before != after
+        && let Err(error) = Entries::decode(after)
+    {
+        attributes.warnings.push(format!(
+            ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated mutating \
+             admission controller; please fix your requests: {error}"
+        ));
+        changed.object("metadata").put("managedFields", before.clone());
+    }
 }

@@ -140,7 +140,7 @@ impl Pipeline {
     pub(super) async fn remove(&self, request: &Request) -> Result<(), StatusError> {
         let (namespace, name) = (request.namespace.as_str(), request.name.as_str());
         let Some(current) = self.current(&request.kind, namespace, name).await? else { return Ok(()) };
-        match self.delete_admitted(request, name, &DeleteOptions::default(), current).await {
+        match self.delete_admitted(request, name, &delete_options(request)?, current).await {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }

@@ -39,6 +39,10 @@ async fn webhooks(cluster: &Cluster) -> (SocketAddr, Seen) {
             "/data" => patch(json!([{ "op": "add", "path": "/data", "value": { "made": "here" } }])),
             "/uid" => patch(json!([{ "op": "add", "path": "/metadata/uid", "value": "mine" }])),
             "/nowhere" => patch(json!([{ "op": "remove", "path": "/data/none" }])),
+            "/move" => patch(json!([{ "op": "add", "path": "/metadata/namespace", "value": "kube-system" }])),
+            "/owners" => {
+                patch(json!([{ "op": "add", "path": "/metadata/managedFields", "value": [{ "manager": "x" }] }]))
+            }
             "/silent" => return None,
             "/garbage" => return Some(Response::new("<html>".to_owned())),
             "/broken" => return Some(Response::builder().status(500).body("oops".to_owned()).expect("a response")),
@@ -272,4 +276,35 @@ async fn a_webhook_that_calls_back_into_itself_times_out_and_can_be_removed() {
         () = webhook => unreachable!("the listener keeps its sender"),
         () = user => {}
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_neither_moves_an_object_nor_spoils_its_owners() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let (address, _) = webhooks(&cluster).await;
+    configure(&mut client, "Mutating", vec![hook(&cluster, address, "/move", json!({}))]).await;
+    assert_eq!(client.json(Method::POST, MAPS, map("a")).await.0, 400);
+
+    configure(&mut client, "Mutating", vec![hook(&cluster, address, "/owners", json!({}))]).await;
+    let filled = json!({"metadata": {"name": "a"}, "data": {"a": "1"}});
+    let (_, made) = client.json(Method::POST, &format!("{MAPS}?fieldManager=me"), filled).await;
+    assert_eq!(made["metadata"]["managedFields"][0]["manager"], "me", "{made}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_eviction_is_no_delete_to_webhooks() {
+    const NAMESPACE: &str = "/api/v1/namespaces/default";
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let (address, _) = webhooks(&cluster).await;
+    client.json(Method::POST, &format!("{NAMESPACE}/serviceaccounts"), map("default")).await;
+    let pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [{"name": "a", "image": "a"}]}});
+    client.json(Method::POST, &format!("{NAMESPACE}/pods"), pod).await;
+    let rules = json!([{"operations": ["DELETE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}]);
+    configure(&mut client, "Validating", vec![hook(&cluster, address, "/deny", json!({ "rules": rules }))]).await;
+    let path = format!("{NAMESPACE}/pods/a");
+    assert_eq!(client.json(Method::DELETE, &path, Value::Null).await.0, 403);
+    assert_eq!(client.json(Method::POST, &format!("{path}/eviction"), map("a")).await.0, 201);
+    assert_eq!(client.json(Method::GET, &path, Value::Null).await.0, 404);
 }
