@@ -54,9 +54,8 @@ fn only_housekeeping(object: &Value, old: &Value) -> bool {
 }
 
 fn judge_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
-    // The name of a new role is not in the request, so a right to escalate certain roles does not cover making them.
-    let name = if attributes.operation == Operation::Create { "" } else { attributes.name };
-    if may(attributes, "escalate", &attributes.kind.resource, name) {
+    // A POST names no role, so a right to escalate certain roles covers making them only by PUT or apply.
+    if may(attributes, "escalate", &attributes.kind.resource, &attributes.request.name) {
         return Ok(());
     }
     confirm(attributes, &Rule::of_role(attributes.object))?;

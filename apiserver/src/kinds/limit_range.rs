@@ -20,6 +20,10 @@ pub fn kind() -> Kind {
 struct RangeStrategy;
 
 impl Strategy for RangeStrategy {
+    fn allow_create_on_update(&self) -> bool {
+        true
+    }
+
     /// What a container's limit leaves open follows from what it says.
     fn default(&self, range: &mut Value) {
         for limit in

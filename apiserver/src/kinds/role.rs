@@ -23,6 +23,10 @@ pub(super) fn columns() -> Vec<Column> {
 pub(super) struct RoleStrategy;
 
 impl Strategy for RoleStrategy {
+    fn allow_create_on_update(&self) -> bool {
+        true
+    }
+
     fn validate(&self, context: &Context<'_>, role: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let path = Path::root("rules");

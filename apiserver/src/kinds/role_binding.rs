@@ -48,6 +48,10 @@ fn subjects(binding: &Value, kind: &str) -> Value {
 pub(super) struct BindingStrategy;
 
 impl Strategy for BindingStrategy {
+    fn allow_create_on_update(&self) -> bool {
+        true
+    }
+
     fn validate(&self, context: &Context<'_>, binding: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let namespaced = context.kind.namespaced();
@@ -81,7 +85,7 @@ fn validate_role(role: &Value, namespaced: bool, errors: &mut Errors) {
     }
     let kinds: &[&str] = if namespaced { &["Role", "ClusterRole"] } else { &["ClusterRole"] };
     if !kinds.contains(&role.text("kind")) {
-        errors.not_supported(&path.child("kind"), role.text("kind"), kinds);
+        errors.not_supported_in_order(&path.child("kind"), role.text("kind"), kinds);
     }
     match role.text("name") {
         "" => errors.required(&path.child("name"), ""),
@@ -111,7 +115,7 @@ fn validate_subject(subject: &Value, namespaced: bool, path: &Path, errors: &mut
                 errors.not_supported(&path.child("apiGroup"), group, &[GROUP]);
             }
         }
-        kind => errors.not_supported(&path.child("kind"), kind, &["ServiceAccount", "User", "Group"]),
+        kind => errors.not_supported_in_order(&path.child("kind"), kind, &["ServiceAccount", "User", "Group"]),
     }
 }
 

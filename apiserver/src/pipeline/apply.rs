@@ -50,7 +50,9 @@ impl Pipeline {
                         request.name
                     )));
                 }
-                let object = self.merge(request, &json!({}), &config, &now).await?;
+                let mut object = self.merge(request, &json!({}), &config, &now).await?;
+                // What was exported from a cluster is applied to another one as it is.
+                meta::metadata_mut(&mut object).shift_remove("resourceVersion");
                 match self.create_object(request, object, warnings.clone()).await {
                     Err(error) if error.is_already_exists() && !is_last => continue,
                     answer => return answer,

@@ -167,3 +167,16 @@ async fn discovery_says_how_a_kind_is_stored() {
     let (_, events) = cluster.rest(ADMIN).await.json(Method::GET, "/apis/events.k8s.io/v1", Value::Null).await;
     assert_eq!(events["resources"][0]["storageVersionHash"], "r2yiGXH7wu8=");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_not_there_is_made_where_upstream_makes_it() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    for place in ["/apis/rbac.authorization.k8s.io/v1/clusterroles", "/api/v1/namespaces/default/limitranges"] {
+        let (code, made) = client.json(Method::PUT, &format!("{place}/a"), json!({"metadata": {"name": "a"}})).await;
+        assert_eq!(code, 201, "{made}");
+    }
+    let exported = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "resourceVersion": "5"}});
+    let path = format!("{MAPS}/a?fieldManager=me");
+    assert_eq!(client.send(Method::PATCH, &path, &[("content-type", APPLY)], &exported.to_string()).await.0, 201);
+}
