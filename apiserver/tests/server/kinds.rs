@@ -259,12 +259,13 @@ async fn a_namespace_ends_when_its_finalizer_is_given_up() {
 
     let (_, going) = client.json(Method::DELETE, place, Value::Null).await;
     assert_eq!(going["status"]["phase"], "Terminating", "{going}");
+    // Admission reads the cache, which a read brings up to date.
+    let (_, mut present) = client.json(Method::GET, place, Value::Null).await;
     let (code, refused) =
         client.json(Method::POST, &format!("{place}/configmaps"), json!({"metadata": {"name": "late"}})).await;
     assert_eq!(code, 403);
     assert_eq!(refused["details"]["causes"][0]["reason"], "NamespaceTerminating");
 
-    let (_, mut present) = client.json(Method::GET, place, Value::Null).await;
     present["spec"]["finalizers"] = json!([]);
     let (code, finalized) = client.json(Method::PUT, &format!("{place}/finalize"), present).await;
     assert_eq!(code, 200, "{finalized}");

@@ -97,6 +97,8 @@ async fn a_quota_of_cpu_wants_every_pod_to_say_what_it_needs() {
         {"type": "Container", "defaultRequest": {"cpu": "300m"}, "default": {"cpu": "400m"}, "max": {"cpu": "2"}}]}});
     let (code, made) = client.json(Method::POST, &format!("{NAMESPACE}/limitranges"), limits).await;
     assert_eq!(code, 201, "{made}");
+    // Admission reads the cache, which a read brings up to date.
+    client.json(Method::GET, &format!("{NAMESPACE}/limitranges/usual"), Value::Null).await;
     let (code, made) = client.json(Method::POST, PODS, pod("silent", json!({}))).await;
     assert_eq!(code, 201, "{made}");
     let resources = &made["spec"]["containers"][0]["resources"];
