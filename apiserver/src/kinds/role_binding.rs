@@ -140,7 +140,7 @@ mod tests {
                 json!({"kind": "Robot", "name": "a"}),
                 true,
                 vec![
-                    r#"subjects[0].kind: Unsupported value: "Robot": supported values: "Group", "ServiceAccount", "User""#,
+                    r#"subjects[0].kind: Unsupported value: "Robot": supported values: "ServiceAccount", "User", "Group""#,
                 ],
             ),
         ];
