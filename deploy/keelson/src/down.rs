@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::progress::Progress;
 use crate::standing::Mark;
 use crate::supervisor;
@@ -41,7 +42,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
                 crate::files::remove_with_place(&directory, layout.root())?;
             }
         }
-        println!("There is no cluster below {}.", layout.root().display());
+        say!("There is no cluster below {}.", layout.root().display());
         return Ok(());
     };
     machine::need_root()?;
@@ -50,15 +51,15 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     progress.step("Stopping the processes", supervisor::stop(layout, &cluster, &facts)).await?;
     if !purge {
-        println!("\nThe cluster is stopped. `keelson up` takes it up again; `keelson down --purge` removes it.");
+        say!("\nThe cluster is stopped. `keelson up` takes it up again; `keelson down --purge` removes it.");
         return Ok(());
     }
     progress.step("Removing network, mounts and cgroups", remove_kernel_state(layout, &cluster)).await?;
     let linked = linked_places(layout);
     progress.step("Removing the data", async { remove_files(layout, &cluster) }).await?;
     match linked.is_empty() {
-        true => println!("\nNothing of the cluster is left."),
-        false => println!("\nLinks are not followed. Remove the cluster's files yourself from: {}", linked.join(", ")),
+        true => say!("\nNothing of the cluster is left."),
+        false => say!("\nLinks are not followed. Remove the cluster's files yourself from: {}", linked.join(", ")),
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::{files, machine};
 
 /// The agent does not collect such an image as garbage: no registry would give it back.
@@ -48,13 +49,13 @@ pub fn act(layout: &Layout, action: &Action) -> Result<()> {
             Action::Load { archives } => {
                 for archive in archives {
                     let names = load(&socket, archive).map_err(|error| Error::file("load", archive, error))?;
-                    println!("{node}: {}", names.join(", "));
+                    say!("{node}: {}", names.join(", "));
                 }
             }
             Action::Remove { name } => {
                 let removed = ctr(&socket, &["remove", &whole_name(name)], None);
                 let removed = removed.map_err(|error| Error::tried(format!("remove {name}"), error))?;
-                println!("{node}: {}", if removed.is_empty() { "has no such image" } else { "removed" });
+                say!("{node}: {}", if removed.is_empty() { "has no such image" } else { "removed" });
             }
         }
     }

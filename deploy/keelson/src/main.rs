@@ -1,5 +1,7 @@
 //! `keelson`: makes, stops, shows and explains a cluster on this machine.
 
+#![deny(clippy::print_stdout)]
+
 mod api;
 mod backup;
 mod certs;

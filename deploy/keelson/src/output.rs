@@ -12,3 +12,16 @@ pub fn show(text: &str) -> Result<()> {
         _ => Ok(()),
     }
 }
+
+/// Says how work goes. The work goes on when nobody listens any more, which `print!` would end halfway by a panic.
+pub fn tell(text: std::fmt::Arguments<'_>) {
+    let _ = show(&text.to_string());
+}
+
+/// [`tell`]s a line.
+macro_rules! say {
+    ($($text:tt)+) => {
+        $crate::output::tell(format_args!("{}\n", format_args!($($text)+)))
+    };
+}
+pub(crate) use say;

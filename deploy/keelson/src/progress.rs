@@ -1,7 +1,8 @@
 //! Progress of long work, a line a step, with the time that it took.
 
-use std::io::Write;
 use std::time::Instant;
+
+use crate::output::{say, tell};
 
 pub struct Progress {
     step: u32,
@@ -25,14 +26,12 @@ impl Progress {
         work: impl Future<Output = Result<Done, Failure>>,
     ) -> Result<Done, Failure> {
         self.step += 1;
-        let mut out = std::io::stdout();
-        let _ = write!(out, "[{}/{}] {what} ... ", self.step, self.steps);
-        let _ = out.flush();
+        tell(format_args!("[{}/{}] {what} ... ", self.step, self.steps));
         let start = Instant::now();
         let outcome = work.await;
         match &outcome {
-            Ok(_) => println!("ok ({:.1} s)", start.elapsed().as_secs_f32()),
-            Err(_) => println!("failed"),
+            Ok(_) => say!("ok ({:.1} s)", start.elapsed().as_secs_f32()),
+            Err(_) => say!("failed"),
         }
         outcome
     }

@@ -11,6 +11,7 @@ use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
 use crate::cluster::Cluster;
 use crate::error::{Result, in_time};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::store::{Access, Endpoints};
 
 /// Twice what the store keeps in reserve.
@@ -25,10 +26,7 @@ fn is_short(place: &Path) -> bool {
 /// Before a start, whose failure the logs could not explain: they lie on the same disk.
 pub fn warn(layout: &Layout) {
     if is_short(&layout.state()) {
-        println!(
-            "The disk of {} is nearly full. Make room: the cluster then goes on by itself.",
-            layout.state().display()
-        );
+        say!("The disk of {} is nearly full. Make room: the cluster then goes on by itself.", layout.state().display());
     }
 }
 

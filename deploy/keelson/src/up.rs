@@ -11,6 +11,7 @@ use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::flags::ComponentFlags;
 use crate::layout::Layout;
+use crate::output::say;
 use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::standing::Mark;
@@ -109,7 +110,7 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     }
     serve(layout, &cluster, &facts, &mut progress).await?;
     upgrade::remember(layout, &cluster)?;
-    println!("\nThe cluster is up: {} node(s), {} store member(s). Next:\n", cluster.nodes, cluster.members);
+    say!("\nThe cluster is up: {} node(s), {} store member(s). Next:\n", cluster.nodes, cluster.members);
     next_commands(layout, &cluster)
 }
 
@@ -139,7 +140,7 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     progress.step("Issuing identities", async { issue(layout, cluster, facts) }).await?;
     progress.step("Preparing the network", network::ensure(cluster)).await?;
     if let Some(advice) = machine::firewall_advice(&firewall::networks(cluster)) {
-        println!("\n{advice}");
+        say!("\n{advice}");
     }
     progress.step("Starting the processes", async { start(layout, cluster) }).await?;
     // One that joins has to be let in before its API server finds anything.
@@ -167,7 +168,7 @@ pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -
     let logs = layout.logs().display().to_string();
     progress.step("Reaching the API server", api::wait_until_served(&client, SERVED_LIMIT, &logs)).await?;
     progress.step("Waiting for the node", api::wait_until_ready(&client, layout, &names, READY_LIMIT, &logs)).await?;
-    println!("\nThis machine is the node {} of the cluster.\n", names[0]);
+    say!("\nThis machine is the node {} of the cluster.\n", names[0]);
     Ok(())
 }
 
@@ -175,10 +176,10 @@ pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -
 pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
     match person::give(layout, cluster)? {
         Some(given) if given.is_default => {}
-        Some(given) => println!("    export KUBECONFIG={}", given.file.display()),
-        None => println!("    export KUBECONFIG={}", layout.kubeconfig("admin").display()),
+        Some(given) => say!("    export KUBECONFIG={}", given.file.display()),
+        None => say!("    export KUBECONFIG={}", layout.kubeconfig("admin").display()),
     }
-    println!("    kubectl create deployment test-nginx --image=nginx:alpine --replicas=3\n");
+    say!("    kubectl create deployment test-nginx --image=nginx:alpine --replicas=3\n");
     Ok(())
 }
 

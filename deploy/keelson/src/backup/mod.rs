@@ -14,6 +14,7 @@ use jiff::SignedDuration;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::{files, machine};
 use schedule::Schedule;
 use shelf::Shelf;
@@ -87,7 +88,7 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
                 return Err(Error::new(format!("{target} exists already")).hint("name another file"));
             }
             shelf.put(name, &take(layout, passphrase.as_deref()).await?.file).await?;
-            println!("Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {target}");
+            say!("Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {target}");
             return Ok(());
         }
         (Some(target), Some(every)) => {

@@ -13,6 +13,7 @@ use super::{Access, archive};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::{files, machine, slot, store};
 
 #[derive(Args)]
@@ -78,7 +79,7 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
     files::remove(&draft.configuration().join("servers.json"))?;
     copy_tree(&draft.configuration(), &layout.configuration())?;
     cluster.save(layout)?;
-    println!("Restored {}. Other servers have to join anew.\n", options.target);
+    say!("Restored {}. Other servers have to join anew.\n", options.target);
     files::remove(&workplace(layout))
 }
 

@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::pki::Certificate;
 use crate::progress::Progress;
 use crate::{files, machine, output, person};
@@ -42,7 +43,7 @@ pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
         None => return list(layout).await,
         Some(Action::Renew) => {
             renewal::renew(layout, &cluster, true).await?;
-            println!("This machine has new keys and certificates, and its processes use them.");
+            say!("This machine has new keys and certificates, and its processes use them.");
         }
         Some(Action::Ca { step, force }) => change(layout, &cluster, step, force).await?,
     }
@@ -70,7 +71,7 @@ async fn change(layout: &Layout, cluster: &Cluster, step: Step, force: bool) -> 
     if !force {
         progress.step("Waiting for every machine", report::until_all_have(layout, &after.bundle())).await?;
     }
-    println!("\n{}", after.advice());
+    say!("\n{}", after.advice());
     Ok(())
 }
 

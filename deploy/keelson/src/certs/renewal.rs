@@ -11,6 +11,7 @@ use super::{authorities, door};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::pki::{self, Certificate, Pair, Pairs, SigningRequest};
 use crate::{files, kubeconfig, machine};
 
@@ -26,7 +27,7 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let Ok(ca) = Certificate::read(layout, "ca") else { return Ok(()) };
     let now = Timestamp::now();
     if ca.ends.duration_since(now) < CA_WARNING {
-        println!("The cluster's CA is good until {}. Change it: keelson certs ca add", ca.ends.strftime("%F"));
+        say!("The cluster's CA is good until {}. Change it: keelson certs ca add", ca.ends.strftime("%F"));
     }
     if cluster.is_server() {
         return Ok(());

@@ -12,6 +12,7 @@ use crate::cluster::{Cluster, Joined, Network};
 use crate::error::{Error, Result};
 use crate::flags::ComponentFlags;
 use crate::layout::Layout;
+use crate::output::say;
 use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::servers::{self, Server};
@@ -138,11 +139,11 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
 async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     progress.left(6);
     up::serve(layout, cluster, facts, progress).await?;
-    println!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));
+    say!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));
     if let Some(advice) = store::advice(store::voters(layout).await?) {
-        println!("{advice}");
+        say!("{advice}");
     }
-    println!("Next:\n");
+    say!("Next:\n");
     up::next_commands(layout, cluster)
 }
 

@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::progress::Progress;
 use crate::standing::REMOVED;
 use crate::store::{self, Access, Report};
@@ -70,12 +71,12 @@ pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()>
     }
     let voters = staying.iter().filter(|report| !report.member.is_learner).count();
     if let Some(advice) = store::advice(voters).filter(|_| !leaving.is_empty()) {
-        println!("Without {name}: {advice}");
+        say!("Without {name}: {advice}");
     }
     let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(agent_door);
     let runs = is_open(agent).await;
     if !runs {
-        println!("{name} does not answer, so its pods are deleted without waiting for their end.");
+        say!("{name} does not answer, so its pods are deleted without waiting for their end.");
     }
 
     let mut progress = Progress::new(if leaving.is_empty() { 2 } else { 3 });
@@ -88,7 +89,7 @@ pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()>
         progress.step("Removing its member of the store", remove_members(&access, name)).await?;
     }
     progress.step("Deleting the node", delete(&client, name, agent.filter(|_| runs))).await?;
-    println!("\n{name} has left the cluster. If the machine still exists, type there: sudo keelson down --purge");
+    say!("\n{name} has left the cluster. If the machine still exists, type there: sudo keelson down --purge");
     Ok(())
 }
 

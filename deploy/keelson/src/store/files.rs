@@ -13,6 +13,7 @@ use super::access::{Access, refused};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::supervisor;
 
 const BUMP: u64 = 1_000_000_000;
@@ -92,9 +93,9 @@ pub async fn save(access: &Access, file: &Path) -> Result<()> {
     }
     // Under its own name only when it is whole and was found right.
     let draft = file.with_extension("part");
-    print!("{}", download(access, &draft).await?);
+    crate::output::show(&download(access, &draft).await?)?;
     std::fs::rename(&draft, file).map_err(|error| Error::file("write", file, error))?;
-    println!("\nSaved {}. To use it: keelson store snapshot restore --help", file.display());
+    say!("\nSaved {}. To use it: keelson store snapshot restore --help", file.display());
     Ok(())
 }
 
@@ -217,6 +218,6 @@ pub fn recover(layout: &Layout, options: &Recover) -> Result<()> {
     crate::servers::remember(layout, &[])?;
     (cluster.members, cluster.founders, cluster.recovering) = (1, Some(1), None);
     cluster.save(layout)?;
-    println!("\nThe cluster's store has one member now. Next: keelson up");
+    say!("\nThe cluster's store has one member now. Next: keelson up");
     Ok(())
 }

@@ -6,6 +6,7 @@ use keelson_wire::etcdserverpb::{CompactionRequest, DefragmentRequest, MoveLeade
 
 use super::access::{Access, refused};
 use crate::error::{Error, Result};
+use crate::output::say;
 
 fn mebibytes(bytes: i64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
@@ -31,15 +32,22 @@ fn line(url: &str, status: &StatusResponse) -> String {
 }
 
 pub async fn status(access: &Access) -> Result<()> {
-    println!(
+    say!(
         "{:<28} {:<16} {:<9} {:>9} {:>11} {:>11} {:>10} {:>10}  ALARMS",
-        "ENDPOINT", "ID", "ROLE", "RAFT TERM", "RAFT INDEX", "REVISION", "SIZE", "IN USE"
+        "ENDPOINT",
+        "ID",
+        "ROLE",
+        "RAFT TERM",
+        "RAFT INDEX",
+        "REVISION",
+        "SIZE",
+        "IN USE"
     );
     let mut reports = access.reports().await;
     for report in &reports {
         match &report.status {
-            Ok(status) => println!("{}", line(report.url(), status)),
-            Err(error) => println!("{:<28} unreachable: {error}", report.url()),
+            Ok(status) => say!("{}", line(report.url(), status)),
+            Err(error) => say!("{:<28} unreachable: {error}", report.url()),
         }
     }
     reports.retain(|report| !report.member.is_learner);
@@ -60,7 +68,7 @@ pub async fn compact(access: &Access, revision: Option<i64>) -> Result<()> {
     let mut kv = KvClient::new(access.any().await?);
     let compacted = kv.compact(CompactionRequest { revision, physical: true }).await;
     compacted.map_err(|status| refused("compact", &status))?;
-    println!("Compacted: the history before revision {revision} is gone. `keelson store defrag` gives its space back.");
+    say!("Compacted: the history before revision {revision} is gone. `keelson store defrag` gives its space back.");
     Ok(())
 }
 
@@ -70,7 +78,7 @@ pub async fn defragment(access: &Access) -> Result<()> {
         let before = access.status(url).await?.db_size;
         let mut client = MaintenanceClient::new(access.connect(url).await?);
         client.defragment(DefragmentRequest {}).await.map_err(|status| refused("defragment", &status))?;
-        println!("{url}: {} before, {} now", mebibytes(before), mebibytes(access.status(url).await?.db_size));
+        say!("{url}: {} before, {} now", mebibytes(before), mebibytes(access.status(url).await?.db_size));
     }
     Ok(())
 }
@@ -80,6 +88,6 @@ pub async fn move_leader(access: &Access, wanted: &str) -> Result<()> {
     let mut client = MaintenanceClient::new(access.connect(&access.leader().await?).await?);
     let moved = client.move_leader(MoveLeaderRequest { target_id: member.id }).await;
     moved.map_err(|status| refused("move the leadership", &status))?;
-    println!("{} ({:x}) leads.", member.name, member.id);
+    say!("{} ({:x}) leads.", member.name, member.id);
     Ok(())
 }

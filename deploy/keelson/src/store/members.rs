@@ -8,6 +8,7 @@ use keelson_wire::etcdserverpb::{
 
 use super::access::{Access, refused};
 use crate::error::Result;
+use crate::output::say;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -51,21 +52,21 @@ fn line(member: &Member) -> String {
 pub async fn act(access: &Access, action: Action) -> Result<()> {
     match action {
         Action::List => {
-            println!("{:<16}  {:<20} {:<8} {:<32} CLIENT URLS", "ID", "NAME", "ROLE", "PEER URLS");
+            say!("{:<16}  {:<20} {:<8} {:<32} CLIENT URLS", "ID", "NAME", "ROLE", "PEER URLS");
             for report in access.reports_of(access.members().await?).await {
-                println!("{}{}", line(&report.member), if report.status.is_ok() { "" } else { "  (unreachable)" });
+                say!("{}{}", line(&report.member), if report.status.is_ok() { "" } else { "  (unreachable)" });
             }
         }
         Action::Add { name, peer_urls } => add(access, &name, peer_urls).await?,
         Action::Promote { member } => {
             let id = access.member(&member).await?.id;
             promote(access, id).await?;
-            println!("{member} ({id:x}) votes now.");
+            say!("{member} ({id:x}) votes now.");
         }
         Action::Remove { member } => {
             let id = access.member(&member).await?.id;
             remove(access, id).await?;
-            println!(
+            say!(
                 "{member} ({id:x}) is no member any more. Stop it; to have it back, empty its data directory and\n\
                  announce it anew: keelson store member add {member} --peer-urls=..."
             );
@@ -73,7 +74,7 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
         Action::Update { member, peer_urls } => {
             let id = access.member(&member).await?.id;
             update(access, id, peer_urls).await?;
-            println!("{member} ({id:x}) is updated.");
+            say!("{member} ({id:x}) is updated.");
         }
     }
     Ok(())
@@ -108,10 +109,10 @@ async fn add(access: &Access, name: &str, peer_urls: Vec<String>) -> Result<()> 
     let others = added.members.iter().filter(|member| member.id != id);
     let others = others.flat_map(|member| member.peer_ur_ls.iter().map(|url| format!("{}={url}", member.name)));
     let initial: Vec<String> = others.chain(own).collect();
-    println!("{name} ({id:x}) is announced as a learner. Start it with an empty data directory and\n");
-    println!("    --name={name} --initial-cluster-state=existing");
-    println!("    --initial-advertise-peer-urls={}", peer_urls.join(","));
-    println!("    --initial-cluster={}\n", initial.join(","));
-    println!("and let it vote when it has caught up: keelson store member promote {id:x}");
+    say!("{name} ({id:x}) is announced as a learner. Start it with an empty data directory and\n");
+    say!("    --name={name} --initial-cluster-state=existing");
+    say!("    --initial-advertise-peer-urls={}", peer_urls.join(","));
+    say!("    --initial-cluster={}\n", initial.join(","));
+    say!("and let it vote when it has caught up: keelson store member promote {id:x}");
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::{COMPONENTS, Layout, program};
+use crate::output::say;
 use crate::plan::{self, Facts};
 use crate::supervisor::{self, Record};
 use crate::{backup, files};
@@ -92,14 +93,14 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
         match backup::take(layout, None).await {
             Ok(taken) => files::copy(&taken.file, &draft.join(BACKUP), 0o600)?,
             // The new version may be what mends the store.
-            Err(error) => println!("Going on without a backup: {error}"),
+            Err(error) => say!("Going on without a backup: {error}"),
         }
     }
     files::write(&draft.join(FORMATS), formats(layout, cluster).as_bytes(), 0o644)?;
     files::write(&draft.join(UNDER_WAY), b"", 0o644)?;
     files::remove(&kept)?;
     files::rename(&draft, &kept)?;
-    println!("The programs are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
+    say!("The programs are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
     files::sync(&place(layout, ""))
 }
 

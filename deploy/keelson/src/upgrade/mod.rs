@@ -14,6 +14,7 @@ use std::process::Command;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::say;
 use crate::{files, machine, supervisor};
 
 pub use kept::{keep_old, remember, returned_to};
@@ -22,7 +23,7 @@ pub use rolling::{outdated, roll};
 /// After `--back`, an `up` is the old version's business, also at the next start of the machine. Returns if it is not.
 pub fn hand_over(layout: &Layout, arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
     let Some(keelson) = returned_to(layout).filter(|keelson| !is_this(keelson)) else { return Ok(()) };
-    println!("This machine runs the programs from before its last upgrade, until `keelson upgrade`.\n");
+    say!("This machine runs the programs from before its last upgrade, until `keelson upgrade`.\n");
     Err(Error::file("run", &keelson, Command::new(&keelson).args(arguments).exec()))
 }
 

@@ -43,7 +43,7 @@ fn keeps_ending(layout: &Layout, process: &ProcessSpec) -> bool {
 pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) -> Result<()> {
     let mut progress = Progress::new(u32::try_from(outdated.len()).unwrap_or(u32::MAX));
     for process in outdated {
-        print!("  ");
+        crate::output::tell(format_args!("  "));
         progress.step(&format!("Replacing {}", process.name), replace(layout, cluster, process)).await?;
     }
     Ok(())

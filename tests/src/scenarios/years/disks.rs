@@ -30,7 +30,9 @@ pub fn emptied_by_a_purge() -> Result<()> {
     machine.up()?;
     machine.keelson("down", &["--purge"])?;
     assert_eq!(machine.shell(&format!("for disk in {disks}; do mountpoint -q $disk; find $disk ! -type d; done"))?, "");
-    machine.up().map(drop)
+    // And it comes up again, though nobody reads what it says.
+    let ended = path(&machine, "ended");
+    machine.shell(&format!("({} && touch {ended}) | true; test -e {ended}", machine.starting("up")?)).map(drop)
 }
 
 /// The machine's `/var` is a link, as on one whose data was moved to a larger disk.
