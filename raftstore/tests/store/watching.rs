@@ -245,7 +245,16 @@ async fn who_takes_no_answers_is_given_up_with_a_reason_and_can_go_on_behind_the
     let mut again = Watching::open(member).await;
     again.ask(RequestUnion::CreateRequest(all(last + 1))).await;
     while last < 1 + PUTS {
-        for event in again.next().await.events {
+        let response = match again.responses.message().await {
+            // On a busy machine a client that reads is late too, and goes on in the same way.
+            Err(status) if status.code() == tonic::Code::ResourceExhausted => {
+                again = Watching::open(member).await;
+                again.ask(RequestUnion::CreateRequest(all(last + 1))).await;
+                continue;
+            }
+            outcome => outcome.expect("no error").expect("an answer"),
+        };
+        for event in response.events {
             let revision = event.kv.expect("a key").mod_revision;
             assert_eq!(revision, last + 1);
             last = revision;
