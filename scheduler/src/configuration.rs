@@ -143,7 +143,7 @@ fn read(document: &Value) -> Result<(Vec<String>, Configuration), String> {
         }
         configuration.profiles.push(made);
     }
-    configuration.extenders = file.extenders;
+    configuration.extenders = crate::extenders::checked(file.extenders)?;
     let ignored: Vec<String> = configuration.extenders.iter().flat_map(Extender::ignored_resources).collect();
     if configuration.profiles.is_empty() && !ignored.is_empty() {
         configuration.profiles.push(Profile::named(DEFAULT_NAME));
@@ -248,6 +248,8 @@ profiles:
             ("profiles: [{schedulerName: a}, {schedulerName: a}]", "Duplicate"),
             ("profiles: [{plugins: {filter: {enabled: [{name: Mine}]}}}]", "\"Mine\" does not exist"),
             ("profiles: 5", "invalid type"),
+            ("extenders: [{prioritizeVerb: p}]", "must have a positive weight"),
+            ("extenders: [{bindVerb: b}, {bindVerb: b}]", "only one extender can implement bind"),
         ] {
             let error = parsed(text).expect_err(text);
             assert!(error.contains(reason), "{error}");

@@ -2,11 +2,14 @@
 
 mod unfit;
 
+use std::borrow::Cow;
+use std::collections::HashMap;
+
 pub(crate) use unfit::{Reasons, Refusals};
 pub use unfit::{Unfit, histogram};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
-use crate::filters;
+use crate::filters::{self, Rejection};
 use crate::scores;
 
 /// Clusters smaller than this are always looked at whole.
@@ -89,6 +92,21 @@ pub(crate) fn survey<'a>(
     }
     let scores = scores::score(cluster, pod, &feasible);
     Ok(feasible.into_iter().zip(scores).collect())
+}
+
+/// What the filters have against nodes, and what extenders have against the others.
+pub(crate) fn refusals_with<'a>(
+    cluster: &'a ClusterState,
+    pod: &PodInfo,
+    by_extenders: Vec<(String, Rejection)>,
+) -> Refusals<'a> {
+    let prepared = filters::prepare(cluster, pod);
+    let mut by_extenders: HashMap<String, Rejection> = by_extenders.into_iter().collect();
+    let refused = |node: &'a NodeInfo| {
+        let refusal = filters::judge(cluster, &prepared, pod, node).err();
+        Some((node, refusal.or_else(|| by_extenders.remove(node.name()).map(Cow::Owned))?))
+    };
+    Refusals::ByNodes(cluster.nodes().filter_map(refused).collect())
 }
 
 /// Whether a node still does, after others were placed.

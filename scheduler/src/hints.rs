@@ -31,6 +31,10 @@ impl Changes {
 
     /// Whether the pod, which these plugins rejected, may fit now.
     pub fn may_help(&self, cluster: &ClusterState, pod: &PodInfo, failed: &BTreeSet<Plugin>) -> bool {
+        // Nobody knows what an extender goes by.
+        if failed.contains(&Plugin::Extender) {
+            return !self.is_empty();
+        }
         let mut by_others = failed.iter().copied().filter(|plugin| filters::looks_elsewhere(*plugin)).peekable();
         // Where only other pods are in the way, room on a node does not help. Without any node, nothing was rejected.
         let by_nodes = failed.is_empty() || failed.iter().any(|plugin| !filters::looks_elsewhere(*plugin));

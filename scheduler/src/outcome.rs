@@ -21,7 +21,7 @@ use crate::cluster::{self, PodInfo};
 use crate::extenders::{self, Advice, Choice, Extender};
 use crate::filters::volumes::Plan;
 use crate::metrics::Counts;
-use crate::preempt::Candidate;
+use crate::preempt::{Candidate, Offer};
 use crate::reservations::Written;
 use words::{limited, status_patch};
 
@@ -75,25 +75,34 @@ impl Outcomes {
         }
     }
 
-    /// Asks extenders in the background; `done` learns their advice.
-    pub(crate) fn consult<Done>(&self, extenders: Arc<[Extender]>, pod: Arc<PodInfo>, nodes: Vec<Choice>, done: Done)
-    where
-        Done: FnOnce(Result<Advice, String>) + Send + 'static,
-    {
-        let outcomes = self.clone();
-        tokio::spawn(async move {
-            let _slot = outcomes.slots.acquire().await;
-            // They may want to see what this scheduler does not keep.
-            let whole = outcomes.client.dynamic(&cluster::Pod::resource(), &pod.key.namespace).get(&pod.key.name).await;
-            done(match whole {
-                Ok(whole) => extenders::advise(&extenders, &pod, &whole, nodes).await,
-                Err(error) => Err(error.to_string()),
-            });
-        });
+    /// Asks extenders which of the nodes do.
+    pub(crate) async fn advice(
+        &self,
+        extenders: &[Extender],
+        pod: &PodInfo,
+        nodes: Vec<Choice>,
+    ) -> Result<Advice, String> {
+        extenders::advise(extenders, pod, &self.whole(pod).await?, nodes).await
     }
 
-    pub(crate) fn extenders_failed(&self, pod: &PodInfo, why: &str) {
-        self.tell(pod, pod, EventType::Warning, "FailedScheduling", why.to_owned());
+    /// Asks extenders which victims will do.
+    pub(crate) async fn vetted(
+        &self,
+        extenders: &[Extender],
+        pod: &PodInfo,
+        offers: Vec<Offer>,
+    ) -> Result<Vec<Offer>, String> {
+        extenders::vet(extenders, &self.client, pod, &self.whole(pod).await?, offers).await
+    }
+
+    /// Extenders may want to see what this scheduler does not keep.
+    async fn whole(&self, pod: &PodInfo) -> Result<Value, String> {
+        let pods = self.client.dynamic(&cluster::Pod::resource(), &pod.key.namespace);
+        pods.get(&pod.key.name).await.map_err(|error| error.to_string())
+    }
+
+    pub(crate) fn extenders_failed(&self, pod: Arc<PodInfo>, why: String) {
+        self.say_why(pod, "SchedulerError", why, None);
     }
 
     /// Binds the pod in the background; `done` learns how it ended.
@@ -191,11 +200,15 @@ impl Outcomes {
 
     /// Says on the pod why it has no node, and on which node room is made for it.
     pub(crate) fn unschedulable(&self, pod: Arc<PodInfo>, message: String, nominated: Option<String>) {
+        self.say_why(pod, "Unschedulable", message, nominated);
+    }
+
+    fn say_why(&self, pod: Arc<PodInfo>, reason: &'static str, message: String, nominated: Option<String>) {
         let outcomes = self.clone();
         tokio::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
             outcomes.tell(&pod, &pod, EventType::Warning, "FailedScheduling", message.clone());
-            let Some(patch) = status_patch(&pod, &message, nominated.as_deref()) else { return };
+            let Some(patch) = status_patch(&pod, reason, &message, nominated.as_deref()) else { return };
             let api = outcomes.client.namespaced::<Pod>(&pod.key.namespace);
             match api.patch_status(&pod.key.name, &Patch::Strategic(patch)).await {
                 Ok(_) => {}

@@ -21,11 +21,21 @@ const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 const LOOK_AT_LEAST: usize = 100;
 
 /// A node on which room can be made.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Candidate {
     pub node: String,
     /// The most important first.
     pub victims: Vec<Arc<PodInfo>>,
+}
+
+/// A candidate of which extenders may change the victims.
+#[derive(Clone, Debug)]
+pub(crate) struct Offer {
+    pub candidate: Candidate,
+    /// Of disruption budgets.
+    pub violations: usize,
+    /// All pods of the node.
+    pub residents: Vec<Arc<PodInfo>>,
 }
 
 /// Upstream's preferences, the lowest first: the fewest budgets broken, the least important worst victim, the least important victims together,
@@ -38,6 +48,45 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
 }
 
 pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Candidate, String> {
+    let mut best: Option<(Rank, Candidate)> = None;
+    look(cluster, pod, refusals, &mut |rank, node, victims| {
+        if best.as_ref().is_none_or(|(best, _)| rank < *best) {
+            best = Some((rank, candidate(node, victims)));
+        }
+    })?;
+    best.map(|(_, candidate)| candidate).ok_or_else(String::new)
+}
+
+/// All that [`make_room`] would choose among.
+pub(crate) fn offers(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Vec<Offer>, String> {
+    let mut offers = Vec::new();
+    look(cluster, pod, refusals, &mut |(violations, ..), node, victims| {
+        let residents = node.pods.values().cloned().collect();
+        offers.push(Offer { candidate: candidate(node, victims), violations, residents });
+    })?;
+    Ok(offers)
+}
+
+pub(crate) fn best_of(offers: Vec<Offer>) -> Option<Candidate> {
+    let ranked = |offer: &Offer| {
+        let mut victims: Vec<_> = offer.candidate.victims.iter().collect();
+        by_importance(&mut victims);
+        rank(offer.violations, &victims)
+    };
+    offers.into_iter().min_by_key(ranked).map(|offer| offer.candidate)
+}
+
+fn candidate(node: &NodeInfo, victims: &[&Arc<PodInfo>]) -> Candidate {
+    Candidate { node: node.name().to_owned(), victims: victims.iter().copied().cloned().collect() }
+}
+
+/// Shows `each` the nodes on which room can be made, with their victims. It is an error if there is none.
+fn look(
+    cluster: &ClusterState,
+    pod: &PodInfo,
+    refusals: &Refusals<'_>,
+    each: &mut impl FnMut(Rank, &NodeInfo, &[&Arc<PodInfo>]),
+) -> Result<(), String> {
     if !pod.profile().preempts {
         return Err("not enabled for this pod's profile.".to_owned());
     }
@@ -51,7 +100,7 @@ pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusa
     let enough = (nodes / 10).max(LOOK_AT_LEAST);
     let (rivals, prepared) = (filters::rivals(cluster, pod), filters::prepare(cluster, pod));
     let mut search = Search { cluster, pod, rivals, prepared, victims: Vec::new() };
-    let (mut best, mut found): (Option<(Rank, Candidate)>, usize) = (None, 0);
+    let (mut found, mut keeps_budgets) = (0, false);
     let mut reasons = Reasons::default();
     for node in refusals.resolvable() {
         match search.on(node) {
@@ -59,20 +108,19 @@ pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusa
             Err(refusal) => refusal.reasons.iter().for_each(|reason| reasons.add(reason, 1)),
             Ok(Some(rank)) => {
                 found += 1;
-                if best.as_ref().is_none_or(|(best, _)| rank < *best) {
-                    let victims = search.victims.iter().copied().cloned().collect();
-                    best = Some((rank, Candidate { node: node.name().to_owned(), victims }));
-                }
+                keeps_budgets |= rank.0 == 0;
+                each(rank, node, &search.victims);
             }
         }
-        if found >= enough && matches!(best, Some(((0, ..), _))) {
+        if found >= enough && keeps_budgets {
             break;
         }
     }
-    best.map(|(_, candidate)| candidate).ok_or_else(|| {
-        reasons.add(NOT_HELPFUL, nodes.saturating_sub(refusals.resolvable().count()));
-        reasons.histogram(nodes)
-    })
+    if found > 0 {
+        return Ok(());
+    }
+    reasons.add(NOT_HELPFUL, nodes.saturating_sub(refusals.resolvable().count()));
+    Err(reasons.histogram(nodes))
 }
 
 /// The pod was promised a node, and pods of lower priority are leaving it.
@@ -103,7 +151,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Finds the fewest pods that must leave the node. None: it has no pod of lower priority. An error: what it lacks even without
+    /// Finds the fewest pods that must leave the node. None: no pod of lower priority is in the way. An error: what it lacks even without
     /// any of them.
     fn on(&mut self, node: &'a NodeInfo) -> Result<Option<Rank>, Refusal> {
         let (cluster, pod) = (self.cluster, self.pod);
@@ -142,7 +190,7 @@ impl<'a> Search<'a> {
         }
         self.victims.iter().for_each(|victim| self.prepared.shift(cluster, victim, node, 1));
         by_importance(&mut self.victims);
-        Ok(Some(rank(violations, &self.victims)))
+        Ok((!self.victims.is_empty()).then(|| rank(violations, &self.victims)))
     }
 
     fn judge(&self, trial: &Trial<'_>, node: &NodeInfo) -> Verdict {

@@ -243,7 +243,8 @@ impl Queue {
         if until <= now {
             return self.activate(key);
         }
-        waiting.place = Place::Backoff { until, after_error: false };
+        // Every change wakes a pod that an extender refused, and the extender is not to be asked at that rate.
+        waiting.place = Place::Backoff { until, after_error: waiting.failed.contains(&Plugin::Extender) };
         self.backoff.insert((until, key.clone()));
     }
 

@@ -3,6 +3,7 @@
 //! Mail names what has changed; what it has become is read from the caches. So mail can be lost with a role that
 //! failed: the next one starts from the caches.
 
+mod consulting;
 mod placing;
 mod storage;
 
@@ -20,13 +21,14 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::cluster::{Budget, ClusterState, NodeChange, Pod, PodInfo};
-use crate::extenders::{Advice, Extender};
+use crate::extenders::Extender;
 use crate::hints::Changes;
 use crate::metrics::Counts;
 use crate::outcome::Outcomes;
 use crate::profile::Profiles;
 use crate::queue::Queue;
 use crate::reservations::{Reservations, Written};
+use consulting::{Answer, Line};
 
 /// Decisions in one go, before other mail gets its turn.
 const BATCH: usize = 64;
@@ -55,10 +57,10 @@ pub(crate) enum Mail {
         outcome: Result<Written, Error>,
     },
     /// Extenders have answered, or one has failed.
-    Advised {
+    Answered {
         pod: Arc<PodInfo>,
         attempts: u32,
-        advice: Result<Advice, String>,
+        answer: Result<Answer, String>,
     },
     /// There may be pods to decide for.
     Continue,
@@ -109,6 +111,7 @@ pub(crate) struct Scheduler {
     extenders: Arc<[Extender]>,
     cluster: ClusterState,
     queue: Queue,
+    line: Line,
     reservations: Reservations,
     start: usize,
 }
@@ -131,6 +134,7 @@ impl Scheduler {
             extenders,
             cluster: ClusterState::default(),
             queue: Queue::default(),
+            line: Line::default(),
             reservations: Reservations::default(),
             start: 0,
         }
@@ -140,6 +144,7 @@ impl Scheduler {
     fn load(&mut self) {
         self.cluster = ClusterState::default();
         self.queue = Queue::default();
+        self.line = Line::default();
         self.reservations = Reservations::default();
         let mut changes = Changes::default();
         for (key, _) in self.caches.classes.store().iter() {
@@ -180,7 +185,11 @@ impl Scheduler {
     fn take_node(&mut self, key: &ObjectKey, changes: &mut Changes) {
         match self.caches.nodes.get_key(key) {
             Some(node) => {
-                if self.cluster.set_node(node) == NodeChange::Relevant {
+                // Extenders keep what they know of a node in its annotations.
+                let known = self.cluster.node(&key.name).and_then(|known| known.node.as_ref());
+                let is_annotated = !self.extenders.is_empty()
+                    && known.is_some_and(|known| known.metadata.annotations != node.metadata.annotations);
+                if self.cluster.set_node(node) == NodeChange::Relevant || is_annotated {
                     changes.nodes.insert(key.name.to_string());
                     changes.elsewhere = true;
                 }
@@ -247,6 +256,7 @@ impl Scheduler {
     fn release(&mut self, mut changes: Changes) {
         changes.pods.extend(self.cluster.take_pod_changes());
         if !changes.is_empty() {
+            self.line.is_outdated = true;
             let cluster = &self.cluster;
             self.queue.release(Instant::now(), |pod, failed| changes.may_help(cluster, pod, failed));
         }
@@ -257,10 +267,16 @@ impl Scheduler {
         let mut changes = Changes::default();
         for _ in 0..BATCH {
             let Some((pod, attempts)) = self.queue.pop(Instant::now()) else { break };
-            self.try_pod(pod, attempts, &mut changes);
+            match self.extenders.iter().any(|extender| extender.is_concerned(&pod)) {
+                true => self.line.join(pod, attempts),
+                false => self.try_pod(pod, attempts, &mut changes),
+            }
         }
         // Pods that were just placed may be what others wait for.
         self.release(changes);
+        if self.consult_next() {
+            self.turns.now.notify_one();
+        }
         let depth = self.queue.depth();
         self.counts.depth(depth);
         if depth.active > 0 {
@@ -305,7 +321,7 @@ impl Role for Scheduler {
             Mail::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
             Mail::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
             Mail::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),
-            Mail::Advised { pod, attempts, advice } => self.advised(pod, attempts, advice, &mut changes),
+            Mail::Answered { pod, attempts, answer } => self.answered(&pod, attempts, answer, &mut changes),
             Mail::Continue => {}
             Mail::Reload => self.load(),
             Mail::Flush => {

@@ -22,13 +22,13 @@ pub(super) fn limited(mut message: String) -> String {
 }
 
 /// What changes in the pod's status; `None` if it already says all that.
-pub(super) fn status_patch(pod: &PodInfo, message: &str, nominated: Option<&str>) -> Option<Value> {
+pub(super) fn status_patch(pod: &PodInfo, reason: &str, message: &str, nominated: Option<&str>) -> Option<Value> {
     let status = &pod.pod.status;
     let conditions = status.conditions.as_deref().unwrap_or_default();
     let present: Option<&PodCondition> = conditions.iter().find(|condition| condition.type_ == "PodScheduled");
     let says_so = present.is_some_and(|present| {
         present.status == "False"
-            && present.reason.as_deref() == Some("Unschedulable")
+            && present.reason.as_deref() == Some(reason)
             && present.message.as_deref() == Some(message)
     });
     let promised = status.nominated_node_name.as_deref();
@@ -41,7 +41,7 @@ pub(super) fn status_patch(pod: &PodInfo, message: &str, nominated: Option<&str>
     let mut condition = json!({
         "type": "PodScheduled",
         "status": "False",
-        "reason": "Unschedulable",
+        "reason": reason,
         "message": message,
         "lastProbeTime": null,
         "lastTransitionTime": since.map_or_else(time::now_seconds, |since| time::seconds(since.0)),
@@ -66,13 +66,13 @@ mod tests {
     #[test]
     fn a_condition_is_written_once() {
         let fresh = pod("a", json!({}));
-        let patch = status_patch(&fresh, "why", None).unwrap();
+        let patch = status_patch(&fresh, "Unschedulable", "why", None).unwrap();
         assert_eq!(patch["status"]["conditions"][0]["reason"], "Unschedulable");
         let mut told = (*fresh.pod).clone();
         told.status = serde_json::from_value(patch["status"].clone()).unwrap();
         let told = PodInfo::new(Arc::new(told));
-        assert_eq!(status_patch(&told, "why", None), None);
-        let nominated = status_patch(&told, "why", Some("n")).unwrap();
+        assert_eq!(status_patch(&told, "Unschedulable", "why", None), None);
+        let nominated = status_patch(&told, "Unschedulable", "why", Some("n")).unwrap();
         assert_eq!(nominated["status"]["nominatedNodeName"], "n");
     }
 

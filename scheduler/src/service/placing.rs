@@ -1,4 +1,4 @@
-//! From a decision to a node: the best of the choices, what extenders say of them, and room made where there are none.
+//! From a decision to a node: the best of the choices, and room made where there are none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,26 +9,25 @@ use tracing::Span;
 
 use super::{Mail, Scheduler};
 use crate::cluster::{ClusterState, PodInfo};
-use crate::decide::{Choices, Refusals, best, enough_by, still_does, survey};
-use crate::extenders::Advice;
-use crate::filters::{Plugin, Rejection, volumes};
+use crate::decide::{Refusals, best, enough_by, survey};
+use crate::filters::{Plugin, volumes};
 use crate::hints::Changes;
 use crate::outcome;
 use crate::preempt::{Candidate, make_room};
 
-fn dice(equals: usize) -> usize {
+pub(super) fn dice(equals: usize) -> usize {
     rand::rng().random_range(0..equals)
 }
 
 /// What is known of a pod that fits nowhere.
-struct Failure {
-    plugins: BTreeSet<Plugin>,
-    message: String,
-    room: Result<Candidate, String>,
+pub(crate) struct Failure {
+    pub plugins: BTreeSet<Plugin>,
+    pub message: String,
+    pub room: Result<Candidate, String>,
 }
 
 impl Failure {
-    fn of(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Failure {
+    pub(super) fn of(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Failure {
         let (plugins, message) = refusals.summary(cluster.node_count());
         Failure { plugins, message, room: make_room(cluster, pod, refusals) }
     }
@@ -38,18 +37,10 @@ impl Scheduler {
     pub(super) fn try_pod(&mut self, pod: Arc<PodInfo>, attempts: u32, changes: &mut Changes) {
         let span = outcome::span(&pod);
         let started = Instant::now();
-        let decision = span.in_scope(|| survey(&self.cluster, &pod, self.start));
-        // The next pod chooses among the next nodes.
-        self.start = self.start.wrapping_add(enough_by(self.cluster.node_count(), pod.profile().enough) + 1);
+        let start = self.next_start(&pod);
+        let decision = span.in_scope(|| survey(&self.cluster, &pod, start));
         let mut spent = started.elapsed();
         match decision {
-            Ok(choices) if self.extenders.iter().any(|extender| extender.is_concerned(&pod)) => {
-                self.consult(
-                    pod,
-                    attempts,
-                    choices.into_iter().map(|(node, score)| (node.name().to_owned(), score)).collect(),
-                );
-            }
             Ok(choices) => {
                 let Some(node) = best(&choices, dice) else { return };
                 self.place(pod, attempts, node.name().to_owned(), span, changes);
@@ -64,7 +55,13 @@ impl Scheduler {
         self.counts.deciding.observe(spent.as_secs_f64());
     }
 
-    fn place(&mut self, pod: Arc<PodInfo>, attempts: u32, node: String, span: Span, changes: &mut Changes) {
+    /// Each pod chooses among the nodes after those of the pod before it.
+    pub(super) fn next_start(&mut self, pod: &PodInfo) -> usize {
+        let next = self.start.wrapping_add(enough_by(self.cluster.node_count(), pod.profile().enough) + 1);
+        std::mem::replace(&mut self.start, next)
+    }
+
+    pub(super) fn place(&mut self, pod: Arc<PodInfo>, attempts: u32, node: String, span: Span, changes: &mut Changes) {
         self.counts.attempt("scheduled");
         span.record("node", node.as_str());
         self.queue.remove(&pod.key);
@@ -73,50 +70,6 @@ impl Scheduler {
         match plan.is_empty() {
             true => self.bind(pod, node, attempts, span),
             false => self.reserve(pod, node, attempts, span, plan),
-        }
-    }
-
-    /// The pod stays in the queue as one that is being tried, until its extenders have answered.
-    fn consult(&self, pod: Arc<PodInfo>, attempts: u32, choices: Choices) {
-        let nodes = choices.into_iter().filter_map(|(name, score)| Some((self.caches.nodes.get("", &name)?, score)));
-        let (news, asking) = (self.turns.news.clone(), pod.clone());
-        self.outcomes.consult(self.extenders.clone(), pod, nodes.collect(), move |advice| {
-            let _ = news.send(Mail::Advised { pod: asking, attempts, advice });
-        });
-    }
-
-    pub(super) fn advised(
-        &mut self,
-        pod: Arc<PodInfo>,
-        attempts: u32,
-        advice: Result<Advice, String>,
-        changes: &mut Changes,
-    ) {
-        let present = self.queue.get(&pod.key).filter(|present| present.uid() == pod.uid()).cloned();
-        let Some(pod) = present else { return };
-        let Advice { mut choices, rejections } = match advice {
-            Ok(advice) => advice,
-            Err(why) => {
-                self.counts.attempt("error");
-                self.outcomes.extenders_failed(&pod, &why);
-                return self.queue.failed(pod, attempts, Instant::now());
-            }
-        };
-        if choices.is_empty() {
-            let rejected = |(node, why)| (node, Rejection::new(Plugin::Extender, why, false));
-            let refusals = Refusals::of(&self.cluster, rejections.into_iter().map(rejected));
-            let failure = Failure::of(&self.cluster, &pod, &refusals);
-            self.counts.attempt("unschedulable");
-            return self.leave(pod, failure);
-        }
-        // Others were placed meanwhile.
-        choices.retain(|(node, _)| still_does(&self.cluster, &pod, node));
-        match best(&choices, dice) {
-            None => self.queue.failed(pod, attempts, Instant::now()),
-            Some(node) => {
-                let span = outcome::span(&pod);
-                self.place(pod, attempts, node.clone(), span, changes);
-            }
         }
     }
 
@@ -134,7 +87,7 @@ impl Scheduler {
     }
 
     /// The pod fits nowhere: it waits, and perhaps room is made for it.
-    fn leave(&mut self, pod: Arc<PodInfo>, Failure { plugins, message, room }: Failure) {
+    pub(super) fn leave(&mut self, pod: Arc<PodInfo>, Failure { plugins, message, room }: Failure) {
         self.queue.unschedulable(&pod.key, plugins, Instant::now());
         if self.cluster.node_count() == 0 {
             return self.outcomes.unschedulable(pod, message, None);

@@ -3,24 +3,22 @@
 //!
 //! They are asked about the nodes that do and their answers come as mail, so that no decision waits for them.
 
+mod preemption;
+mod wire;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::{Request, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Node;
-use keelson_process::identity::Trust;
-use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
 use crate::cluster::PodInfo;
+use crate::filters::{Plugin, Rejection};
+pub(crate) use preemption::vet;
+use wire::{Tls, member};
 
 const PATIENCE: Duration = Duration::from_secs(5);
-const LARGEST: usize = 64 << 20;
 /// Extenders give up to 10, plugins up to 100.
 const SCALE: i64 = 10;
 
@@ -31,20 +29,16 @@ pub struct Extender {
     url_prefix: String,
     filter_verb: String,
     prioritize_verb: String,
+    preempt_verb: String,
     bind_verb: String,
     weight: i64,
+    #[serde(rename = "enableHTTPS")]
+    enable_https: bool,
     tls_config: Tls,
     http_timeout: String,
     node_cache_capable: bool,
     managed_resources: Vec<Managed>,
     ignorable: bool,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Tls {
-    insecure: bool,
-    ca_file: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -61,7 +55,7 @@ pub type Choice = (Arc<Node>, i64);
 #[derive(Debug, Default)]
 pub struct Advice {
     pub choices: Vec<(String, i64)>,
-    pub rejections: Vec<(String, String)>,
+    pub rejections: Vec<(String, Rejection)>,
 }
 
 impl Extender {
@@ -78,6 +72,10 @@ impl Extender {
         !self.bind_verb.is_empty()
     }
 
+    pub fn preempts(&self) -> bool {
+        !self.preempt_verb.is_empty()
+    }
+
     /// Binds the pod in the scheduler's place.
     pub async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), String> {
         let arguments = json!({
@@ -91,44 +89,66 @@ impl Extender {
     }
 
     /// `pod` is the whole object, as the API has it.
-    async fn advise(&self, pod: &Value, choices: Vec<Choice>, advice: &mut Advice) -> Result<Vec<Choice>, String> {
-        let arguments = |choices: &[Choice]| {
+    fn arguments(&self, pod: &Value, choices: &[Choice]) -> Value {
+        if self.node_cache_capable {
             let names: Vec<&str> = choices.iter().map(|(node, _)| name(node)).collect();
-            match self.node_cache_capable {
-                true => json!({"Pod": pod, "Nodes": null, "NodeNames": names}),
-                false => {
-                    let items: Vec<&Node> = choices.iter().map(|(node, _)| node.as_ref()).collect();
-                    json!({"Pod": pod, "Nodes": {"metadata": {}, "items": items}, "NodeNames": null})
-                }
-            }
-        };
-        let mut choices = choices;
-        if !self.filter_verb.is_empty() {
-            let answer = self.ask(&self.filter_verb, &arguments(&choices)).await?;
-            choices = filtered(&answer, choices, advice)?;
+            return json!({"Pod": pod, "Nodes": null, "NodeNames": names});
         }
-        if !self.prioritize_verb.is_empty() && !choices.is_empty() {
-            let answer = self.ask(&self.prioritize_verb, &arguments(&choices)).await?;
-            for one in answer.as_array().into_iter().flatten() {
-                let (host, score) = (member(one, "Host").as_str(), member(one, "Score").as_i64().unwrap_or_default());
-                if let Some((_, sum)) = choices.iter_mut().find(|(node, _)| Some(name(node)) == host) {
-                    *sum = sum.saturating_add(score.saturating_mul(self.weight).saturating_mul(SCALE));
-                }
+        let items: Vec<&Node> = choices.iter().map(|(node, _)| node.as_ref()).collect();
+        json!({"Pod": pod, "Nodes": {"metadata": {}, "items": items}, "NodeNames": null})
+    }
+
+    async fn prioritize(&self, pod: &Value, choices: &mut [Choice]) -> Result<(), String> {
+        let answer = self.ask(&self.prioritize_verb, &self.arguments(pod, choices)).await?;
+        for one in answer.as_array().into_iter().flatten() {
+            let (host, score) = (member(one, "Host").as_str(), member(one, "Score").as_i64().unwrap_or_default());
+            if let Some((_, sum)) = choices.iter_mut().find(|(node, _)| Some(name(node)) == host) {
+                *sum = sum.saturating_add(score.saturating_mul(self.weight).saturating_mul(SCALE));
             }
         }
-        Ok(choices)
+        Ok(())
+    }
+
+    /// The error, unless the configuration says to go on without this extender.
+    fn excuse(&self, pod: &PodInfo, error: String) -> Result<(), String> {
+        if !self.ignorable {
+            return Err(error);
+        }
+        tracing::warn!(pod = %pod.key, error, "an extender that may be passed over failed");
+        Ok(())
     }
 
     async fn ask(&self, verb: &str, arguments: &Value) -> Result<Value, String> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
         let patience = crate::options::duration(&self.http_timeout).unwrap_or(PATIENCE);
-        let asking = post(&url, &self.tls_config, arguments);
+        let asking = wire::post(&url, &self.tls_config, self.enable_https, arguments);
         let answer = tokio::time::timeout(patience, asking).await.unwrap_or_else(|_| Err("it does not answer".into()));
-        answer.map_err(|error| format!("Post {url:?}: {error}"))
+        match answer.map_err(|error| format!("Post {url:?}: {error}"))? {
+            (200, body) => serde_json::from_slice(&body).map_err(|error| format!("Post {url:?}: {error}")),
+            (code, _) => Err(format!("failed {verb} with extender at URL {url}, code {code}")),
+        }
     }
 }
 
-/// Asks all that are concerned, one after the other, as each sees what those before it left.
+/// Those of a configuration in the order in which they are asked: those that may be passed over come last.
+pub(crate) fn checked(mut extenders: Vec<Extender>) -> Result<Vec<Extender>, String> {
+    let is_weightless = |extender: &Extender| !extender.prioritize_verb.is_empty() && extender.weight <= 0;
+    if let Some(place) = extenders.iter().position(is_weightless) {
+        let weight = extenders[place].weight;
+        return Err(format!(
+            "extenders[{place}].weight: Invalid value: {weight}: must have a positive weight applied to it"
+        ));
+    }
+    if let binders @ 2.. = extenders.iter().filter(|extender| extender.binds()).count() {
+        return Err(format!(
+            "extenders: Invalid value: \"found {binders} extenders implementing bind\": only one extender can implement bind"
+        ));
+    }
+    extenders.sort_by_key(|extender| extender.ignorable);
+    Ok(extenders)
+}
+
+/// Asks all that are concerned, one after the other, as each sees what those before it left. Then they score what is left.
 pub async fn advise(
     extenders: &[Extender],
     pod: &PodInfo,
@@ -136,13 +156,21 @@ pub async fn advise(
     mut choices: Vec<Choice>,
 ) -> Result<Advice, String> {
     let mut advice = Advice::default();
-    for extender in extenders.iter().filter(|extender| extender.is_concerned(pod)) {
-        match extender.advise(object, choices.clone(), &mut advice).await {
-            Ok(left) => choices = left,
-            Err(error) if extender.ignorable => {
-                tracing::warn!(pod = %pod.key, error, "an extender that may be passed over failed");
-            }
-            Err(error) => return Err(error),
+    let concerned = || extenders.iter().filter(|extender| extender.is_concerned(pod));
+    for extender in concerned().filter(|extender| !extender.filter_verb.is_empty()) {
+        if choices.is_empty() {
+            break;
+        }
+        let answer = extender.ask(&extender.filter_verb, &extender.arguments(object, &choices)).await;
+        if let Err(error) = answer.and_then(|answer| filter(&answer, &mut choices, &mut advice)) {
+            extender.excuse(pod, error)?;
+        }
+    }
+    for extender in concerned().filter(|extender| !extender.prioritize_verb.is_empty()) {
+        if choices.len() > 1
+            && let Err(error) = extender.prioritize(object, &mut choices).await
+        {
+            tracing::warn!(pod = %pod.key, error, "an extender gives no scores");
         }
     }
     advice.choices = choices.into_iter().map(|(node, score)| (name(&node).to_owned(), score)).collect();
@@ -162,13 +190,7 @@ fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// Go reads members whatever their case, and extenders are written in many languages.
-fn member<'a>(value: &'a Value, name: &str) -> &'a Value {
-    let members = value.as_object().into_iter().flatten();
-    members.into_iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map_or(&Value::Null, |(_, value)| value)
-}
-
-fn filtered(answer: &Value, choices: Vec<Choice>, advice: &mut Advice) -> Result<Vec<Choice>, String> {
+fn filter(answer: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Result<(), String> {
     if let Some(why) = member(answer, "Error").as_str().filter(|why| !why.is_empty()) {
         return Err(why.to_owned());
     }
@@ -181,48 +203,14 @@ fn filtered(answer: &Value, choices: Vec<Choice>, advice: &mut Advice) -> Result
         }
         (None, None) => false,
     };
-    let (left, gone): (Vec<Choice>, Vec<Choice>) = choices.into_iter().partition(|(node, _)| is_left(node));
-    let failed = ["FailedNodes", "FailedAndUnresolvableNodes"].map(|list| member(answer, list));
-    advice.rejections.extend(gone.into_iter().map(|(node, _)| {
-        let why = failed.iter().find_map(|list| list.get(name(&node))?.as_str());
-        (name(&node).to_owned(), why.unwrap_or("node(s) were turned down by an extender").to_owned())
-    }));
-    Ok(left)
-}
-
-async fn post(url: &str, tls: &Tls, body: &Value) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
-    let uri: Uri = url.parse()?;
-    let host = uri.host().ok_or("the URL has no host")?.trim_matches(['[', ']']).to_owned();
-    let is_secure = uri.scheme_str() == Some("https");
-    let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-    let request = Request::post(uri.path())
-        .header(header::HOST, uri.authority().map_or(host.as_str(), http::uri::Authority::as_str))
-        .header(header::CONTENT_TYPE, "application/json")
-        .body(Full::new(Bytes::from(body.to_string())))?;
-    let stream = TcpStream::connect((host.as_str(), port)).await?;
-    if !is_secure {
-        return exchange(TokioIo::new(stream), request).await;
+    let failed = [("FailedAndUnresolvableNodes", false), ("FailedNodes", true)];
+    for (node, _) in choices.extract_if(.., |(node, _)| !is_left(node)) {
+        let said = |(list, resolvable)| Some((member(answer, list).get(name(&node))?.as_str()?, resolvable));
+        let (why, resolvable) =
+            failed.into_iter().find_map(said).unwrap_or(("node(s) were turned down by an extender", false));
+        advice.rejections.push((name(&node).to_owned(), Rejection::new(Plugin::Extender, why, resolvable)));
     }
-    let ca = if tls.ca_file.is_empty() { Vec::new() } else { std::fs::read(&tls.ca_file)? };
-    let config = Trust { ca, anybody: tls.insecure }.client_config(None)?;
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    exchange(TokioIo::new(connector.connect(ServerName::try_from(host)?, stream).await?), request).await
-}
-
-async fn exchange(
-    stream: impl hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-    let connection = tokio::spawn(connection);
-    let response = sender.send_request(request).await?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), LARGEST).collect().await?.to_bytes();
-    connection.abort();
-    if !status.is_success() {
-        return Err(format!("failed with code {}", status.as_u16()).into());
-    }
-    Ok(serde_json::from_slice(&body)?)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -273,7 +261,7 @@ mod tests {
         let pod = pod("p", json!({}));
         let advice = advise(&[extender], &pod, &json!({}), nodes).await.expect("advice");
         assert_eq!(advice.choices, [("a".to_owned(), 70), ("b".to_owned(), 190)]);
-        assert_eq!(advice.rejections, [("c".to_owned(), "too far".to_owned())]);
+        assert_eq!(advice.rejections, [("c".to_owned(), Rejection::new(Plugin::Extender, "too far", true))]);
         assert_eq!(serving.await.expect("served"), ["POST /x/filter HTTP/1.1", "POST /x/prioritize HTTP/1.1"]);
     }
 

@@ -1,0 +1,78 @@
+//! An extender's say in a preemption: it is shown the victims on each node, and may drop nodes or name other victims.
+
+use keelson_client::Client;
+use serde_json::{Map, Value, json};
+
+use super::Extender;
+use super::wire::member;
+use crate::cluster::{Pod, PodInfo};
+use crate::preempt::Offer;
+
+/// What all that are concerned leave of the offers. `object` is the whole pod, as the API has it.
+pub(crate) async fn vet(
+    extenders: &[Extender],
+    client: &Client,
+    pod: &PodInfo,
+    object: &Value,
+    mut offers: Vec<Offer>,
+) -> Result<Vec<Offer>, String> {
+    for extender in extenders.iter().filter(|extender| extender.preempts() && extender.is_concerned(pod)) {
+        if offers.is_empty() {
+            break;
+        }
+        let asking = async {
+            let arguments = arguments(extender, client, object, &offers).await?;
+            revised(extender, &extender.ask(&extender.preempt_verb, &arguments).await?, &offers)
+        };
+        match asking.await {
+            Ok(left) => offers = left,
+            Err(error) => extender.excuse(pod, error)?,
+        }
+    }
+    Ok(offers)
+}
+
+/// One that has a cache of its own gets uids, and any other whole pods.
+async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[Offer]) -> Result<Value, String> {
+    let mut nodes = Map::new();
+    for offer in offers {
+        let mut pods = Vec::new();
+        for victim in &offer.candidate.victims {
+            if extender.node_cache_capable {
+                pods.push(json!({"UID": victim.uid()}));
+            } else {
+                let whole = client.dynamic(&Pod::resource(), &victim.key.namespace).get(&victim.key.name).await;
+                pods.push(whole.map_err(|error| error.to_string())?);
+            }
+        }
+        nodes.insert(offer.candidate.node.clone(), json!({"Pods": pods, "NumPDBViolations": offer.violations}));
+    }
+    let list = if extender.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
+    Ok(json!({"Pod": pod, list: nodes}))
+}
+
+fn revised(extender: &Extender, answer: &Value, offers: &[Offer]) -> Result<Vec<Offer>, String> {
+    let mut left = Vec::new();
+    for offer in offers {
+        let node = &offer.candidate.node;
+        let Some(said) = member(answer, "NodeNameToMetaVictims").get(node) else { continue };
+        let resident = |victim: &Value| {
+            let uid = member(victim, "UID").as_str().unwrap_or_default();
+            offer.residents.iter().find(|pod| pod.uid() == uid).cloned().ok_or_else(|| {
+                format!(
+                    "extender: {} claims to preempt pod (UID: {uid}) on node: {node}, but the pod is not found on that node",
+                    extender.url_prefix
+                )
+            })
+        };
+        let mut offer = offer.clone();
+        offer.candidate.victims =
+            member(said, "Pods").as_array().into_iter().flatten().map(resident).collect::<Result<_, _>>()?;
+        offer.violations = member(said, "NumPDBViolations").as_u64().unwrap_or_default() as usize;
+        if offer.candidate.victims.is_empty() {
+            return Err(format!("expected at least one victim pod on node {node:?}"));
+        }
+        left.push(offer);
+    }
+    Ok(left)
+}

@@ -1,0 +1,95 @@
+//! One request to an extender, and its answer.
+
+use std::sync::Arc;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use bytes::Bytes;
+use http::{Request, Uri, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::rt::TokioIo;
+use keelson_process::BoxError;
+use keelson_process::identity::{TlsMaterial, Trust};
+use rustls::pki_types::ServerName;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::net::TcpStream;
+
+const LARGEST: usize = 64 << 20;
+
+/// An extender's `tlsConfig`.
+#[derive(Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Tls {
+    insecure: bool,
+    server_name: String,
+    ca_file: String,
+    ca_data: String,
+    cert_file: String,
+    cert_data: String,
+    key_file: String,
+    key_data: String,
+}
+
+/// It may hold a key.
+impl std::fmt::Debug for Tls {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Tls").finish_non_exhaustive()
+    }
+}
+
+impl Tls {
+    fn material(&self) -> Result<TlsMaterial, BoxError> {
+        let read = |data: &str, file: &str| -> Result<Vec<u8>, BoxError> {
+            match (data, file) {
+                ("", "") => Ok(Vec::new()),
+                ("", file) => std::fs::read(file).map_err(|error| format!("cannot read {file}: {error}").into()),
+                (data, _) => Ok(BASE64_STANDARD.decode(data)?),
+            }
+        };
+        Ok(TlsMaterial {
+            ca: read(&self.ca_data, &self.ca_file)?,
+            certificate: read(&self.cert_data, &self.cert_file)?,
+            key: read(&self.key_data, &self.key_file)?,
+        })
+    }
+}
+
+/// The code and the body of the answer. As upstream has it, `enable_https` without a CA takes whoever answers.
+pub(super) async fn post(url: &str, tls: &Tls, enable_https: bool, body: &Value) -> Result<(u16, Bytes), BoxError> {
+    let uri: Uri = url.parse()?;
+    let host = uri.host().ok_or("the URL has no host")?.trim_matches(['[', ']']);
+    let is_secure = uri.scheme_str() == Some("https");
+    let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+    let request = Request::post(uri.path())
+        .header(header::HOST, uri.authority().map_or(host, http::uri::Authority::as_str))
+        .header(header::CONTENT_TYPE, "application/json")
+        .body(Full::new(Bytes::from(body.to_string())))?;
+    let stream = TcpStream::connect((host, port)).await?;
+    if !is_secure {
+        return exchange(TokioIo::new(stream), request).await;
+    }
+    let material = tls.material()?;
+    let trust = Trust { ca: material.ca.clone(), anybody: tls.insecure || (enable_https && material.ca.is_empty()) };
+    let config = trust.client_config(Some(&material).filter(|own| !own.certificate.is_empty()))?;
+    let name = ServerName::try_from(if tls.server_name.is_empty() { host } else { &tls.server_name }.to_owned())?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    exchange(TokioIo::new(connector.connect(name, stream).await?), request).await
+}
+
+async fn exchange(
+    stream: impl hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
+    request: Request<Full<Bytes>>,
+) -> Result<(u16, Bytes), BoxError> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    // It ends with the sender, also where the caller stops waiting.
+    tokio::spawn(connection);
+    let response = sender.send_request(request).await?;
+    let code = response.status().as_u16();
+    Ok((code, Limited::new(response.into_body(), LARGEST).collect().await?.to_bytes()))
+}
+
+/// Go reads members whatever their case, and extenders are written in many languages.
+pub(super) fn member<'a>(value: &'a Value, name: &str) -> &'a Value {
+    let members = value.as_object().into_iter().flatten();
+    members.into_iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map_or(&Value::Null, |(_, value)| value)
+}

@@ -1,0 +1,172 @@
+//! Pods in which extenders have a say. They are decided one at a time, as upstream decides all pods: extenders count on that, and
+//! each decision sees those before it. Other pods do not wait for them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::placing::{Failure, dice};
+use super::{Mail, Scheduler};
+use crate::cluster::PodInfo;
+use crate::decide::{Refusals, best, refusals_with, still_does, survey};
+use crate::extenders::Advice;
+use crate::filters::Plugin;
+use crate::hints::Changes;
+use crate::{outcome, preempt};
+
+/// The queue counts these pods as being tried.
+#[derive(Default)]
+pub(super) struct Line {
+    /// By priority, then by arrival; with the number of the attempt.
+    waiting: BTreeMap<(Reverse<i32>, u64), (Arc<PodInfo>, u32)>,
+    arrivals: u64,
+    is_asking: bool,
+    /// The cluster has changed since the pod whose turn it is was looked at.
+    pub is_outdated: bool,
+}
+
+impl Line {
+    pub fn join(&mut self, pod: Arc<PodInfo>, attempts: u32) {
+        self.arrivals += 1;
+        self.waiting.insert((Reverse(pod.priority), self.arrivals), (pod, attempts));
+    }
+}
+
+pub(crate) enum Answer {
+    Nodes(Advice),
+    /// For a pod that fits nowhere.
+    Victims(Failure),
+}
+
+/// What becomes of a pod that fits nowhere.
+enum Next {
+    Leave(Failure),
+    Vet(Failure, Vec<preempt::Offer>),
+}
+
+impl Scheduler {
+    /// Takes the first pod of the line, unless an answer is awaited. True if another could be taken now.
+    pub(super) fn consult_next(&mut self) -> bool {
+        if !self.line.is_asking
+            && let Some((_, (pod, attempts))) = self.line.waiting.pop_first()
+            && let Some(pod) = self.still_waiting(&pod)
+        {
+            self.line.is_outdated = false;
+            self.consult(pod, attempts);
+        }
+        !self.line.is_asking && !self.line.waiting.is_empty()
+    }
+
+    fn still_waiting(&self, pod: &PodInfo) -> Option<Arc<PodInfo>> {
+        self.queue.get(&pod.key).filter(|present| present.uid() == pod.uid()).cloned()
+    }
+
+    fn consult(&mut self, pod: Arc<PodInfo>, attempts: u32) {
+        let start = self.next_start(&pod);
+        let choices = match survey(&self.cluster, &pod, start) {
+            Ok(choices) => choices,
+            Err(refusals) => {
+                let next = self.after(&pod, &refusals);
+                return self.follow(pod, attempts, next);
+            }
+        };
+        let nodes = choices.into_iter().filter_map(|(node, score)| Some((node.node.clone()?, score))).collect();
+        let (outcomes, extenders, asking) = (self.outcomes.clone(), self.extenders.clone(), pod.clone());
+        self.ask(pod, attempts, async move { outcomes.advice(&extenders, &asking, nodes).await.map(Answer::Nodes) });
+    }
+
+    fn ask(
+        &mut self,
+        pod: Arc<PodInfo>,
+        attempts: u32,
+        asking: impl Future<Output = Result<Answer, String>> + Send + 'static,
+    ) {
+        self.line.is_asking = true;
+        let news = self.turns.news.clone();
+        tokio::spawn(async move {
+            // A closed channel means that the process ends.
+            let _ = news.send(Mail::Answered { pod, attempts, answer: asking.await });
+        });
+    }
+
+    fn after(&self, pod: &PodInfo, refusals: &Refusals<'_>) -> Next {
+        if !self.extenders.iter().any(|extender| extender.preempts() && extender.is_concerned(pod)) {
+            return Next::Leave(Failure::of(&self.cluster, pod, refusals));
+        }
+        let (mut plugins, message) = refusals.summary(self.cluster.node_count());
+        match preempt::offers(&self.cluster, pod, refusals) {
+            Err(why) => Next::Leave(Failure { plugins, message, room: Err(why) }),
+            Ok(offers) => {
+                plugins.insert(Plugin::Extender);
+                let room = Err("no candidate node for preemption".to_owned());
+                Next::Vet(Failure { plugins, message, room }, offers)
+            }
+        }
+    }
+
+    fn follow(&mut self, pod: Arc<PodInfo>, attempts: u32, next: Next) {
+        match next {
+            Next::Leave(failure) => {
+                self.counts.attempt("unschedulable");
+                self.leave(pod.clone(), failure);
+                // What changed while extenders were asked could not wake it.
+                if self.line.is_outdated {
+                    self.queue.failed(pod, attempts, Instant::now());
+                }
+            }
+            Next::Vet(failure, offers) => {
+                let (outcomes, extenders, asking) = (self.outcomes.clone(), self.extenders.clone(), pod.clone());
+                self.ask(pod, attempts, async move {
+                    let best = preempt::best_of(outcomes.vetted(&extenders, &asking, offers).await?);
+                    Ok(Answer::Victims(Failure { room: best.map_or(failure.room, Ok), ..failure }))
+                });
+            }
+        }
+    }
+
+    pub(super) fn answered(
+        &mut self,
+        pod: &PodInfo,
+        attempts: u32,
+        answer: Result<Answer, String>,
+        changes: &mut Changes,
+    ) {
+        self.line.is_asking = false;
+        let Some(pod) = self.still_waiting(pod) else { return };
+        match answer {
+            Ok(Answer::Nodes(advice)) => self.advised(pod, attempts, advice, changes),
+            Ok(Answer::Victims(failure)) => self.follow(pod, attempts, Next::Leave(failure)),
+            Err(why) => {
+                self.counts.attempt("error");
+                self.outcomes.extenders_failed(pod.clone(), why);
+                self.queue.failed(pod, attempts, Instant::now());
+            }
+        }
+    }
+
+    fn advised(&mut self, pod: Arc<PodInfo>, attempts: u32, advice: Advice, changes: &mut Changes) {
+        let Advice { mut choices, rejections } = advice;
+        if choices.is_empty() {
+            // While room is kept for it on a node, no other is looked at.
+            let promised = self.cluster.promised(&pod);
+            if promised.is_some_and(|promised| rejections.iter().any(|(node, _)| node == promised.name())) {
+                changes.nodes.extend(self.cluster.end_nomination(&pod.key));
+                self.outcomes.end_nomination(pod.clone());
+                return self.queue.failed(pod, attempts, Instant::now());
+            }
+            let next = self.after(&pod, &refusals_with(&self.cluster, &pod, rejections));
+            return self.follow(pod, attempts, next);
+        }
+        // Others were placed meanwhile.
+        choices.retain(|(node, _)| still_does(&self.cluster, &pod, node));
+        match best(&choices, dice) {
+            None => self.queue.failed(pod, attempts, Instant::now()),
+            Some(node) => {
+                let span = outcome::span(&pod);
+                self.place(pod, attempts, node.clone(), span, changes);
+            }
+        }
+    }
+}
