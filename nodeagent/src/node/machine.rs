@@ -75,13 +75,27 @@ pub fn pids() -> io::Result<(u64, u64)> {
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("{what} is not readable"));
     let load = std::fs::read_to_string("/proc/loadavg")?;
     let used = load.split(' ').nth(3).and_then(|field| field.split_once('/')?.1.parse().ok());
-    let whole = std::fs::read_to_string("/proc/sys/kernel/pid_max")?.trim().parse().ok();
-    used.zip(whole).ok_or_else(|| invalid("/proc/loadavg or pid_max"))
+    used.zip(most_threads(Path::new("/proc/sys/kernel"))).ok_or_else(|| invalid("/proc/loadavg or pid_max"))
+}
+
+/// Both settings bound them. Under systemd `pid_max` is four million, far more than `threads-max` allows.
+fn most_threads(settings: &Path) -> Option<u64> {
+    let read = |name| std::fs::read_to_string(settings.join(name)).ok()?.trim().parse().ok();
+    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lower_bound_on_threads_counts() {
+        let settings = tempfile::tempdir().expect("a directory");
+        for (name, value, most) in [("pid_max", "4194304\n", 4_194_304), ("threads-max", "62000\n", 62_000)] {
+            std::fs::write(settings.path().join(name), value).expect("written");
+            assert_eq!(most_threads(settings.path()), Some(most));
+        }
+    }
 
     #[test]
     fn this_machine_can_be_read() {

@@ -56,6 +56,10 @@ impl Thresholds {
 }
 
 fn parse_amount(text: &str) -> Option<Amount> {
+    // Upstream takes this as no threshold, like 0%; people write either to turn one off.
+    if text == "100%" {
+        return Some(Amount::Bytes(0));
+    }
     if let Some(percent) = text.strip_suffix('%') {
         return percent.parse().ok().filter(|percent| (0.0..=100.0).contains(percent)).map(Amount::Percent);
     }
@@ -73,6 +77,8 @@ mod tests {
         let thresholds = Thresholds::parse(&texts).expect("thresholds");
         assert_eq!(thresholds.memory_available, Some(Amount::Bytes(100 << 20)));
         assert_eq!(thresholds.disk_available.map(|amount| amount.of(1000)), Some(100));
+        let off = Thresholds::parse(&["nodefs.available<100%".to_owned()]).expect("thresholds");
+        assert_eq!(off.disk_available.map(|amount| amount.of(1000)), Some(0));
         for wrong in ["memory.available", "memory.available<x", "luck<5%", "nodefs.available<200%"] {
             assert!(Thresholds::parse(&[wrong.to_owned()]).is_err(), "{wrong}");
         }

@@ -4,11 +4,13 @@ mod basics;
 mod confinement;
 mod drivers;
 mod endings;
+mod extended;
 mod from_files;
 mod habits;
 mod identity;
 mod images;
 mod monitoring;
+mod pressure;
 mod probes;
 mod reports;
 mod running;
@@ -33,6 +35,8 @@ pub fn scenarios() -> Vec<Scenario<World>> {
     all.extend(habits::SCENARIOS);
     all.extend(drivers::SCENARIOS);
     all.extend(from_files::SCENARIOS);
+    all.extend(extended::SCENARIOS);
+    all.extend(pressure::SCENARIOS);
     all
 }
 
