@@ -5,6 +5,7 @@
 //! (`pkg/kubelet/lifecycle/predicate.go` and the admit handlers beside it).
 
 mod placement;
+mod preemption;
 mod pressure;
 mod resources;
 mod sysctls;
@@ -21,6 +22,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use super::memory::PodVerdict;
 use crate::events::Reason;
 use crate::spec;
+pub use preemption::victims;
 pub use pressure::refusal as under_pressure;
 pub use resources::{requested, unallocatable};
 

@@ -22,7 +22,7 @@ use super::allocation::{self, Allocation};
 use super::execute::Turns;
 use super::link::Link;
 use super::mail::Mail;
-use super::memory::{NODE_SHUTDOWN, PodVerdict};
+use super::memory::{NODE_SHUTDOWN, PREEMPTING, PodVerdict};
 use super::static_pods::Files;
 use super::{cgroups, mirrors, state_file};
 use crate::context::Context;
@@ -275,21 +275,35 @@ impl Dispatcher {
         }
         let others = self.let_in();
         let facts = &self.context.node;
-        let look = |node: Option<&Node>| {
-            admission::refusal(
-                pod,
-                Host { node, allocatable: &facts.allocatable, apparmor: self.apparmor, sysctls: &facts.unsafe_sysctls },
-                &others,
-            )
+        let host = |node| Host {
+            node,
+            allocatable: &facts.allocatable,
+            apparmor: self.apparmor,
+            sysctls: &facts.unsafe_sysctls,
         };
-        let mut refusal = look(self.nodes.get("", &facts.name).as_deref())?;
-        if look(None).is_none() {
+        let known = self.nodes.get("", &facts.name);
+        let mut refusal = admission::refusal(pod, host(known.as_deref()), &others)?;
+        let newest;
+        if admission::refusal(pod, host(None), &others).is_none() {
             // The Node alone speaks against the pod, and the scheduler may have seen a newer one.
             let nodes = self.context.client.all::<Node>();
-            let newest = tokio::time::timeout(NODE_PATIENCE, nodes.get(&facts.name)).await;
-            refusal = look(newest.ok().and_then(Result::ok).as_ref())?;
+            newest = tokio::time::timeout(NODE_PATIENCE, nodes.get(&facts.name)).await.ok().and_then(Result::ok);
+            refusal = admission::refusal(pod, host(newest.as_ref()), &others)?;
         }
-        Some(self.refuse(pod, &refusal))
+        let Some(victims) = admission::victims(pod, host(known.as_deref()), &others) else {
+            return Some(self.refuse(pod, &refusal));
+        };
+        for victim in victims {
+            self.preempt(&victim).await;
+        }
+        None
+    }
+
+    async fn preempt(&self, pod: &Pod) {
+        let message = "Preempted in order to admit critical pod".to_owned();
+        PodEvents::new(&self.context.recorder, pod).pod_warning(PREEMPTING, &message);
+        let verdict = PodVerdict { reason: PREEMPTING.to_owned(), message, grace: None, refused: false };
+        self.send(spec::uid(pod), Mail::Condemned(verdict)).await;
     }
 
     fn refuse(&self, pod: &Pod, refusal: &Reason) -> PodVerdict {

@@ -89,6 +89,8 @@ pub struct PreviousInstance {
 pub const EVICTED: &str = "Evicted";
 /// Of one on a pod that ran when the machine began to shut down, and on one that came after.
 pub const TERMINATED: &str = "Terminated";
+/// Of a pod that had to make room for a critical one.
+pub const PREEMPTING: &str = "Preempting";
 pub const NODE_SHUTDOWN: &str = "NodeShutdown";
 
 /// Why the agent itself ends a pod; becomes `status.reason` and `status.message`.

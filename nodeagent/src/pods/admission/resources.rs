@@ -14,41 +14,56 @@ use crate::resources::{quantity_milli, quantity_value};
 use crate::spec::{self, Role};
 
 /// Thousandths of a CPU, whole units of all else.
-type Amounts = BTreeMap<String, i64>;
+pub(super) type Amounts = BTreeMap<String, i64>;
 
 /// The resources that upstream names first when several are short.
-const FIRST: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+const FIRST: [&str; 4] = [PODS, "cpu", "memory", "ephemeral-storage"];
+const PODS: &str = "pods";
 
-/// The first resource of which there is not enough left.
+/// A resource of which there is not enough left.
+pub(super) struct Lack {
+    pub name: String,
+    pub asked: i64,
+    pub used: i64,
+    pub capacity: i64,
+}
+
+/// The first of them.
 pub fn lacking(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reason> {
-    let capacity = capacity(host);
-    let capacity = |name: &str| capacity.get(name).copied();
+    let Lack { name, asked, used, capacity } = lacks(pod, host, others).into_iter().next()?;
+    let message =
+        format!("Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}");
+    Some(Reason::new(&format!("OutOf{name}"), message))
+}
 
-    let present = i64::try_from(others.len()).unwrap_or(i64::MAX);
-    if let Some(places) = capacity("pods").filter(|places| present >= *places) {
-        return Some(out_of("pods", 1, present, places));
-    }
-    let mut asked = requests(spec::spec(pod));
+pub(super) fn lacks(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Vec<Lack> {
+    let capacity = capacity(host);
+    let mut asked = taken_by(pod);
     asked.retain(|_, amount| *amount > 0);
-    if asked.is_empty() {
-        return None;
-    }
     let mut used = Amounts::new();
     for other in others {
-        combine(&mut used, &requests(spec::spec(other)), i64::saturating_add);
+        combine(&mut used, &taken_by(other), i64::saturating_add);
     }
     let rest = asked.keys().map(String::as_str).filter(|name| !FIRST.contains(name));
-    FIRST.into_iter().chain(rest).find_map(|name| {
-        let wanted = *asked.get(name)?;
-        let total = match capacity(name) {
-            Some(total) => total,
+    let lack = |name: &str| {
+        let asked = *asked.get(name)?;
+        let capacity = match capacity.get(name) {
+            Some(total) => *total,
             // Nodes need not know of an extended resource: it may be the cluster's, or a driver's.
-            None if is_extended(name) => return None,
+            None if is_extended(name) || name == PODS => return None,
             None => 0,
         };
-        let taken = used.get(name).copied().unwrap_or_default();
-        (wanted > total.saturating_sub(taken)).then(|| out_of(name, wanted, taken, total))
-    })
+        let used = used.get(name).copied().unwrap_or_default();
+        (asked > capacity.saturating_sub(used)).then(|| Lack { name: name.to_owned(), asked, used, capacity })
+    };
+    FIRST.into_iter().chain(rest).filter_map(lack).collect()
+}
+
+/// Its requests, and its place.
+pub(super) fn taken_by(pod: &Pod) -> Amounts {
+    let mut taken = requests(spec::spec(pod));
+    taken.insert(PODS.to_owned(), 1);
+    taken
 }
 
 fn capacity(host: Host<'_>) -> Amounts {
@@ -71,12 +86,6 @@ pub fn unallocatable(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<R
         return Some(Reason::new("Infeasible", message));
     }
     lacking(pod, host, others).map(|lack| Reason::new("Deferred", lack.message))
-}
-
-fn out_of(name: &str, asked: i64, used: i64, capacity: i64) -> Reason {
-    let message =
-        format!("Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}");
-    Reason::new(&format!("OutOf{name}"), message)
 }
 
 fn is_extended(name: &str) -> bool {

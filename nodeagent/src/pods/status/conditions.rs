@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, PodCondition, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::super::memory::{EVICTED, TERMINATED};
+use super::super::memory::{EVICTED, PREEMPTING, TERMINATED};
 use super::{Inputs, phase};
 use crate::events::Reason;
 use crate::spec::{self, Role};
@@ -95,13 +95,16 @@ fn disruption(inputs: &Inputs<'_>, previous: &[PodCondition]) -> Option<PodCondi
         .durable
         .verdict
         .as_ref()
-        .filter(|verdict| matches!(verdict.reason.as_str(), EVICTED | TERMINATED))?;
+        .filter(|verdict| matches!(verdict.reason.as_str(), EVICTED | PREEMPTING | TERMINATED))?;
     let known = previous.iter().find(|condition| condition.type_ == DISRUPTION && condition.status == "True");
     Some(PodCondition {
         type_: DISRUPTION.to_owned(),
         status: "True".to_owned(),
         reason: Some("TerminationByKubelet".to_owned()),
-        message: Some(verdict.message.clone()),
+        message: Some(match verdict.reason.as_str() {
+            PREEMPTING => "Pod was preempted by Kubelet to accommodate a critical pod.".to_owned(),
+            _ => verdict.message.clone(),
+        }),
         last_transition_time: known.map_or(Some(Time(inputs.now)), |known| known.last_transition_time.clone()),
         observed_generation: inputs.pod.metadata.generation,
         ..PodCondition::default()

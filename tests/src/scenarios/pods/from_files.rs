@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use super::{idle, phase, pod, shows};
+use super::{create, idle, phase, pod, shows};
 use crate::harness::{
     Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Result, Scenario, Shape, catching, eventually,
 };
@@ -63,7 +63,19 @@ fn story(world: &mut World) -> Result<()> {
     eventually("the mirror goes with the file", || match kubectl.run("get pods --output=name")?.trim() {
         "pod/late-node-1" => Ok(()),
         listed => Err(listed.into()),
-    })
+    })?;
+    room_is_made(world, &kubectl, &home)
+}
+
+fn room_is_made(world: &World, kubectl: &Kubectl, home: &Path) -> Result<()> {
+    let mut spec = idle(world)?;
+    let all = kubectl.get("node node-1")?["status"]["allocatable"]["cpu"].take();
+    spec["containers"][0]["resources"] = json!({ "requests": { "cpu": all } });
+    create(kubectl, "hog", spec.clone())?;
+    phase(kubectl, "hog", "Running")?;
+    fs::write(home.join("pods/vital.json"), pod("vital", spec))?;
+    shows(kubectl, "hog", "/status/reason", &json!("Preempting"))?;
+    phase(kubectl, "vital-node-1", "Running")
 }
 
 /// A pod that adds a word to the file of its name at each start.
