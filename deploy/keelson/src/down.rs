@@ -272,5 +272,9 @@ fn remove_pod_logs(layout: &Layout, cluster: &Cluster) -> Result<()> {
             crate::files::remove_with_place(&link, layout.root())?;
         }
     }
+    // Of pods that went before the purge.
+    for directory in [layout.pod_logs(), layout.container_logs()] {
+        crate::files::remove_if_empty(&directory, layout.root());
+    }
     Ok(())
 }

@@ -131,10 +131,15 @@ fn remove_directory(path: &Path) -> std::io::Result<()> {
 /// Removes a tree, and the directories between it and `root` that are empty then.
 pub fn remove_with_place(path: &Path, root: &Path) -> Result<()> {
     remove(path)?;
-    for place in path.ancestors().skip(1).take_while(|place| *place != root) {
+    path.parent().into_iter().for_each(|place| remove_if_empty(place, root));
+    Ok(())
+}
+
+/// Removes a directory and those between it and `root`, as far as they are empty.
+pub fn remove_if_empty(directory: &Path, root: &Path) {
+    for place in directory.ancestors().take_while(|place| *place != root) {
         if std::fs::remove_dir(place).is_err() {
             break;
         }
     }
-    Ok(())
 }

@@ -62,7 +62,7 @@ pub fn purge(world: &mut World) -> Result<()> {
     world.stop_servers();
     world.cluster.purge()?;
     for directory in ["etc", "run", "var"] {
-        assert!(!world.cluster.root().join(directory).exists(), "{root}/{directory} is left");
+        assert_eq!(run("find", &[world.cluster.root().join(directory)], None)?.stdout, "", "it is left");
     }
     let links = run("ip", &["-o", "link"], None)?.stdout;
     if world.shape.network == Network::Host {
