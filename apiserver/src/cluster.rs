@@ -3,7 +3,7 @@
 //! [`Cluster`] is a cheap clone. Reads come from the watch cache; `current` and `modify` are exact. What has to go a request's
 //! way goes through the pipeline, which stands above everybody here and is known as [`Requests`] only.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -67,7 +67,7 @@ pub type Change<'a> = dyn FnMut(&mut Value) -> Result<(), StatusError> + Send + 
 
 /// The request pipeline, for those that it calls. [`Cluster`] says what each does.
 #[async_trait]
-pub trait Requests: Send + Sync + 'static {
+pub trait Requests: Any + Send + Sync {
     fn ground(&self) -> &Ground;
 
     async fn modify(

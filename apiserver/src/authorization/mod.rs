@@ -11,11 +11,13 @@ mod node;
 pub mod policy;
 mod rbac;
 mod rule;
+mod system_rules;
 
 use std::sync::Arc;
 
 pub use modes::Modes;
 pub use rule::{Rule, quoted};
+pub use system_rules::SystemRules;
 
 use crate::user::User;
 

@@ -116,7 +116,7 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
         Texts::default()
     } else {
         let Outline(object) = serde_json::from_slice(stored)?;
-        kind.selectable_fields.iter().map(|field| field.read(&object)).collect()
+        kind.selectable_fields.iter().map(|field| field.value(kind, &object)).collect()
     };
     Ok(Entry {
         key: key.into(),

@@ -7,7 +7,7 @@ use keelson_objects::versions;
 use super::definition::{Definition, PrinterColumn, Version};
 use super::strategy::Instances;
 use crate::expressions::rules::Rules;
-use crate::registry::{Cell, Column, Form, Kind, ScalePaths, SelectableField, Source, Subresource, Text};
+use crate::registry::{Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text};
 use crate::tables::cells;
 
 /// Preferred versions first. None while the names are not accepted.
@@ -47,7 +47,7 @@ pub fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) ->
         kind = kind.subresource(Subresource::status());
     }
     if let Some(scale) = &version.subresources.scale {
-        kind = kind.subresource(Subresource::scale(ScalePaths {
+        kind = kind.subresource(Subresource::custom_scale(ScaleFields {
             spec_replicas: without_dot(&scale.spec_replicas_path),
             status_replicas: without_dot(&scale.status_replicas_path),
             selector: without_dot(scale.label_selector_path.as_deref().unwrap_or_default()),
@@ -63,7 +63,7 @@ fn without_dot(path: &str) -> Text {
 }
 
 fn selectable_field(path: &str) -> SelectableField {
-    SelectableField { name: without_dot(path), read: None }
+    SelectableField { name: without_dot(path), read: |_| String::new() }
 }
 
 fn columns(columns: &[PrinterColumn]) -> Vec<Column> {

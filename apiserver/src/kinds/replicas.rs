@@ -9,9 +9,9 @@ use crate::validation::{Errors, Path, selectors};
 
 pub fn scale() -> Subresource {
     Subresource::scale(ScalePaths {
-        spec_replicas: "spec.replicas".into(),
-        status_replicas: "status.replicas".into(),
-        selector: "spec.selector".into(),
+        spec_replicas: &["spec", "replicas"],
+        status_replicas: &["status", "replicas"],
+        selector: &["spec", "selector"],
     })
 }
 

@@ -201,7 +201,8 @@ impl Pipeline {
             (Action::Status | Action::Variant(_), Verb::Get) => self.get(request).await,
             (Action::Status | Action::Variant(_), Verb::Update) => self.update(request).await,
             (Action::Status | Action::Variant(_), Verb::Patch) => self.patch(request).await,
-            (Action::Scale(paths), _) => self.scale(request, paths).await,
+            (Action::Scale(paths), _) => self.scale(request, &paths.fields()).await,
+            (Action::CustomScale(fields), _) => self.scale(request, fields).await,
             (Action::Exchange(exchange), _) => {
                 let body = match request.verb {
                     Verb::Get => serde_json::Value::Null,

@@ -8,10 +8,10 @@ use keelson_objects::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::registry::{ScalePaths, at};
+use crate::registry::{ScaleFields, at};
 
 /// The object with the replicas that the Scale asks for. Versions and uid of the Scale are the object's.
-pub(super) fn scaled(object: &Value, scale: &Value, paths: &ScalePaths) -> Result<Value, StatusError> {
+pub(super) fn scaled(object: &Value, scale: &Value, paths: &ScaleFields) -> Result<Value, StatusError> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or_default();
     if replicas < 0 {
         let path = Path::new("spec").child("replicas");
@@ -43,7 +43,7 @@ fn set_at(object: &mut Value, path: &str, value: Value) {
 }
 
 /// The Scale of an object.
-pub(super) fn view(object: &Value, paths: &ScalePaths) -> Value {
+pub(super) fn view(object: &Value, paths: &ScaleFields) -> Value {
     let mut metadata = Map::new();
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = object["metadata"].get(field) {
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_scale_shows_and_sets_replicas() {
-        let paths = &ScalePaths {
+        let paths = &ScaleFields {
             spec_replicas: "spec.replicas".into(),
             status_replicas: "status.replicas".into(),
             selector: "spec.selector".into(),

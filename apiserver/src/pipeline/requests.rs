@@ -1,6 +1,7 @@
 //! What the pipeline does for the strategies, plugins and handlers that it calls.
 
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,14 +9,23 @@ use keelson_objects::{status::StatusError, time};
 use serde_json::Value;
 
 use super::{
-    Answer, Attributes, Operation, Pipeline, Request,
+    Answer, Attributes, Chain, Operation, Pipeline, Request,
     admission::{Subject, Warnings},
     metadata,
 };
 use crate::{
-    cluster::{Change, Ground, Requests},
+    cluster::{Change, Cluster, Ground, Requests},
     registry::{Action, Kind},
 };
+
+impl Cluster {
+    /// The plugins that requests pass. It stands here since plugins know the cluster, and not the other way round.
+    pub fn admission(&self) -> &Chain {
+        static NONE: LazyLock<Chain> = LazyLock::new(|| Chain::new(Vec::new()));
+        let requests: &dyn Any = self.0.as_ref();
+        requests.downcast_ref::<Pipeline>().map_or(&NONE, |pipeline| &pipeline.admission)
+    }
+}
 
 #[async_trait]
 impl Requests for Pipeline {

@@ -13,7 +13,7 @@ use super::{
     update::{Style, Wish},
     write::Current,
 };
-use crate::registry::{ScalePaths, Verb};
+use crate::registry::{ScaleFields, Verb};
 
 const SCALE: Expected<'static> = Expected { group: "autoscaling", version: "v1", kind: "Scale", form: None };
 
@@ -21,7 +21,7 @@ impl Pipeline {
     pub(super) async fn scale(
         self: &Arc<Pipeline>,
         request: &Request,
-        paths: &ScalePaths,
+        paths: &ScaleFields,
     ) -> Result<Answer, StatusError> {
         if request.verb == Verb::Get {
             self.cache.caught_up(&self.store).await?;
@@ -58,7 +58,7 @@ impl Pipeline {
 }
 
 /// What an applied Scale says of its object, whose field it is that is owned.
-fn configuration(request: &Request, mut scale: Value, paths: &ScalePaths) -> Result<Value, StatusError> {
+fn configuration(request: &Request, mut scale: Value, paths: &ScaleFields) -> Result<Value, StatusError> {
     let names_replicas = !scale["spec"]["replicas"].is_null();
     codec::check(&mut scale, Vec::new(), SCALE, "Strict")?;
     let nothing = json!({ "metadata": { "name": request.name } });

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
-    registry::{Action, Context, Kind, ScalePaths, Variant},
+    registry::{Action, Context, Kind, ScaleFields, Variant},
     storage::Companion,
 };
 
@@ -31,7 +31,7 @@ pub(super) const ATTEMPTS: usize = 1000;
 pub(super) enum Style<'a> {
     Main,
     /// The main resource by way of its Scale, which is what admission sees.
-    Scale(&'a ScalePaths),
+    Scale(&'a ScaleFields),
     Status,
     Variant(&'a dyn Variant),
 }

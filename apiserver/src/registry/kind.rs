@@ -24,20 +24,20 @@ pub enum Scope {
 #[derive(Clone)]
 pub struct SelectableField {
     pub name: Text,
-    /// Is shown the object without its lists. None: the name says where the value is.
-    pub read: Option<fn(&Value) -> String>,
+    /// Is shown the object without its lists. Not asked for a custom kind, where the name says where the value is.
+    pub read: fn(&Value) -> String,
 }
 
 impl SelectableField {
-    pub fn read(&self, object: &Value) -> String {
-        let Some(read) = self.read else {
-            return match at(object, &self.name) {
-                Value::Null => String::new(),
-                Value::String(text) => text.clone(),
-                other => other.to_string(),
-            };
-        };
-        read(object)
+    pub fn value(&self, kind: &Kind, object: &Value) -> String {
+        if kind.form.is_none() {
+            return (self.read)(object);
+        }
+        match at(object, &self.name) {
+            Value::Null => String::new(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        }
     }
 }
 
@@ -176,7 +176,7 @@ impl Kind {
     }
 
     pub fn selectable_field(mut self, name: &'static str, read: fn(&Value) -> String) -> Kind {
-        self.selectable_fields.push(SelectableField { name: name.into(), read: Some(read) });
+        self.selectable_fields.push(SelectableField { name: name.into(), read });
         self
     }
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use apiserver::authorization::{Attributes, Authorizer, Decision};
+use apiserver::authorization::{Attributes, Authorizer, Decision, SystemRules};
 use apiserver::kinds::validation::{Errors, Path};
 use apiserver::kinds::{self, fields::Fields};
-use apiserver::registry::{Kind, Registry};
+use apiserver::registry::{Action, Kind, Registry, ScalePaths, SelectableField, Subresource};
 use apiserver::user::User;
 use serde_json::json;
 
@@ -39,4 +39,27 @@ fn an_authorizer_needs_one_function() {
         }
     }
     assert!(Everybody.rights(&User::new("bob", &[]), "").is_incomplete);
+}
+
+#[test]
+fn the_first_rules_judge_without_a_cluster() {
+    let may = |name: &str, group: &str, verb, resource, path| {
+        let user = &User::new(name, &[group, User::AUTHENTICATED]);
+        let asked = Attributes { user, verb, group: "", resource, subresource: "", namespace: "", name: "", path };
+        SystemRules.authorize(&asked) == Decision::Allowed
+    };
+    assert!(may("ada", User::MASTERS, "delete", "secrets", ""));
+    assert!(may("system:node:a", "system:nodes", "list", "pods", ""));
+    assert!(may("system:kube-scheduler", "", "list", "nodes", ""));
+    assert!(may("bob", "", "get", "", "/api") && !may("bob", "", "list", "pods", ""));
+}
+
+#[test]
+fn a_kind_is_described_by_literals() {
+    let field = SelectableField { name: "spec.hull".into(), read: |ship| ship["spec"].text("hull").to_owned() };
+    assert_eq!((field.read)(&json!({ "spec": { "hull": "oak" } })), "oak");
+    let paths = ScalePaths { spec_replicas: &["spec", "crew"], status_replicas: &["status", "crew"], selector: &[] };
+    assert!(
+        matches!(Subresource::scale(paths).action, Action::Scale(paths) if paths.fields().spec_replicas == "spec.crew")
+    );
 }

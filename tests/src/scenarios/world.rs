@@ -111,6 +111,15 @@ impl World {
         self.names = None;
     }
 
+    /// The name of [`start_servers`](Self::start_servers) in the first release.
+    pub fn start_registry(&mut self) -> Result<()> {
+        self.start_servers()
+    }
+
+    pub fn stop_registry(&mut self) {
+        self.stop_servers();
+    }
+
     /// The reference of an image in the registry.
     pub fn image(&self, name: &str) -> Result<String> {
         Ok(format!("{}/{name}", self.registry()?.address()))
