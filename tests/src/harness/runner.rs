@@ -43,7 +43,8 @@ impl<World> Scenario<World> {
     }
 }
 
-/// Runs those scenarios whose name contains one of the words (all, without words), and prints the sum in one line.
+/// Runs the scenarios that the words name (all, without words), and prints the sum in one line. A word that is no whole name is a
+/// part of names.
 pub fn run_all<World: Sync>(
     world: &mut World,
     scenarios: Vec<Scenario<World>>,
@@ -51,8 +52,10 @@ pub fn run_all<World: Sync>(
     on_failure: impl Fn(&World) -> String + Sync,
 ) -> ExitCode {
     let (start, all) = (Instant::now(), scenarios.len());
+    let names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name).collect();
+    let is_named = |name: &str, word: &str| if names.contains(&word) { name == word } else { name.contains(word) };
     let is_wanted =
-        |scenario: &Scenario<World>| words.is_empty() || words.iter().any(|word| scenario.name.contains(word.as_str()));
+        |scenario: &Scenario<World>| words.is_empty() || words.iter().any(|word| is_named(scenario.name, word));
     let (apart, shared): (Vec<_>, Vec<_>) =
         scenarios.into_iter().filter(is_wanted).partition(|scenario| matches!(scenario.run, Run::Apart(_)));
     let sum = Sum::default();
