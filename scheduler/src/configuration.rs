@@ -1,6 +1,7 @@
 //! `--config` with a KubeSchedulerConfiguration (kubescheduler.config.k8s.io/v1): profiles and extenders, and fields that mean
 //! the same as flags, which come before those of the command line, so that the command line wins.
 
+mod arguments;
 mod plugins;
 
 use std::ffi::OsString;
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::extenders::Extender;
-use crate::profile::{DEFAULT_NAME, Packing, Profile};
+use crate::profile::{DEFAULT_NAME, Profile};
 use plugins::switch;
 
 #[derive(Debug, thiserror::Error)]
@@ -184,11 +185,11 @@ fn profile_of(file: &ProfileFile, enough: Option<u8>, warnings: &mut Vec<String>
         }
     }
     for PluginConfig { name, args } in &file.plugin_config {
-        let strategy = args.pointer("/scoringStrategy/type").and_then(Value::as_str);
-        match (name.as_str(), strategy) {
-            ("NodeResourcesFit", Some("MostAllocated")) => profile.packing = Packing::MostAllocated,
-            ("NodeResourcesFit", None | Some("LeastAllocated")) => {}
-            _ => warnings.push(format!("profile {}: the arguments of {name} have no effect", profile.name)),
+        for (field, value) in args.as_object().into_iter().flatten() {
+            let is_heeded = arguments::heed(&mut profile, name, field, value);
+            if !is_heeded.map_err(|error| format!("profile {}: {field} of {name}: {error}", profile.name))? {
+                warnings.push(format!("profile {}: {field} of {name} has no effect, or not in full", profile.name));
+            }
         }
     }
     Ok(profile)
@@ -197,7 +198,12 @@ fn profile_of(file: &ProfileFile, enough: Option<u8>, warnings: &mut Vec<String>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::{ClusterState, PodInfo};
+    use crate::decide::decide;
     use crate::filters::Plugin;
+    use crate::profile::Packing;
+    use crate::testing::{node, place, pod};
+    use serde_json::json;
 
     fn parsed(text: &str) -> Result<(Vec<String>, Configuration), String> {
         read(&serde_yaml_ng::from_str(text).expect("YAML"))
@@ -236,10 +242,70 @@ profiles:
         );
         assert_eq!(configuration.warnings, ["the field parallelism has no effect on this scheduler"]);
         let [packed, careless] = configuration.profiles.as_slice() else { panic!("two profiles") };
-        assert_eq!((&*packed.name, packed.packing, packed.enough), (DEFAULT_NAME, Packing::MostAllocated, 30));
+        assert_eq!((&*packed.name, &packed.packing, packed.enough), (DEFAULT_NAME, &Packing::MostAllocated, 30));
         assert_eq!((packed.weights.resources, packed.weights.taints, packed.without.len()), (5, 0, 0));
         assert_eq!((&*careless.name, careless.preempts, careless.enough), ("careless", false, 5));
         assert!(!careless.uses(Plugin::TaintToleration) && careless.uses(Plugin::NodeAffinity));
+    }
+
+    #[test]
+    fn the_arguments_of_plugins_choose_the_node() {
+        let asking =
+            |name: &str, requests: Value| pod(name, json!({"containers": [{"resources": {"requests": requests}}]}));
+        let mut cluster = ClusterState::default();
+        for (name, cpu, gpus) in [("busy", "3", "0"), ("half", "2", "1"), ("idle", "0", "0")] {
+            let mut node = node(name, "4", json!({}), json!({})).as_ref().clone();
+            let offered = node.status.get_or_insert_default().allocatable.get_or_insert_default();
+            offered.insert("a.com/gpu".to_owned(), serde_json::from_value(json!("2")).expect("an amount"));
+            cluster.set_node(node.into());
+            place(&mut cluster, &asking(name, json!({"cpu": cpu, "a.com/gpu": gpus})), name);
+        }
+        let term = "{matchFields: [{key: metadata.name, operator: In, values: [busy]}]}";
+        let added = |affinity: String| format!("name: NodeAffinity, args: {{addedAffinity: {{{affinity}}}}}");
+        let fit = |arguments: &str| format!("name: NodeResourcesFit, args: {{{arguments}}}");
+        let peak = "[{utilization: 0, score: 0}, {utilization: 50, score: 10}, {utilization: 100, score: 0}]";
+        let shaped = format!(
+            "type: RequestedToCapacityRatio, resources: [{{name: cpu}}], requestedToCapacityRatio: {{shape: {peak}}}"
+        );
+        let required =
+            added(format!("requiredDuringSchedulingIgnoredDuringExecution: {{nodeSelectorTerms: [{term}]}}"));
+        let preferred = format!("preferredDuringSchedulingIgnoredDuringExecution: [{{weight: 1, preference: {term}}}]");
+        let nowhere = "0/3 nodes are available: 1 Insufficient a.com/gpu, 2 node(s) didn't match scheduler-enforced node affinity.";
+        for (plugin, gpus, outcome) in [
+            (fit("scoringStrategy: {type: MostAllocated}"), "1", "busy"),
+            (
+                fit("scoringStrategy: {type: MostAllocated, resources: [{name: cpu}, {name: a.com/gpu, weight: 5}]}"),
+                "1",
+                "half",
+            ),
+            (fit(&format!("scoringStrategy: {{{shaped}}}")), "0", "half"),
+            (fit("ignoredResources: [a.com/gpu]"), "9", "idle"),
+            (fit("ignoredResourceGroups: [a.com]"), "9", "idle"),
+            (added(preferred), "0", "busy"),
+            (required, "9", nowhere),
+        ] {
+            let even = "plugins: {score: {disabled: [{name: NodeResourcesBalancedAllocation}]}}";
+            let (_, mut made) =
+                parsed(&format!("profiles: [{{{even}, pluginConfig: [{{{plugin}}}]}}]")).expect(&plugin);
+            assert!(made.warnings.is_empty(), "{:?}", made.warnings);
+            let pod = PodInfo::new(asking("p", json!({"cpu": "100m", "a.com/gpu": gpus})).pod.clone());
+            let decided = decide(&cluster, &pod.under(&made.profiles.remove(0).into()), 0, |_| 0);
+            assert_eq!(decided.unwrap_or_else(|unfit| unfit.message()), outcome, "{plugin}");
+        }
+    }
+
+    #[test]
+    fn arguments_without_effect_are_named() {
+        let (_, made) = parsed(
+            "profiles:
+- pluginConfig:
+  - {name: InterPodAffinity, args: {kind: InterPodAffinityArgs, hardPodAffinityWeight: 5}}
+  - name: PodTopologySpread
+    args: {defaultingType: List, defaultConstraints: [{maxSkew: 1, topologyKey: rack, whenUnsatisfiable: ScheduleAnyway}]}",
+        )
+        .expect("a configuration");
+        assert_eq!(made.profiles[0].default_spread, Some(vec![("rack".to_owned(), 1)]));
+        assert!(matches!(&made.warnings[..], [one] if one.contains("hardPodAffinityWeight")), "{:?}", made.warnings);
     }
 
     #[test]
@@ -247,6 +313,10 @@ profiles:
         for (text, reason) in [
             ("profiles: [{schedulerName: a}, {schedulerName: a}]", "Duplicate"),
             ("profiles: [{plugins: {filter: {enabled: [{name: Mine}]}}}]", "\"Mine\" does not exist"),
+            (
+                "profiles: [{pluginConfig: [{name: NodeResourcesFit, args: {scoringStrategy: {type: Any}}}]}]",
+                "is no strategy",
+            ),
             ("profiles: 5", "invalid type"),
             ("extenders: [{prioritizeVerb: p}]", "must have a positive weight"),
             ("extenders: [{bindVerb: b}, {bindVerb: b}]", "only one extender can implement bind"),

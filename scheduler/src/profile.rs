@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
+use k8s_openapi::api::core::v1::NodeAffinity;
+
 use crate::filters::Plugin;
 
 pub const DEFAULT_NAME: &str = "default-scheduler";
@@ -20,27 +22,37 @@ pub struct Weights {
 }
 
 /// Which nodes `NodeResourcesFit` likes better.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Packing {
     /// Those with more left.
     #[default]
     LeastAllocated,
     /// Those with less left, so that others stay empty.
     MostAllocated,
+    /// By straight lines through these points: per cent taken, ascending, and a score up to 100.
+    RequestedToCapacityRatio(Vec<(i64, i64)>),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Profile {
     pub name: Arc<str>,
     /// Filters that do not count.
     pub without: BTreeSet<Plugin>,
     pub weights: Weights,
     pub packing: Packing,
+    /// The resources that count in packing, with their weights. Empty: CPU and memory, alike.
+    pub packed: Vec<(String, i64)>,
     pub preempts: bool,
     /// Of all nodes, in per cent, so many that do are enough to choose from; 0: as upstream works it out.
     pub enough: u8,
     /// Resources that somebody else sees to.
     pub ignored: BTreeSet<String>,
+    /// The same by what stands before the slash in their names.
+    pub ignored_groups: BTreeSet<String>,
+    /// Holds for each pod, beside its own.
+    pub added_affinity: NodeAffinity,
+    /// Labels of nodes and skews by which a controller's pods are spread if they say nothing. None: upstream's.
+    pub default_spread: Option<Vec<(String, i64)>>,
 }
 
 impl Profile {
@@ -58,9 +70,13 @@ impl Profile {
                 spread: 2,
             },
             packing: Packing::default(),
+            packed: Vec::new(),
             preempts: true,
             enough: 0,
             ignored: BTreeSet::new(),
+            ignored_groups: BTreeSet::new(),
+            added_affinity: NodeAffinity::default(),
+            default_spread: None,
         }
     }
 
@@ -68,6 +84,11 @@ impl Profile {
     pub fn usual() -> &'static Profile {
         static USUAL: LazyLock<Profile> = LazyLock::new(|| Profile::named(DEFAULT_NAME));
         &USUAL
+    }
+
+    pub fn ignores(&self, resource: &str) -> bool {
+        let group = resource.split_once('/').map(|(group, _)| group);
+        self.ignored.contains(resource) || group.is_some_and(|group| self.ignored_groups.contains(group))
     }
 
     pub fn uses(&self, plugin: Plugin) -> bool {

@@ -110,7 +110,7 @@ impl PodInfo {
     /// The pod as one that gets its node by these rules.
     #[must_use]
     pub fn under(mut self, profile: &Arc<Profile>) -> PodInfo {
-        self.requests.scalars.retain(|name, _| !profile.ignored.contains(name));
+        self.requests.scalars.retain(|name, _| !profile.ignores(name));
         self.profile = Some(profile.clone());
         self
     }

@@ -26,6 +26,15 @@ pub struct Resources {
 type Amounts = BTreeMap<String, WireQuantity>;
 
 impl Resources {
+    pub fn amount(&self, name: &str) -> i64 {
+        match name {
+            "cpu" => self.milli_cpu,
+            "memory" => self.memory,
+            "ephemeral-storage" => self.ephemeral_storage,
+            other => self.scalars.get(other).copied().unwrap_or_default(),
+        }
+    }
+
     /// Unreadable amounts count as nothing: the API server lets none in.
     pub fn of(amounts: Option<&Amounts>) -> Resources {
         let mut resources = Resources::default();

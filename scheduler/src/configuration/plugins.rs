@@ -29,7 +29,8 @@ fn parts(name: &str) -> Option<(Option<Plugin>, Option<Weight>)> {
     })
 }
 
-const ALL: [&str; 13] = [
+const ALL: [&str; 14] = [
+    "DefaultPreemption",
     "NodeUnschedulable",
     "NodeName",
     "TaintToleration",

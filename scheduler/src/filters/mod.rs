@@ -106,10 +106,11 @@ type Local = fn(&PodInfo, &NodeInfo) -> Verdict;
 type Concerns = fn(&PodInfo) -> bool;
 
 /// The filters that look at the node alone, each with the pods that it may reject.
-const LOCAL: [(Plugin, Concerns, Local); 6] = [
+const LOCAL: [(Plugin, Concerns, Local); 7] = [
     (Plugin::NodeUnschedulable, |_| true, node_unschedulable::filter),
     (Plugin::NodeName, |pod| pod.node_name().is_some(), node_name::filter),
     (Plugin::TaintToleration, |_| true, taints::filter),
+    (Plugin::NodeAffinity, |pod| node_affinity::added(pod).is_some(), node_affinity::filter_by_added),
     (Plugin::NodeAffinity, |pod| !pod.node_selector.is_empty() || pod.node_affinity().is_some(), node_affinity::filter),
     (Plugin::NodePorts, |pod| !pod.host_ports.is_empty(), node_ports::filter),
     (Plugin::NodeResourcesFit, |_| true, fit::filter),

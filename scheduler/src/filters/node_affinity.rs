@@ -1,6 +1,6 @@
 //! nodeSelector and required node affinity: labels and fields that the node must have.
 
-use k8s_openapi::api::core::v1::NodeSelectorTerm;
+use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm};
 use keelson_client::placement;
 
 use super::{Plugin, Verdict, refuse};
@@ -10,6 +10,18 @@ pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     match node.is_selected(&pod.node_selector, pod.node_affinity()) {
         true => Ok(()),
         false => refuse!(Plugin::NodeAffinity, "node(s) didn't match Pod's node affinity/selector", false),
+    }
+}
+
+/// What the pod's profile requires.
+pub(super) fn added(pod: &PodInfo) -> Option<&NodeSelector> {
+    pod.profile().added_affinity.required_during_scheduling_ignored_during_execution.as_ref()
+}
+
+pub(super) fn filter_by_added(pod: &PodInfo, node: &NodeInfo) -> Verdict {
+    match node.is_selected(&[], added(pod)) {
+        true => Ok(()),
+        false => refuse!(Plugin::NodeAffinity, "node(s) didn't match scheduler-enforced node affinity", false),
     }
 }
 

@@ -16,7 +16,7 @@ pub const MAX: i64 = 100;
 
 /// The weighted sums, in the order of `nodes`.
 pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<i64> {
-    let Profile { weights, packing, .. } = pod.profile();
+    let profile @ Profile { weights, .. } = pod.profile();
     let mut sums = vec![0; nodes.len()];
     let mut add = |weight: i64, scores: Vec<i64>| {
         for (sum, score) in sums.iter_mut().zip(scores) {
@@ -25,7 +25,7 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
     };
     let each = |score: &dyn Fn(&NodeInfo) -> i64| nodes.iter().map(|node| score(node)).collect::<Vec<i64>>();
     if weights.resources != 0 {
-        add(weights.resources, each(&|node| resources::allocated(*packing, pod, node)));
+        add(weights.resources, each(&|node| resources::allocated(profile, pod, node)));
     }
     if weights.balance != 0 && !pod.requests.asks_for_nothing() {
         add(weights.balance, each(&|node| resources::balanced(pod, node)));

@@ -2,21 +2,45 @@
 
 use super::MAX;
 use crate::cluster::{NodeInfo, PodInfo};
-use crate::profile::Packing;
+use crate::profile::{Packing, Profile};
 
-/// The mean share of CPU and memory that is free with the pod, or that is taken.
-pub(super) fn allocated(packing: Packing, pod: &PodInfo, node: &NodeInfo) -> i64 {
-    let free = |asked: i64, taken: i64, all: i64| match (all, packing) {
-        (0, _) => None,
-        (all, _) if asked + taken > all => Some(0),
-        (all, Packing::LeastAllocated) => Some((all - taken - asked) * MAX / all),
-        (all, Packing::MostAllocated) => Some((taken + asked) * MAX / all),
-    };
+/// The weighted mean of what the profile's packing makes of each resource, with the pod on the node.
+pub(super) fn allocated(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
     let (asked, taken, all) = (&pod.score_requests, &node.score_requested, &node.allocatable);
-    let shares = [free(asked.milli_cpu, taken.milli_cpu, all.milli_cpu), free(asked.memory, taken.memory, all.memory)];
-    match shares {
-        [Some(cpu), Some(memory)] => (cpu + memory) / 2,
-        [cpu, memory] => cpu.or(memory).unwrap_or_default(),
+    let is_shaped = matches!(profile.packing, Packing::RequestedToCapacityRatio(_));
+    let (mut sum, mut weights) = (0, 0);
+    let mut count = |weight: i64, used: i64, all: i64| {
+        let Some(score) = (all > 0).then(|| packed(&profile.packing, used.min(all), all)) else { return };
+        if score > 0 || !is_shaped {
+            (sum, weights) = (sum + score * weight, weights + weight);
+        }
+    };
+    if profile.packed.is_empty() {
+        count(1, asked.milli_cpu + taken.milli_cpu, all.milli_cpu);
+        count(1, asked.memory + taken.memory, all.memory);
+    }
+    for (name, weight) in &profile.packed {
+        // A pod that needs no GPU does not care how many are free.
+        if asked.amount(name) > 0 || !all.scalars.contains_key(name) {
+            count(*weight, asked.amount(name).saturating_add(taken.amount(name)), all.amount(name));
+        }
+    }
+    let rounding = if is_shaped { weights / 2 } else { 0 };
+    (sum + rounding).checked_div(weights).unwrap_or_default()
+}
+
+fn packed(packing: &Packing, used: i64, all: i64) -> i64 {
+    let share = |part: i64| part.saturating_mul(MAX) / all;
+    match packing {
+        Packing::LeastAllocated => share(all - used),
+        Packing::MostAllocated => share(used),
+        Packing::RequestedToCapacityRatio(shape) => {
+            let (below, above) = shape.split_at(shape.partition_point(|(point, _)| *point < share(used)));
+            match (below.last(), above.first()) {
+                (Some((from, low)), Some((to, high))) => low + (high - low) * (share(used) - from) / (to - from),
+                (one, other) => one.or(other).map_or(0, |(_, score)| *score),
+            }
+        }
     }
 }
 

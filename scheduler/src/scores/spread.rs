@@ -25,7 +25,10 @@ fn wishes(cluster: &ClusterState, pod: &PodInfo) -> Vec<Wish> {
     }
     let Some(controller) = pod.controller() else { return Vec::new() };
     let siblings = Subject::Siblings(controller.to_owned());
-    vec![wish(siblings.clone(), HOST, 3), wish(siblings, ZONE, 5)]
+    match &pod.profile().default_spread {
+        Some(given) => given.iter().map(|(key, skew)| wish(siblings.clone(), key, *skew)).collect(),
+        None => vec![wish(siblings.clone(), HOST, 3), wish(siblings, ZONE, 5)],
+    }
 }
 
 /// `None` if nothing is to be spread.
@@ -34,7 +37,7 @@ pub(super) fn scores(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo])
     if wishes.is_empty() {
         return None;
     }
-    let explicit = !pod.spread.is_empty();
+    let explicit = !pod.spread.is_empty() || pod.profile().default_spread.is_some();
     // With explicit constraints a node without one of the labels gets nothing; the defaults skip what it lacks.
     let ignored = |node: &NodeInfo| explicit && wishes.iter().any(|wish| node.domain(wish.tally.topology).is_none());
     let mut sums = vec![0.0; nodes.len()];
