@@ -12,8 +12,9 @@ on() {
         env -i PATH=/usr/sbin:/usr/bin:/opt KUBECONFIG=/etc/keelson/admin.kubeconfig "${@:2}"
 }
 
+# In a trap, a bare `return` would give the status with which the test failed.
 eventually() {
-    for _ in {1..900}; do "$@" &>/dev/null && return; sleep 0.2; done
+    for _ in {1..900}; do "$@" &>/dev/null && return 0; sleep 0.2; done
     "$@"
 }
 
@@ -67,7 +68,7 @@ power_cut() {
     eventually remove_cgroups "$1"
 }
 
-remove_cgroups() { for group in $(cgroups "$1"); do [ ! -d "$group" ] || find "$group" -depth -type d -delete || return; done; }
+remove_cgroups() { for group in $(cgroups "$1"); do [ ! -d "$group" ] || find "$group" -depth -type d -delete || return 1; done; }
 
 clear_away() {
     [ $? = 0 ] || tail "$disks"/*/root/var/log/keelson/*.log || true
