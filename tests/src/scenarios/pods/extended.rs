@@ -1,4 +1,4 @@
-//! A second scheduler, with a configuration of its own and an extender that hands out berths.
+//! A second scheduler, with a configuration of its own and an extender that hands out moorings.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,7 +10,7 @@ use crate::scenarios::World;
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("pods-are-placed-by-an-extender", extended)];
 
-const BERTH: &str = "example.com/berth";
+const MOORING: &str = "example.com/mooring";
 const PODS: &str = "/api/v1/namespaces/extended/pods";
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
@@ -35,11 +35,11 @@ fn extended(world: &World) -> Result<()> {
     });
     let file = world.cluster.root().join("harbour-master.json");
     std::fs::write(&file, configuration.to_string())?;
-    let pod = |name: &str, berths: u8, class: &str| {
+    let pod = |name: &str, moorings: u8, class: &str| {
         let mut spec = idle(world)?;
         spec["schedulerName"] = "harbour-master".into();
         spec["priorityClassName"] = class.into();
-        spec["containers"][0]["resources"] = json!({ "limits": { BERTH: berths } });
+        spec["containers"][0]["resources"] = json!({ "limits": { MOORING: moorings } });
         create(&kubectl, name, spec)
     };
     offer(&kubectl, &json!("1"))?;
@@ -80,14 +80,14 @@ fn extended(world: &World) -> Result<()> {
     offer(&kubectl, &Value::Null)
 }
 
-/// So many berths on each node.
-fn offer(kubectl: &Kubectl, berths: &Value) -> Result<()> {
+/// So many moorings on each node.
+fn offer(kubectl: &Kubectl, moorings: &Value) -> Result<()> {
     NODES.into_iter().try_for_each(|node| {
-        let status = json!({ "status": { "capacity": { BERTH: berths } } });
+        let status = json!({ "status": { "capacity": { MOORING: moorings } } });
         kubectl.api.call("PATCH", &format!("/api/v1/nodes/{node}/status"), Some(&status))?;
         eventually("the node offers them", || {
             let offered = &kubectl.get(&format!("node {node}"))?["status"]["allocatable"];
-            if offered[BERTH] == *berths { Ok(()) } else { Err(offered.to_string().into()) }
+            if offered[MOORING] == *moorings { Ok(()) } else { Err(offered.to_string().into()) }
         })
     })
 }
