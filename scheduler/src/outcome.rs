@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tracing::{Instrument, Span};
 
-use crate::cluster::{self, PodInfo};
+use crate::cluster::PodInfo;
 use crate::extenders::{self, Advice, Choice, Extender};
 use crate::filters::volumes::Plan;
 use crate::metrics::Counts;
@@ -82,7 +82,7 @@ impl Outcomes {
         pod: &PodInfo,
         nodes: Vec<Choice>,
     ) -> Result<Advice, String> {
-        extenders::advise(extenders, pod, &self.whole(pod).await?, nodes).await
+        extenders::advise(extenders, pod, &extenders::whole(&self.client, pod).await?, nodes).await
     }
 
     /// Asks extenders which victims will do.
@@ -92,13 +92,7 @@ impl Outcomes {
         pod: &PodInfo,
         offers: Vec<Offer>,
     ) -> Result<Vec<Offer>, String> {
-        extenders::vet(extenders, &self.client, pod, &self.whole(pod).await?, offers).await
-    }
-
-    /// Extenders may want to see what this scheduler does not keep.
-    async fn whole(&self, pod: &PodInfo) -> Result<Value, String> {
-        let pods = self.client.dynamic(&cluster::Pod::resource(), &pod.key.namespace);
-        pods.get(&pod.key.name).await.map_err(|error| error.to_string())
+        extenders::vet(extenders, &self.client, pod, &extenders::whole(&self.client, pod).await?, offers).await
     }
 
     pub(crate) fn extenders_failed(&self, pod: Arc<PodInfo>, why: String) {

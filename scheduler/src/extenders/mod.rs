@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use keelson_client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cluster::PodInfo;
+use crate::cluster::{Pod, PodInfo};
 use crate::filters::{Plugin, Rejection};
 pub(crate) use preemption::vet;
 use wire::{Tls, member};
@@ -175,6 +176,11 @@ pub async fn advise(
     }
     advice.choices = choices.into_iter().map(|(node, score)| (name(&node).to_owned(), score)).collect();
     Ok(advice)
+}
+
+/// The pod as the API has it: extenders may want to see what this scheduler does not keep.
+pub(crate) async fn whole(client: &Client, pod: &PodInfo) -> Result<Value, String> {
+    client.dynamic(&Pod::resource(), &pod.key.namespace).get(&pod.key.name).await.map_err(|error| error.to_string())
 }
 
 /// Also for what this scheduler does not count.

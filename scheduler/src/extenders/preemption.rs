@@ -3,9 +3,9 @@
 use keelson_client::Client;
 use serde_json::{Map, Value, json};
 
-use super::Extender;
 use super::wire::member;
-use crate::cluster::{Pod, PodInfo};
+use super::{Extender, whole};
+use crate::cluster::PodInfo;
 use crate::preempt::Offer;
 
 /// What all that are concerned leave of the offers. `object` is the whole pod, as the API has it.
@@ -41,8 +41,7 @@ async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[
             if extender.node_cache_capable {
                 pods.push(json!({"UID": victim.uid()}));
             } else {
-                let whole = client.dynamic(&Pod::resource(), &victim.key.namespace).get(&victim.key.name).await;
-                pods.push(whole.map_err(|error| error.to_string())?);
+                pods.push(whole(client, victim).await?);
             }
         }
         nodes.insert(offer.candidate.node.clone(), json!({"Pods": pods, "NumPDBViolations": offer.violations}));
