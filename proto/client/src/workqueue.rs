@@ -17,6 +17,8 @@ use tokio::time::Instant;
 /// The first wait after a failure; it doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(1000);
+/// The entries for which an empty queue keeps room. At a start, each queue takes all objects of its kind at once.
+pub(crate) const ROOM_AT_REST: usize = 1024;
 
 pub trait Key: Clone + Eq + Hash + Send + Sync + 'static {}
 
@@ -154,7 +156,10 @@ impl<T: Key> WorkQueue<T> {
                 if let Some(key) = state.ready.pop_front() {
                     state.dirty.remove(&key);
                     state.processing.insert(key.clone());
-                    if !state.ready.is_empty() {
+                    if state.ready.is_empty() {
+                        state.ready.shrink_to(ROOM_AT_REST);
+                        state.dirty.shrink_to(ROOM_AT_REST);
+                    } else {
                         self.shared.ready.notify_one();
                     }
                     return Some(Work { shared: self.shared.clone(), key });
@@ -275,6 +280,17 @@ mod tests {
         drop(first);
         assert_eq!(*queue.get().await.unwrap(), "a");
         assert!(queue.is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_room_that_a_crowd_took_is_given_back() {
+        let queue = WorkQueue::new();
+        (0..10 * ROOM_AT_REST).for_each(|key| queue.add(key));
+        queue.close();
+        while queue.get().await.is_some() {}
+        let state = queue.shared.state.lock();
+        let rooms = [state.ready.capacity(), state.dirty.capacity()];
+        assert!(rooms.iter().all(|room| *room < 2 * ROOM_AT_REST), "{rooms:?}");
     }
 
     #[tokio::test]

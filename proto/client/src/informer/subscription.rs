@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::held::{Held, typed};
 use crate::ObjectKey;
+use crate::workqueue::ROOM_AT_REST;
 
 /// Objects with undelivered changes, at most.
 const MAX_PENDING: usize = 100_000;
@@ -132,6 +133,8 @@ impl Queue {
                 }
             }
         }
+        self.order.shrink_to(ROOM_AT_REST);
+        self.pending.shrink_to(ROOM_AT_REST);
     }
 }
 
@@ -170,6 +173,7 @@ async fn fill(mailbox: &Mailbox, ready: &mut VecDeque<AnyEvent>) -> bool {
         if !ready.is_empty() {
             return true;
         }
+        ready.shrink_to(ROOM_AT_REST);
         let closed = {
             let mut queue = mailbox.queue.lock();
             queue.take(ready);
@@ -221,6 +225,21 @@ mod tests {
         let mut subscription = Subscription::<ConfigMap>::new(mailbox);
         let events = subscription.take_ready();
         assert!(matches!(&events[..], [Event::Resync, Event::Applied { .. }]));
+    }
+
+    #[tokio::test]
+    async fn the_room_that_a_crowd_took_is_given_back() {
+        let mailbox = Arc::new(Mailbox::new());
+        let shared = object("a", "1");
+        for number in 0..10 * ROOM_AT_REST {
+            mailbox.applied(&ObjectKey::cluster(&number.to_string()), None, &shared);
+        }
+        mailbox.close();
+        let mut subscription = Subscription::<ConfigMap>::new(mailbox.clone());
+        while subscription.next().await.is_some() {}
+        let queue = mailbox.queue.lock();
+        let rooms = [queue.order.capacity(), queue.pending.capacity(), subscription.ready.capacity()];
+        assert!(rooms.iter().all(|room| *room < 2 * ROOM_AT_REST), "{rooms:?}");
     }
 
     #[tokio::test]
