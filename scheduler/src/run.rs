@@ -42,8 +42,9 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     serve_health(&options, &process).await?;
     let synced = process.health.check("informer-sync");
     let shutdown = process.shutdown.clone();
+    let of_pods = InformerOptions::default().transform(Pod::share_labels);
     let caches = Caches {
-        pods: Informer::start_on(client.resource(&Pod::resource(), ""), InformerOptions::default(), &shutdown),
+        pods: Informer::start_on(client.resource(&Pod::resource(), ""), of_pods, &shutdown),
         nodes: Informer::start(&client, InformerOptions::default(), &shutdown),
         namespaces: Informer::start(&client, InformerOptions::default(), &shutdown),
         claims: Informer::start(&client, InformerOptions::default(), &shutdown),

@@ -19,7 +19,8 @@ pub fn labelled_pod(name: &str, labels: Value, mut spec: Value) -> Arc<PodInfo> 
     if spec.get("containers").is_none() {
         spec["containers"] = json!([{"name": "c"}]);
     }
-    let pod: Pod = serde_json::from_value(object(name, labels, spec)).expect("a pod");
+    let mut pod: Pod = serde_json::from_value(object(name, labels, spec)).expect("a pod");
+    pod.share_labels();
     Arc::new(PodInfo::new(Arc::new(pod)))
 }
 

@@ -1,14 +1,13 @@
 //! Terms of affinity between pods.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::{PodAffinityTerm, WeightedPodAffinityTerm};
 use keelson_client::labels::selector;
 use keelson_objects::selector::label::Selector;
 
+use super::labels::Labels;
 use super::{Pod, PodInfo, Topology};
-
-type Labels = BTreeMap<String, String>;
 
 /// A term with its selectors parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

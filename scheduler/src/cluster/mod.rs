@@ -8,6 +8,7 @@ mod budget;
 mod census;
 mod change;
 mod drivers;
+mod labels;
 mod node;
 mod object;
 mod pod;

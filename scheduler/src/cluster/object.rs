@@ -3,6 +3,7 @@
 //! The full type is several kilobytes before its first string; a cluster's pods are many.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
     Affinity, ContainerPort, ObjectReference, PersistentVolumeClaimVolumeSource, PodCondition, PodSchedulingGate,
@@ -15,6 +16,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::Resources;
+use super::labels::{self, Labels};
 use super::resources::pod_requests;
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -28,6 +30,9 @@ pub struct Pod {
     /// Of a bound pod in the cache, in the place of its containers' resources: what [`Pod::requests`] answers.
     #[serde(skip)]
     summed: Option<[Resources; 2]>,
+    /// In the scheduler's cache, in the place of those in `metadata`: what [`Pod::labels`] answers.
+    #[serde(skip)]
+    shared_labels: Option<Arc<Labels>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -133,6 +138,17 @@ impl Pod {
     /// What it asks for, and the same with the floor that scores count.
     pub fn requests(&self) -> [Resources; 2] {
         self.summed.clone().unwrap_or_else(|| [false, true].map(|floor| pod_requests(&self.spec, floor)))
+    }
+
+    pub(crate) fn share_labels(&mut self) {
+        if let Some(labels) = self.metadata.labels.take() {
+            self.shared_labels = Some(labels::share(labels));
+        }
+    }
+
+    pub(super) fn labels(&self) -> &Labels {
+        static NONE: Labels = Labels::new();
+        self.metadata.labels.as_ref().or(self.shared_labels.as_deref()).unwrap_or(&NONE)
     }
 
     /// It takes nothing of its node any more.

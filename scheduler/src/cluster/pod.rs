@@ -139,8 +139,7 @@ impl PodInfo {
     }
 
     pub fn labels(&self) -> &BTreeMap<String, String> {
-        static NONE: BTreeMap<String, String> = BTreeMap::new();
-        self.pod.metadata.labels.as_ref().unwrap_or(&NONE)
+        self.pod.labels()
     }
 
     pub fn uid(&self) -> &str {
@@ -198,7 +197,7 @@ fn spread(pod: &Pod, spec: &PodSpec) -> Vec<SpreadConstraint> {
         let mut of = constraint.label_selector.clone();
         // Keys whose value the incoming pod dictates (KEP-3243).
         for key in constraint.match_label_keys.iter().flatten() {
-            let value = pod.metadata.labels.as_ref().and_then(|labels| labels.get(key));
+            let value = pod.labels().get(key);
             if let (Some(selector), Some(value)) = (&mut of, value) {
                 selector.match_labels.get_or_insert_default().insert(key.clone(), value.clone());
             }
