@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod, PodSpec};
 
 /// What a container of the spec is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,23 +120,24 @@ pub fn should_restart(pod: &Pod, container: &Container, role: Role, exit_code: i
     if role == Role::Init && exit_code == 0 {
         return false;
     }
-    for rule in container.restart_policy_rules.iter().flatten() {
-        let Some(codes) = &rule.exit_codes else { continue };
-        let listed = codes.values.iter().flatten().any(|code| *code == exit_code);
-        let matched = match codes.operator.as_str() {
-            "In" => listed,
-            "NotIn" => !listed,
-            _ => false,
-        };
-        if matched && rule.action == "Restart" {
-            return true;
-        }
+    if restart_rule(container, exit_code).is_some() {
+        return true;
     }
     match container.restart_policy.as_deref().unwrap_or(restart_policy(pod)) {
         "Never" => false,
         "OnFailure" => exit_code != 0,
         _ => true,
     }
+}
+
+/// The first of a container's rules that speaks of this exit code.
+pub(crate) fn restart_rule(container: &Container, exit_code: i32) -> Option<&ContainerRestartRule> {
+    container.restart_policy_rules.iter().flatten().find(|rule| {
+        rule.exit_codes.as_ref().is_some_and(|codes| {
+            let listed = codes.values.iter().flatten().any(|code| *code == exit_code);
+            codes.operator == if listed { "In" } else { "NotIn" }
+        })
+    })
 }
 
 /// Seconds between the stop signal and the kill when the whole pod ends: at least one, as the kubelet has it. The agent itself

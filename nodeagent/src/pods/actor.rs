@@ -255,6 +255,7 @@ impl PodRole {
             self.events.pod_normal("DeadlineExceeded", &verdict.message);
             self.memory.durable.verdict = Some(verdict);
         }
+        plan::advance_restart_of_all(&self.pod, &self.seen, &mut self.memory, now);
         let over = plan::is_ending(&self.pod, &self.memory) || plan::is_complete(&self.pod, &self.seen, &self.memory);
         if over && self.memory.ending_since.is_none() {
             self.memory.ending_since = Some(now);

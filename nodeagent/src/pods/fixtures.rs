@@ -24,6 +24,14 @@ pub fn simple(policy: &str) -> Pod {
     pod(json!({"restartPolicy": policy, "containers": [{"name": "a", "image": "img"}]}))
 }
 
+/// A pod that is never restarted, unless its sidecar `s` exits with 42: then `i`, `s` and `a` are.
+pub fn watched() -> Pod {
+    let rule = json!({"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}});
+    pod(json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "img"}],
+        "initContainers": [{"name": "i", "image": "img"},
+            {"name": "s", "image": "img", "restartPolicy": "Always", "restartPolicyRules": [rule]}]}))
+}
+
 /// The same pod, deleted with this grace.
 pub fn deleted(mut pod: Pod, grace: i64) -> Pod {
     pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(at(grace)));

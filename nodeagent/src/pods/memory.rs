@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
 use super::backoff::{Backoff, Policy};
@@ -56,6 +56,10 @@ pub struct Durable {
     pub verdict: Option<PodVerdict>,
     /// The pod reached its end (all containers done, none to be restarted) and its sandbox was let go.
     pub sandbox_released: bool,
+    /// The container whose exit lets all begin anew, until all have ended and its back-off is over.
+    pub restarts_all: Option<String>,
+    /// Ids of the newest instances when all began anew last.
+    pub swept: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -76,6 +80,8 @@ pub struct ContainerMemory {
     pub resources: Option<ResourceRequirements>,
     /// This instance is replaced by another when it has ended, whatever the restart policy says.
     pub replaced_id: String,
+    /// As whom the newest instance was started.
+    pub user: Option<LinuxContainerUser>,
 }
 
 /// An instance that ended, as `lastState` shows it.
@@ -199,9 +205,13 @@ impl Memory {
         self.container(name).is_some_and(|memory| memory.probed_id == container_id && memory.started)
     }
 
-    /// It had to be made anew: its image or its resources changed.
+    /// It had to be made anew: its image or its resources changed, or all containers began anew.
     pub fn is_replaced(&self, name: &str, container_id: &str) -> bool {
-        self.container(name).is_some_and(|memory| memory.replaced_id == container_id)
+        self.is_swept(container_id) || self.container(name).is_some_and(|memory| memory.replaced_id == container_id)
+    }
+
+    pub(super) fn is_swept(&self, container_id: &str) -> bool {
+        self.durable.swept.contains(container_id)
     }
 
     pub fn is_ready(&self, name: &str, container_id: &str) -> bool {

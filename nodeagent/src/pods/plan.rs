@@ -8,6 +8,7 @@
 //! `containers → sidecars in reverse → sandbox → clean-up → deletion from the API`.
 
 mod ending;
+mod restarting;
 mod running;
 #[cfg(test)]
 mod tests;
@@ -17,12 +18,13 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
-use super::backoff::{Backoff, CRASH_LOOP};
+use super::backoff::{Backoff, CRASH_LOOP, go_duration};
 use super::memory::{Memory, Operation};
 use super::observation::{self, Observation};
 use crate::events::Reason;
 use crate::spec::{self, Role};
 use crate::time::later;
+pub(super) use restarting::advance_restart_of_all;
 
 /// One operation that can begin now, with what it needs to know.
 #[derive(Clone, Debug, PartialEq)]
@@ -106,6 +108,8 @@ pub fn plan(pod: &Pod, seen: &Observation, memory: &Memory, now: Timestamp) -> P
         planner.plan_end();
     } else if planner.is_complete() {
         planner.plan_completion();
+    } else if memory.durable.restarts_all.is_some() {
+        planner.plan_restart_of_all();
     } else {
         planner.plan_running();
     }
@@ -152,14 +156,15 @@ impl<'a> Planner<'a> {
 
     fn is_complete(&self) -> bool {
         let containers = spec::app_containers(self.pod);
-        if containers.is_empty() {
+        if containers.is_empty() || self.memory.durable.restarts_all.is_some() {
             return false;
         }
         if containers.iter().all(|container| self.has_ended_for_good(container, Role::App)) {
             return true;
         }
         // An init container that failed for good ends a pod whose containers have not begun.
-        let begun = containers.iter().any(|container| self.seen.latest(&container.name).is_some());
+        let latest = |container: &Container| self.seen.latest(&container.name);
+        let begun = containers.iter().filter_map(latest).any(|instance| !self.memory.is_swept(&instance.id));
         !begun
             && spec::init_containers(self.pod).iter().any(|container| {
                 spec::role_of_init(container) == Role::Init
@@ -195,15 +200,20 @@ impl<'a> Planner<'a> {
 
     /// Asks for a container to be stopped by `deadline`, again if that is earlier than what is under way.
     fn stop(&mut self, container: &str, id: &str, deadline: Timestamp, message: String) {
-        match self.memory.stopping.get(container) {
-            Some(known) if *known <= deadline => {}
-            _ => self.act(Action::StopContainer {
-                container: container.to_owned(),
-                id: id.to_owned(),
-                deadline,
-                message,
-            }),
+        let is_due = match self.memory.stopping.get(container) {
+            Some(known) => deadline < *known,
+            None => self.may_begin(&Operation::StopContainer(container.to_owned())),
+        };
+        if is_due {
+            self.act(Action::StopContainer { container: container.to_owned(), id: id.to_owned(), deadline, message });
         }
+    }
+
+    fn hold_back(&mut self, name: &str, (until, delay): (Timestamp, SignedDuration)) {
+        self.wake_at(until);
+        let delay = go_duration(delay);
+        let message = format!("back-off {delay} restarting failed container={name} pod={}", spec::long_name(self.pod));
+        self.plan.held_back.insert(name.to_owned(), Reason::new("CrashLoopBackOff", message));
     }
 
     /// When a container that ended at `exit` may be started again, and the back-off that holds from then on.

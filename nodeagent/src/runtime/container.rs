@@ -86,6 +86,7 @@ impl Runtime {
             }
             let record = ContainerRecord {
                 shifted,
+                user: oci.process().as_ref().map(|process| process.user().clone().into()),
                 pod: sandbox.pod.clone(),
                 sandbox_id: sandbox.id.clone(),
                 name: spec.name.clone(),
@@ -285,6 +286,11 @@ impl Runtime {
 
     pub async fn container(&self, id: &str) -> Result<Option<Container>, Error> {
         Ok(self.inner.table.row(id).map(|row| row.container))
+    }
+
+    /// As whom its first process is started.
+    pub(crate) fn user_of(&self, id: &str) -> Option<oci_spec::runtime::User> {
+        self.inner.table.row(id)?.record.user.map(|user| *user)
     }
 
     /// The oldest first.

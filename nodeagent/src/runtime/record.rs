@@ -77,6 +77,8 @@ pub struct ContainerRecord {
     /// What it binds with shifted owners, in a pod that has a user namespace.
     #[serde(default)]
     pub shifted: Vec<PathBuf>,
+    #[serde(default)]
+    pub user: Option<Box<oci_spec::runtime::User>>,
     pub annotations: BTreeMap<String, String>,
 }
 

@@ -1,12 +1,14 @@
 //! What the end of an operation changes in the actor's picture.
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::LinuxContainerUser;
 
 use super::super::backoff::{self, Backoff};
 use super::super::mail::{Done, Failure};
 use super::super::memory::{ImageState, Operation, PreviousInstance, Verdict};
 use super::super::observation::{Container, Sandbox};
 use super::super::plan::Resized;
+use super::super::restart_all;
 use super::PodRole;
 use crate::events::Reason;
 use crate::runtime;
@@ -135,7 +137,9 @@ impl PodRole {
     pub(super) fn note_start(&mut self, name: &str, attempt: u32, crash: Option<Backoff>) {
         let before = self.seen.latest(name).filter(|instance| instance.attempt < attempt);
         let before = before.and_then(|instance| {
-            instance.exit().map(|exit| PreviousInstance { id: instance.id.clone(), exit: exit.clone() })
+            let exit = instance.exit()?;
+            let exit = if self.memory.is_swept(&instance.id) { restart_all::told(exit) } else { exit.clone() };
+            Some(PreviousInstance { id: instance.id.clone(), exit })
         });
         let memory = self.memory.container_mut(name);
         if before.is_some() {
@@ -148,7 +152,16 @@ impl PodRole {
 
     /// A new instance runs: nothing is known of its probes.
     pub(super) fn note_running(&mut self, name: &str, id: &str, attempt: u32) {
+        let user = self.context().runtime.user_of(id).map(|user| LinuxContainerUser {
+            uid: user.uid().into(),
+            gid: user.gid().into(),
+            supplemental_groups: user
+                .additional_gids()
+                .as_ref()
+                .map(|all| all.iter().copied().map(i64::from).collect()),
+        });
         let memory = self.memory.container_mut(name);
+        memory.user = user;
         memory.restart_count = attempt;
         memory.probed_id = id.to_owned();
         memory.started = false;

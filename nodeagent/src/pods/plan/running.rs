@@ -8,8 +8,6 @@ use super::super::backoff::Backoff;
 use super::super::memory::{ImageState, Operation};
 use super::super::observation::{self, ContainerState, spec_hash};
 use super::{Action, Planner, Resized};
-use crate::events::Reason;
-use crate::pods::backoff::go_duration;
 use crate::spec::{self, Role};
 use crate::time::later;
 
@@ -22,7 +20,7 @@ enum Progress {
     Pending,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
     pub(super) fn plan_running(&mut self) {
         if !self.memory.prepared {
             if self.may_begin(&Operation::Prepare) {
@@ -42,9 +40,18 @@ impl Planner<'_> {
             }
         }
         self.plan_resize();
+        self.wake_at_deadline();
+    }
+
+    pub(super) fn wake_at_deadline(&mut self) {
         if let Some(instant) = super::super::deadline::instant(self.pod, self.memory) {
             self.wake_at(instant);
         }
+    }
+
+    /// The newest instance since the pod last began: in its sandbox, or anew in that.
+    fn current(&self, name: &str) -> Option<&'a observation::Container> {
+        self.seen.current(name).filter(|instance| !self.memory.is_swept(&instance.id))
     }
 
     /// One running sandbox; one that died takes its containers with it and is replaced.
@@ -111,7 +118,7 @@ impl Planner<'_> {
     /// True when the app containers may run.
     fn plan_init_containers(&mut self) -> bool {
         // Once a container of this sandbox has begun, initialization is over: only sidecars are looked after.
-        let begun = spec::app_containers(self.pod).iter().any(|container| self.seen.current(&container.name).is_some());
+        let begun = spec::app_containers(self.pod).iter().any(|container| self.current(&container.name).is_some());
         for container in spec::init_containers(self.pod) {
             let role = spec::role_of_init(container);
             if begun && role == Role::Init {
@@ -126,7 +133,7 @@ impl Planner<'_> {
 
     fn plan_init_container(&mut self, container: &Container, role: Role) -> Progress {
         let name = &container.name;
-        let current = self.seen.current(name);
+        let current = self.current(name);
         let succeeded = current.and_then(observation::Container::exit).is_some_and(|exit| exit.code == 0);
         if role == Role::Init && succeeded {
             return Progress::Done;
@@ -139,7 +146,7 @@ impl Planner<'_> {
     /// Keeps one container as it should be.
     fn plan_container(&mut self, container: &Container, role: Role) {
         let name = container.name.as_str();
-        let Some(instance) = self.seen.current(name) else {
+        let Some(instance) = self.current(name) else {
             self.start_first(container, role);
             return;
         };
@@ -197,7 +204,7 @@ impl Planner<'_> {
         let mut containers = Vec::new();
         for (container, role) in spec::all_containers(self.pod) {
             let name = &container.name;
-            let running = self.seen.current(name).filter(|instance| instance.is_running() && role != Role::Init);
+            let running = self.current(name).filter(|instance| instance.is_running() && role != Role::Init);
             let given = self.memory.container(name).and_then(|memory| memory.resources.as_ref());
             let Some((instance, given)) = running.zip(given) else { continue };
             let resources = container.resources.clone().unwrap_or_default();
@@ -219,13 +226,7 @@ impl Planner<'_> {
         }
         match self.restart_backoff(name, exit) {
             Ok(crash) => self.start(name, attempt, Some(crash)),
-            Err((until, delay)) => {
-                self.wake_at(until);
-                let delay = go_duration(delay);
-                let message =
-                    format!("back-off {delay} restarting failed container={name} pod={}", spec::long_name(self.pod));
-                self.plan.held_back.insert(name.to_owned(), Reason::new("CrashLoopBackOff", message));
-            }
+            Err(wait) => self.hold_back(name, wait),
         }
     }
 

@@ -2,11 +2,11 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use super::super::backoff::Backoff;
+use super::super::backoff::{Backoff, SYNC};
 use super::super::fixtures::*;
 use super::super::memory::{ImageState, Memory, Operation, PodVerdict, PreviousInstance, Verdict};
 use super::super::observation::{Container, ContainerState, Observation};
-use super::{Action, plan};
+use super::{Action, advance_restart_of_all, plan};
 use crate::events::Reason;
 
 /// The actions at second 100, as short words.
@@ -109,6 +109,42 @@ fn ended_containers_are_restarted_as_the_policy_says() {
         let seen = seen(&[sandbox(0, true)], &[exited("a", 0, code, 90)]);
         assert_eq!(words(&rules, &seen, &prepared(&["a"])), [want], "exit code {code}");
     }
+}
+
+#[test]
+fn a_stop_that_failed_waits_before_it_is_tried_again() {
+    let (pod, up) = (deleted(simple("Always"), 30), seen(&[sandbox(0, true)], &[running("a", 0)]));
+    let mut memory = prepared(&[]);
+    memory.retry_later(Operation::StopContainer("a".to_owned()), at(100), SYNC);
+    let waiting = plan(&pod, &up, &memory, at(100));
+    assert_eq!((waiting.actions, waiting.wake_at), (Vec::new(), Some(at(101))));
+    assert_eq!(plan(&pod, &up, &memory, at(101)).actions.len(), 1);
+}
+
+#[test]
+fn an_exit_lets_all_containers_begin_anew() {
+    let pod = watched();
+    let mut memory = prepared(&["i", "s", "a"]);
+    let mut step = |containers: &[Container]| {
+        let seen = seen(&[sandbox(0, true)], containers);
+        advance_restart_of_all(&pod, &seen, &mut memory, at(100));
+        let plan = plan(&pod, &seen, &memory, at(100));
+        plan.actions.iter().map(describe).chain(plan.held_back.into_keys()).collect::<Vec<_>>()
+    };
+    let round = |attempt, app| [exited("i", attempt, 0, 50), exited("s", attempt, 42, 95), app];
+    assert_eq!(step(&round(0, running("a", 0))), ["stop a0 by 100"]);
+    assert_eq!(step(&round(0, exited("a", 0, 137, 96))), ["start i 1"]);
+    assert_eq!(step(&[exited("i", 1, 0, 97), exited("s", 0, 42, 95), exited("a", 0, 137, 96)]), ["start s 1"]);
+    assert_eq!(step(&round(1, running("a", 1))), ["stop a1 by 100"]);
+    assert_eq!(step(&round(1, exited("a", 1, 137, 96))), ["s"], "the second time it is held back");
+}
+
+#[test]
+fn a_sidecar_that_is_stopped_at_the_end_restarts_nothing() {
+    let mut memory = prepared(&[]);
+    let seen = seen(&[sandbox(0, true)], &[exited("i", 0, 0, 50), exited("s", 0, 42, 95), exited("a", 0, 0, 90)]);
+    advance_restart_of_all(&watched(), &seen, &mut memory, at(100));
+    assert_eq!(words(&watched(), &seen, &memory), ["stop sandbox s0"]);
 }
 
 #[test]

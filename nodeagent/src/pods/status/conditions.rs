@@ -4,12 +4,15 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, PodCondition, Resou
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::super::memory::{EVICTED, PREEMPTING, TERMINATED};
+use super::super::restart_all;
 use super::{Inputs, phase};
 use crate::events::Reason;
 use crate::spec::{self, Role};
 
 const OWNED: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
 
+/// Only of pods that have a rule for it.
+const RESTARTING: &str = "AllContainersRestarting";
 const SCHEDULED: &str = "PodScheduled";
 const DISRUPTION: &str = "DisruptionTarget";
 /// Those of a resize are there only while it lasts.
@@ -46,14 +49,15 @@ pub fn conditions(
     let theirs = inputs.pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
 
     let mut conditions: Vec<PodCondition> = OWNED
-        .iter()
+        .into_iter()
         .zip(verdicts)
+        .chain(restart_all::is_possible(inputs.pod).then(|| (RESTARTING, restarting(inputs, phase))))
         .map(|(kind, verdict)| {
-            let known = previous.iter().find(|condition| condition.type_ == *kind);
+            let known = previous.iter().find(|condition| condition.type_ == kind);
             let since =
                 known.filter(|known| known.status == verdict.status).and_then(|k| k.last_transition_time.clone());
             PodCondition {
-                type_: (*kind).to_owned(),
+                type_: kind.to_owned(),
                 status: verdict.status.to_owned(),
                 reason: verdict.reason.map(str::to_owned),
                 message: verdict.message,
@@ -145,6 +149,19 @@ fn resize(inputs: &Inputs<'_>, previous: &[PodCondition]) -> Vec<PodCondition> {
     found.into_iter().map(condition).collect()
 }
 
+fn restarting(inputs: &Inputs<'_>, phase: &str) -> Verdict {
+    match phase {
+        phase::SUCCEEDED => Verdict::no("PodCompleted", None),
+        phase::FAILED => Verdict::no("PodFailed", None),
+        _ if inputs.memory.durable.restarts_all.is_none() => Verdict { status: "False", reason: None, message: None },
+        _ => Verdict {
+            status: "True",
+            reason: Some("RestartAllContainersStarted"),
+            message: Some("container exited with restart policy rule".to_owned()),
+        },
+    }
+}
+
 /// The sandbox runs and has its network (KEP-3085).
 fn ready_to_start(inputs: &Inputs<'_>) -> Verdict {
     let networked = |ips: &[std::net::IpAddr]| spec::is_host_network(inputs.pod) || !ips.is_empty();
@@ -162,7 +179,8 @@ fn initialized(inputs: &Inputs<'_>, phase: &str, init: &[ContainerStatus], app: 
         status.started.unwrap_or(false)
             || status.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
     });
-    if begun {
+    let before = inputs.previous.conditions.iter().flatten().find(|condition| condition.type_ == "Initialized");
+    if begun || (restart_all::is_possible(inputs.pod) && before.is_some_and(|before| before.status == "True")) {
         return Verdict::yes();
     }
     let incomplete: Vec<&str> = init

@@ -2,12 +2,13 @@
 
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    VolumeMountStatus,
+    ContainerUser, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::super::memory::ImageState;
 use super::super::observation::{self, ContainerState as Seen, Exit};
+use super::super::restart_all;
 use super::Inputs;
 use crate::events::Reason;
 use crate::images::reference;
@@ -42,6 +43,11 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
             running: Some(ContainerStateRunning { started_at: Some(Time(*started_at)) }),
             ..ContainerState::default()
         },
+        Some((instance, Seen::Exited(exit))) if begins_anew(inputs, instance, role) => {
+            let terminated = Some(terminated(&instance.id, &restart_all::told(exit)));
+            last = Some(ContainerState { terminated, ..ContainerState::default() });
+            waiting(hindrance(inputs, name).unwrap_or(&Reason::new(restart_all::REASON, restart_all::MESSAGE)))
+        }
         Some((instance, Seen::Exited(exit))) => {
             let ended =
                 ContainerState { terminated: Some(terminated(&instance.id, exit)), ..ContainerState::default() };
@@ -66,7 +72,7 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
     let id = instance.map(|instance| instance.id.as_str()).unwrap_or_default();
     let started = running && inputs.memory.is_started(name, id);
     let ready = match role {
-        Role::Init => instance.and_then(observation::Container::exit).is_some_and(|exit| exit.code == 0),
+        Role::Init => state.terminated.as_ref().is_some_and(|ended| ended.exit_code == 0),
         Role::Sidecar | Role::App => running && inputs.memory.is_ready(name, id),
         // Nobody asks them, and the pod does not wait for them.
         Role::Ephemeral => false,
@@ -93,8 +99,14 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
             .and_then(|resources| resources.requests.clone())
             .filter(|_| instance.is_some()),
         volume_mounts: volume_mounts(container).filter(|_| instance.is_some()),
+        user: remembered.and_then(|memory| memory.user.clone()).map(|user| ContainerUser { linux: Some(user) }),
         ..ContainerStatus::default()
     }
+}
+
+fn begins_anew(inputs: &Inputs<'_>, instance: &observation::Container, role: Role) -> bool {
+    let is_meant = inputs.memory.durable.restarts_all.is_some() || inputs.memory.is_swept(&instance.id);
+    is_meant && role != Role::Ephemeral && !super::is_over(inputs)
 }
 
 /// What keeps a container from being started, if anything is known to.

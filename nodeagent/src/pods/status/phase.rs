@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 
+use super::super::restart_all;
 use crate::spec::{self, Role};
 
 pub const PENDING: &str = "Pending";
@@ -20,9 +21,8 @@ pub fn settled(status: &PodStatus) -> Option<&'static str> {
 
 /// The phase of a pod with these container statuses. `ended`: nothing of it will be started again.
 pub fn phase(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus], ended: bool) -> &'static str {
-    let policy = spec::restart_policy(pod);
     let init = summarize_init(pod, init);
-    if init.failed && (policy == "Never" || ended) {
+    if init.failed_for_good || (init.failed && ended) {
         return FAILED;
     }
     let mut waiting = 0;
@@ -76,6 +76,7 @@ fn restarts(pod: &Pod, status: &ContainerStatus, exit_code: i32) -> bool {
 struct InitSummary {
     pending: bool,
     failed: bool,
+    failed_for_good: bool,
     sidecar_running: bool,
 }
 
@@ -87,20 +88,19 @@ fn summarize_init(pod: &Pod, statuses: &[ContainerStatus]) -> InitSummary {
             continue;
         };
         let state = status.state.clone().unwrap_or_default();
-        let last_code = status.last_state.as_ref().and_then(|last| last.terminated.as_ref()).map(|last| last.exit_code);
-        match spec::role_of_init(container) {
-            Role::Sidecar => summary.sidecar_running |= state.running.is_some(),
-            _ => match &state.terminated {
-                Some(terminated) if terminated.exit_code == 0 => {}
-                Some(_) => {
-                    summary.failed = true;
-                    summary.pending = true;
-                }
-                None => {
-                    summary.failed |= state.waiting.is_some() && last_code.is_some_and(|code| code != 0);
-                    summary.pending = true;
-                }
-            },
+        if spec::role_of_init(container) == Role::Sidecar {
+            summary.sidecar_running |= state.running.is_some();
+            continue;
+        }
+        let before = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
+        match state.terminated.as_ref().or(before.filter(|_| state.waiting.is_some())) {
+            Some(end) if end.reason.as_deref() == Some(restart_all::REASON) => {}
+            Some(end) if end.exit_code != 0 => {
+                summary.failed = true;
+                summary.failed_for_good |= !spec::should_restart(pod, container, Role::Init, end.exit_code);
+                summary.pending = true;
+            }
+            _ => summary.pending |= state.terminated.is_none(),
         }
     }
     summary

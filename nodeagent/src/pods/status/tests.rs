@@ -137,6 +137,34 @@ fn the_phase_follows_exits_and_policy() {
 }
 
 #[test]
+fn an_init_container_fails_its_pod_by_its_own_policy() {
+    let again = json!([{"action": "Restart", "exitCodes": {"operator": "In", "values": [1]}}]);
+    let table = [
+        ("Never", "OnFailure", json!(null), "Pending"),
+        ("Never", "Never", again, "Pending"),
+        ("Always", "Never", json!(null), "Failed"),
+    ];
+    for (of_pod, own, rules, want) in table {
+        let init = json!({"name": "i", "image": "img", "restartPolicy": own, "restartPolicyRules": rules});
+        let pod = pod(json!({"restartPolicy": of_pod, "initContainers": [init], "containers": [{"name": "a"}]}));
+        let status = status(&pod, &seen(&[sandbox(0, true)], &[exited("i", 0, 1, 50)]), &prepared(&[]));
+        assert_eq!(phase(&status), want, "{of_pod} {own}");
+    }
+}
+
+#[test]
+fn a_pod_whose_containers_all_begin_anew_has_not_ended() {
+    let mut memory = prepared(&[]);
+    memory.durable.restarts_all = Some("s".to_owned());
+    let killed = seen(&[sandbox(0, true)], &[exited("i", 0, 0, 50), exited("s", 0, 42, 95), exited("a", 0, 137, 96)]);
+    let status = status(&watched(), &killed, &memory);
+    assert_eq!(phase(&status), "Running");
+    assert_eq!(containers(&status), ["waiting(RestartingAllContainers) ready=false started=false restarts=0"; 3]);
+    let text = "True RestartAllContainersStarted container exited with restart policy rule";
+    assert_eq!(condition(&status, "AllContainersRestarting"), text);
+}
+
+#[test]
 fn a_crash_loop_shows_the_wait_and_the_last_end() {
     let pod = simple("Always");
     let crashed = seen(&[sandbox(0, true)], &[exited("a", 2, 1, 90)]);

@@ -2,12 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::{create, event, phase, shows};
+use super::{create, event, phase, shell, shows};
 use crate::harness::{Result, Scenario};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 2] =
-    [Scenario::beside("pods-endings", endings), Scenario::beside("pods-sidecars", sidecars)];
+pub const SCENARIOS: [Scenario<World>; 3] = [
+    Scenario::beside("pods-endings", endings),
+    Scenario::beside("pods-sidecars", sidecars),
+    Scenario::beside("pods-restart-rules", restart_rules),
+];
 
 const ENDED: &str = "/status/containerStatuses/0/state/terminated";
 
@@ -108,5 +111,43 @@ fn sidecars(world: &World) -> Result<()> {
     shows(&kubectl, "helped", "/status/initContainerStatuses/0/state/terminated/exitCode", &json!(0))?;
     shows(&kubectl, "revived", "/status/initContainerStatuses/0/restartCount", &json!(1))?;
     shows(&kubectl, "revived", "/status/containerStatuses/0/restartCount", &json!(0))?;
+    kubectl.run("delete pods --all").map(drop)
+}
+
+/// Containers' own policies and rules go before the pod's.
+fn restart_rules(world: &World) -> Result<()> {
+    let kubectl = world.namespace("restart-rules")?;
+    let busybox = world.image("busybox:1")?;
+    let container = |name: &str, policy: &str, script: &str| {
+        json!({ "name": name, "image": busybox, "restartPolicy": policy, "command": ["sh", "-c", script],
+            "volumeMounts": [{ "name": "shared", "mountPath": "/shared" }] })
+    };
+    let spec = |policy: &str, init: &[Value], main: &str| {
+        json!({ "restartPolicy": policy, "terminationGracePeriodSeconds": 1, "initContainers": init,
+            "containers": [container("main", "Never", main)], "volumes": [{ "name": "shared", "emptyDir": {} }] })
+    };
+    create(&kubectl, "once", spec("Always", &[container("first", "Never", "exit 1")], "true"))?;
+    let second_try = container("first", "OnFailure", "test -e /shared/tried || ! touch /shared/tried");
+    create(&kubectl, "twice", spec("Never", &[second_try], "true"))?;
+    let mut watcher = container("watcher", "Always", "until rm /shared/again 2>/dev/null; do sleep 0.1; done; exit 42");
+    watcher["restartPolicyRules"] =
+        json!([{ "action": "RestartAllContainers", "exitCodes": { "operator": "In", "values": [42] } }]);
+    let init = [container("first", "Never", "echo first >> /shared/order"), watcher];
+    let mut anew = spec("Never", &init, "sleep 1000");
+    anew["securityContext"] = json!({ "runAsUser": 1000, "runAsGroup": 3000, "supplementalGroups": [4000] });
+    create(&kubectl, "anew", anew)?;
+
+    phase(&kubectl, "once", "Failed")?;
+    phase(&kubectl, "twice", "Succeeded")?;
+    let user = json!({ "linux": { "uid": 1000, "gid": 3000, "supplementalGroups": [3000, 4000] } });
+    shows(&kubectl, "anew", "/status/containerStatuses/0/user", &user)?;
+    let address = kubectl.get("pod anew")?["status"]["podIP"].clone();
+    // The command may be killed before it has ended.
+    let _ = shell(&kubectl, "anew", "touch /shared/again");
+    shows(&kubectl, "anew", "/status/containerStatuses/0/restartCount", &json!(1))?;
+    let status = kubectl.get("pod anew")?["status"].clone();
+    assert_eq!((&status["phase"], &status["podIP"]), (&json!("Running"), &address));
+    assert_eq!(status["containerStatuses"][0]["lastState"]["terminated"]["reason"], "RestartingAllContainers");
+    assert_eq!(shell(&kubectl, "anew", "cat /shared/order")?, "first\nfirst");
     kubectl.run("delete pods --all").map(drop)
 }
