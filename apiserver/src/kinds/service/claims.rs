@@ -10,7 +10,7 @@ use keelson_objects::field::FieldError;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::holdings::{Held, has_cluster_ip, has_node_ports};
+use super::holdings::{Held, gets_node_ports, has_cluster_ip};
 use super::{addresses, lifecycle, node_ports};
 use crate::fields::{Fields, FieldsMut};
 use crate::kinds::ip_address;
@@ -119,7 +119,7 @@ fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
         }
     }
     let mut drawn = Held::of(service).ports;
-    let ports = if has_node_ports(service.sub("spec")) { service.sub("spec").items("ports").len() } else { 0 };
+    let ports = if gets_node_ports(service.sub("spec")) { service.sub("spec").items("ports").len() } else { 0 };
     for index in 0..ports {
         if service.sub("spec").items("ports")[index].int("nodePort").unwrap_or(0) > 0 {
             continue;

@@ -13,12 +13,16 @@ pub fn is_headless(spec: &Value) -> bool {
     matches!(spec.items("clusterIPs"), [only] if only == "None")
 }
 
-/// Whether services of this type have ports on every node.
+/// Whether services of this type may have ports on every node.
 pub fn has_node_ports(spec: &Value) -> bool {
+    matches!(spec.text("type"), "NodePort" | "LoadBalancer")
+}
+
+/// Whether it is given those that it does not name.
+pub fn gets_node_ports(spec: &Value) -> bool {
     match spec.text("type") {
-        "NodePort" => true,
         "LoadBalancer" => spec.flag("allocateLoadBalancerNodePorts").unwrap_or(true),
-        _ => false,
+        kind => kind == "NodePort",
     }
 }
 

@@ -6,7 +6,7 @@
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-use super::holdings::{has_cluster_ip, has_node_ports};
+use super::holdings::{gets_node_ports, has_cluster_ip, has_node_ports};
 use crate::fields::{Fields, FieldsMut};
 
 pub fn normalize_cluster_ips(service: &mut Value, old: Option<&Value>) {
@@ -48,7 +48,7 @@ pub fn keep_allocated(service: &mut Value, old: &Value) {
             spec.put_if_absent(field, before.sub(field).clone());
         }
     }
-    if has_node_ports(before) && has_node_ports(spec) {
+    if gets_node_ports(before) && gets_node_ports(spec) {
         let key = |port: &Value| (port.text("protocol").to_owned(), port.int("port"));
         let asked: Vec<i64> = spec.items("ports").iter().filter_map(|port| port.int("nodePort")).collect();
         for port in spec.items_mut("ports") {
@@ -88,13 +88,10 @@ pub fn drop_what_the_type_lost(service: &mut Value, old: &Value) {
                 port.remove_field("nodePort");
             }
         }
+        spec.remove_field("externalTrafficPolicy");
     }
     if needs_health_check(before) && !needs_health_check(spec) {
         spec.remove_field("healthCheckNodePort");
-    }
-    let external = |spec: &Value| matches!(spec.text("type"), "NodePort" | "LoadBalancer");
-    if external(before) && !external(spec) {
-        spec.remove_field("externalTrafficPolicy");
     }
     if before.text("type") == "LoadBalancer" && spec.text("type") != "LoadBalancer" {
         for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass"] {
@@ -180,6 +177,15 @@ mod tests {
         keep_allocated(&mut new, &old);
         let nodes: Vec<Option<i64>> = new.sub("spec").items("ports").iter().map(|port| port.int("nodePort")).collect();
         assert_eq!(nodes, [Some(30081), None, Some(30080)]);
+    }
+
+    #[test]
+    fn a_balancer_that_wants_no_more_node_ports_holds_those_that_it_names() {
+        let old = service(json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]}));
+        let mut new = old.clone();
+        new["spec"]["allocateLoadBalancerNodePorts"] = false.into();
+        drop_what_the_type_lost(&mut new, &old);
+        assert_eq!(super::super::holdings::Held::of(&new).ports, [30080]);
     }
 
     #[test]
