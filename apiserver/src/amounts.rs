@@ -37,9 +37,16 @@ fn combine(into: &mut Amounts, more: &Amounts, with: fn(Quantity, Quantity) -> Q
     }
 }
 
-/// The `requests` or `limits` of a pod at its greediest moment: all containers and sidecars together, or an init container
-/// beside the sidecars before it (KEP-753). What is said of the pod as a whole counts instead of the sum (KEP-2837).
+/// The `requests` or `limits` of a pod. What is said of it as a whole counts instead of its containers' (KEP-2837).
 pub fn of_pod(spec: &Value, list: &str) -> Amounts {
+    let mut all = of_containers(spec, list);
+    all.extend(read(spec.sub("resources").sub(list)));
+    all
+}
+
+/// At the pod's greediest moment: all containers and sidecars together, or an init container beside the sidecars before it
+/// (KEP-753).
+pub(crate) fn of_containers(spec: &Value, list: &str) -> Amounts {
     let of = |holder: &Value| read(holder.sub("resources").sub(list));
     let mut running = Amounts::new();
     for container in spec.items("containers") {
@@ -57,7 +64,6 @@ pub fn of_pod(spec: &Value, list: &str) -> Amounts {
         combine(&mut starting, &moment, Quantity::max);
     }
     combine(&mut running, &starting, Quantity::max);
-    running.extend(of(spec));
     running
 }
 

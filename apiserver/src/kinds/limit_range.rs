@@ -46,6 +46,9 @@ impl Strategy for RangeStrategy {
             let path = path.index(index);
             let kind = limit.text("type");
             errors.messages(&path.child("type"), kind, names::qualified_name(kind));
+            if !kind.contains('/') && !["Pod", "Container", "PersistentVolumeClaim"].contains(&kind) {
+                errors.invalid(&path.child("type"), kind, "must be a standard limit type or fully qualified");
+            }
             if !kinds.insert(kind) {
                 errors.duplicate(&path.child("type"), kind);
             }

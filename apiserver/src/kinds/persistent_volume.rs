@@ -38,8 +38,9 @@ const OWN: &[(&str, SourceRule)] = &[
         volumes::need(source, &["path"], path, errors);
         files::no_backsteps(source.text("path"), &path.child("path"), errors);
     }),
-    ("csi", |source, _, path, errors| volumes::need(source, &["driver", "volumeHandle"], path, errors)),
+    ("csi", csi),
 ];
+const ATTRIBUTES: &str = "volumeAttributesClassName";
 const POLICIES: &[&str] = &["Delete", "Recycle", "Retain"];
 
 pub fn kind() -> Kind {
@@ -119,8 +120,39 @@ impl Strategy for VolumeStrategy {
             errors.forbidden(&path.child("persistentvolumesource"), detail);
         }
         errors.immutable(&Path::root("volumeMode"), now.sub("volumeMode"), before.sub("volumeMode"));
+        if before.present("nodeAffinity") && !same(&place(now), &place(before)) {
+            let detail = "field is immutable, except for updating from beta label to GA";
+            errors.invalid(&Path::root("nodeAffinity"), now.sub("nodeAffinity").clone(), detail);
+        }
+        if before.present(ATTRIBUTES) && !now.present(ATTRIBUTES) {
+            errors.forbidden(&path.child(ATTRIBUTES), "update from non-nil value to nil is forbidden");
+        }
         errors.into_vec()
     }
+}
+
+fn csi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
+    const SECRETS: [&str; 4] =
+        ["controllerPublishSecretRef", "controllerExpandSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"];
+    names::csi_driver(source.text("driver"), &path.child("driver"), errors);
+    volumes::need(source, &["volumeHandle"], path, errors);
+    for field in SECRETS.into_iter().filter(|field| source.present(field)) {
+        names::required(source.sub(field), "name", names::dns1123_subdomain, &path.child(field), errors);
+        names::required(source.sub(field), "namespace", names::dns1123_label, &path.child(field), errors);
+    }
+}
+
+/// Where a volume is, by today's names of the labels that had others as betas.
+fn place(spec: &Value) -> Value {
+    let mut place = spec.sub("nodeAffinity").clone();
+    for term in place.object("required").items_mut("nodeSelectorTerms") {
+        for expression in term.items_mut("matchExpressions") {
+            let key = expression.text("key").replace("failure-domain.beta.kubernetes.io/", "topology.kubernetes.io/");
+            let key = key.replace("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type");
+            expression.put("key", key.replace("beta.kubernetes.io/", "kubernetes.io/"));
+        }
+    }
+    place
 }
 
 pub(super) fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
@@ -165,9 +197,8 @@ pub(super) fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     {
         errors.forbidden(&policy_path, "may not be 'recycle' for a hostPath mount of '/'");
     }
-    let class = spec.text("storageClassName");
-    if !class.is_empty() {
-        errors.messages(&path.child("storageClassName"), class, names::dns1123_subdomain(class));
+    for field in ["storageClassName", ATTRIBUTES].into_iter().filter(|field| !spec.text(field).is_empty()) {
+        names::required(spec, field, names::dns1123_subdomain, path, errors);
     }
     storage::volume_mode(spec, path, errors);
 }

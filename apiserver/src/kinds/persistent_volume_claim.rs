@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
-use crate::validation::{Errors, Path, names, quantity_of, selectors, storage};
+use crate::validation::{Errors, Path, claims, quantity_of, storage};
 
 pub fn kind() -> Kind {
     let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
@@ -45,19 +45,16 @@ struct ClaimStrategy;
 impl Strategy for ClaimStrategy {
     fn prepare_for_create(&self, _context: &Context<'_>, claim: &mut Value) {
         claim.put("status", json!({ "phase": "Pending" }));
-        let spec = claim.object("spec");
-        let has_namespace = !spec.sub("dataSourceRef").text("namespace").is_empty();
-        for (from, to) in [("dataSource", "dataSourceRef"), ("dataSourceRef", "dataSource")] {
-            if spec.present(from) && !has_namespace {
-                let source = spec.sub(from).clone();
-                spec.put_if_absent(to, source);
-            }
-        }
+        mirror_source(claim.object("spec"));
+    }
+
+    fn prepare_for_update(&self, _context: &Context<'_>, claim: &mut Value, _old: &Value) {
+        mirror_source(claim.object("spec"));
     }
 
     fn validate(&self, _context: &Context<'_>, claim: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        validate_spec(claim.sub("spec"), &Path::root("spec"), &mut errors);
+        claims::validate_spec(claim.sub("spec"), &Path::root("spec"), &mut errors);
         errors.into_vec()
     }
 
@@ -69,6 +66,17 @@ impl Strategy for ClaimStrategy {
 
     fn warnings(&self, _context: &Context<'_>, claim: &Value, _old: Option<&Value>) -> Vec<String> {
         storage::class_warning(claim).into_iter().chain(warnings_of_spec(claim.sub("spec"), "")).collect()
+    }
+}
+
+/// One fact in two fields, of which people write either.
+fn mirror_source(spec: &mut Value) {
+    let has_namespace = !spec.sub("dataSourceRef").text("namespace").is_empty();
+    for (from, to) in [("dataSource", "dataSourceRef"), ("dataSourceRef", "dataSource")] {
+        if spec.present(from) && !has_namespace {
+            let source = spec.sub(from).clone();
+            spec.put_if_absent(to, source);
+        }
     }
 }
 
@@ -91,61 +99,6 @@ pub fn warnings_of_spec(spec: &Value, prefix: &str) -> Vec<String> {
         ))
     });
     fractions.collect()
-}
-
-fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
-    if spec.items("accessModes").is_empty() {
-        errors.required(&path.child("accessModes"), "at least 1 access mode is required");
-    }
-    selectors::validate(spec.sub("selector"), &path.child("selector"), errors);
-    storage::access_modes(spec, path, errors);
-    let resources = path.child("resources");
-    let size_path = resources.key("storage");
-    match quantity_of(spec.at(&["resources", "requests", "storage"])) {
-        None => errors.required(&size_path, ""),
-        Some(size) => storage::positive(&size, &size_path, errors),
-    }
-    for field in ["storageClassName", "volumeAttributesClassName"] {
-        let class = spec.text(field);
-        if !class.is_empty() {
-            errors.messages(&path.child(field), class, names::dns1123_subdomain(class));
-        }
-    }
-    storage::volume_mode(spec, path, errors);
-    for field in ["dataSource", "dataSourceRef"] {
-        validate_source(spec.sub(field), &path.child(field), errors);
-    }
-    let (source, reference) = (spec.sub("dataSource"), spec.sub("dataSourceRef"));
-    if source.is_null() || reference.is_null() {
-        return;
-    }
-    let place = path.child("dataSource").to_string();
-    if !reference.text("namespace").is_empty() {
-        errors.invalid(path, place, "may not be specified when dataSourceRef.namespace is specified");
-    } else if ["apiGroup", "kind", "name"].into_iter().any(|field| source.text(field) != reference.text(field)) {
-        errors.invalid(path, place, "must match dataSourceRef");
-    }
-}
-
-fn validate_source(source: &Value, path: &Path, errors: &mut Errors) {
-    if source.is_null() {
-        return;
-    }
-    for field in ["name", "kind"] {
-        if source.text(field).is_empty() {
-            errors.required(&path.child(field), "");
-        }
-    }
-    let (group, kind) = (source.text("apiGroup"), source.text("kind"));
-    if !group.is_empty() {
-        errors.messages(&path.child("apiGroup"), group, names::dns1123_subdomain(group));
-    } else if kind != "PersistentVolumeClaim" {
-        errors.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup");
-    }
-    let namespace = source.text("namespace");
-    if !namespace.is_empty() {
-        errors.messages(&path.child("namespace"), namespace, names::dns1123_label(namespace));
-    }
 }
 
 /// A claim gets its volume and its class once; a bound one may ask for more room and another class of attributes.
@@ -214,7 +167,7 @@ mod tests {
     #[test]
     fn claims_say_how_much_and_how() {
         let mut errors = Errors::new();
-        validate_spec(&json!({}), &Path::root("spec"), &mut errors);
+        claims::validate_spec(&json!({}), &Path::root("spec"), &mut errors);
         let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
         assert_eq!(
             found,

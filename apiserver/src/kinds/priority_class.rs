@@ -100,7 +100,7 @@ fn validate(class: &Value, errors: &mut Errors) {
         errors.forbidden(&Path::root("value"), detail);
     }
     let policy = class.text("preemptionPolicy");
-    errors.one_of(&Path::root("preemptionPolicy"), policy, &["PreemptLowerPriority", "Never"]);
+    errors.one_of_in_order(&Path::root("preemptionPolicy"), policy, &["PreemptLowerPriority", "Never"]);
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! StatefulSet (apps/v1).
 
+use std::collections::HashSet;
+
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
@@ -8,6 +10,7 @@ use super::{persistent_volume_claim as claims, replicas};
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
+use crate::validation::claims::validate_spec as validate_claim;
 use crate::validation::{Errors, Path, names, percent, selectors};
 
 /// What an update may change of the spec.
@@ -122,7 +125,6 @@ impl Strategy for StatefulSetStrategy {
     }
 }
 
-/// The template's containers are judged when pods are made of them: a volume may come from a claim's template.
 fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     let policy = spec.text("podManagementPolicy");
     if !["OrderedReady", "Parallel"].contains(&policy) {
@@ -136,6 +138,12 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
         if !["Retain", "Delete"].contains(&policy) {
             errors.not_supported_in_order(&retention_path.child(field), policy, &["Retain", "Delete"]);
         }
+    }
+    for (index, claim) in spec.items("volumeClaimTemplates").iter().enumerate() {
+        validate_claim(claim.sub("spec"), &path.child("volumeClaimTemplates").index(index).child("spec"), errors);
+    }
+    if !spec.text("serviceName").is_empty() {
+        names::required(spec, "serviceName", names::dns1123_label, path, errors);
     }
     errors.non_negative(&path.child("replicas"), spec.int("replicas"));
     errors.non_negative(&path.child("minReadySeconds"), spec.int("minReadySeconds"));
@@ -157,9 +165,21 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
         if !selectors::is_empty(selector) {
             template::must_match(template, selector, &template_path, errors);
         }
-        template::validate_metadata(template, &template_path, errors);
+        template::validate(&with_claims(spec), &template_path, errors);
     }
     template::validate_lasting(template, "StatefulSet", &template_path, errors);
+}
+
+/// The template as its pods will be: with a volume for each claim, in the place of one of that name.
+fn with_claims(spec: &Value) -> Value {
+    let mut taken = HashSet::new();
+    let names = spec.items("volumeClaimTemplates").iter().map(|claim| claim.sub("metadata").text("name"));
+    let volume = |name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } });
+    let claimed: Vec<Value> = names.filter(|name| taken.insert(*name)).map(volume).collect();
+    let others = spec.at(&["template", "spec"]).items("volumes").iter().filter(|one| !taken.contains(one.text("name")));
+    let mut template = spec.sub("template").clone();
+    template.object("spec").put("volumes", claimed.into_iter().chain(others.cloned()).collect::<Value>());
+    template
 }
 
 fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
@@ -193,7 +213,7 @@ mod tests {
             "serviceName": "db",
             "selector": {"matchLabels": {"app": "db"}},
             "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{"name": "a", "image": "b:1"}]}},
-            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {}}],
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}],
         }});
         let schema = keelson_objects::schema::builtin().kind("apps", "v1", "StatefulSet").expect("a kind");
         keelson_objects::schema::default(&mut set, schema);
@@ -217,8 +237,19 @@ mod tests {
     #[test]
     fn sets_are_judged() {
         type Change = fn(&mut Value);
-        let table: [(Change, &[&str]); 5] = [
+        let table: [(Change, &[&str]); 7] = [
             (|_| {}, &[]),
+            (
+                |spec| {
+                    let mounts = ["data", "other"].map(|name| json!({"name": name, "mountPath": name}));
+                    spec["template"]["spec"]["containers"][0]["volumeMounts"] = json!(mounts);
+                },
+                &["spec.template.spec.containers[0].volumeMounts[1].name: Not found: \"other\""],
+            ),
+            (
+                |spec| spec["volumeClaimTemplates"][0]["spec"]["resources"] = json!({}),
+                &["spec.volumeClaimTemplates[0].spec.resources[storage]: Required value"],
+            ),
             (
                 |spec| spec["podManagementPolicy"] = json!("x"),
                 &["spec.podManagementPolicy: Invalid value: \"x\": must be 'OrderedReady' or 'Parallel'"],

@@ -87,6 +87,11 @@ pub trait Strategy: Send + Sync + 'static {
     /// All that an update is judged by. Custom kinds have rules that look at both states at once.
     fn judge_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = self.validate(context, object);
+        if !errors.is_empty() {
+            // An earlier release may have stored what today's rules refuse, and it must still be able to lose its finalizers.
+            let known = self.validate(context, old);
+            errors.retain(|error| !known.contains(error));
+        }
         errors.extend(self.validate_update(context, object, old));
         errors
     }

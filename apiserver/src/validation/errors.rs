@@ -103,10 +103,18 @@ impl Errors {
 
     /// A field that must be set, and to one of these.
     pub fn one_of(&mut self, path: &Path, value: &str, supported: &[&str]) {
+        if !supported.contains(&value) {
+            let mut supported = supported.to_vec();
+            supported.sort_unstable();
+            self.one_of_in_order(path, value, &supported);
+        }
+    }
+
+    pub fn one_of_in_order(&mut self, path: &Path, value: &str, supported: &[&str]) {
         if value.is_empty() {
             self.required(path, "");
         } else if !supported.contains(&value) {
-            self.not_supported(path, value, supported);
+            self.not_supported_in_order(path, value, supported);
         }
     }
 

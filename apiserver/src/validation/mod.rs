@@ -1,5 +1,6 @@
 //! The ground that all kinds' rules stand on: where (paths), what (errors), and the rules that several kinds share.
 
+pub mod claims;
 pub mod devices;
 mod errors;
 pub mod files;

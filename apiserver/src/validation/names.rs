@@ -7,7 +7,10 @@ pub use keelson_objects::names::{
     percent, port_name, port_number, qualified_name,
 };
 
+use serde_json::Value;
+
 use super::{Errors, Path};
+use crate::fields::Fields;
 
 pub fn subdomain(name: &str, prefix: bool) -> Vec<String> {
     judge(dns1123_subdomain, name, prefix)
@@ -64,6 +67,14 @@ pub fn domain_prefixed_path(value: &str, path: &Path, errors: &mut Errors) {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte);
     if !rest.bytes().all(is_allowed) {
         errors.invalid(path, rest, keelson_objects::names::pattern_text("Invalid path", PATH, &[]));
+    }
+}
+
+/// A field of `holder` that has to be a name by this rule.
+pub fn required(holder: &Value, field: &str, rule: fn(&str) -> Vec<String>, path: &Path, errors: &mut Errors) {
+    match holder.text(field) {
+        "" => errors.required(&path.child(field), ""),
+        name => errors.messages(&path.child(field), name, rule(name)),
     }
 }
 

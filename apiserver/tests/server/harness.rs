@@ -187,6 +187,14 @@ impl Cluster {
         self.until_ready().await;
     }
 
+    /// Stores an object as an earlier release may have, past all rules.
+    pub fn plant(&self, key: &str, object: &Value) {
+        let mut put = Command::new("etcdctl");
+        let output = put.args(["--endpoints", &self.endpoint, "put", key, &object.to_string()]).output();
+        let output = output.expect("etcdctl (Debian: etcd-client)");
+        assert!(output.status.success(), "{output:?}");
+    }
+
     fn end_server(&mut self) {
         self.shutdown.begin();
         if let Some(server) = self.server.take() {

@@ -95,3 +95,29 @@ async fn a_pod_has_the_priority_of_its_class() {
     assert_eq!(code, 201, "{pod}");
     assert_eq!((&pod["spec"]["priority"], &pod["spec"]["priorityClassName"]), (&json!(7), &json!("gold")));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_stored_under_laxer_rules_can_still_be_changed() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let sets = "/apis/apps/v1/namespaces/default/statefulsets";
+    let labels = json!({"app": "db"});
+    let set = json!({"metadata": {"name": "db", "finalizers": ["example.com/hold"]},
+        "spec": {"selector": {"matchLabels": labels}, "template": template(&labels, &Value::Null)}});
+    let (code, mut stored) = client.json(Method::POST, &format!("{sets}?dryRun=All"), set).await;
+    assert_eq!(code, 201, "{stored}");
+    stored["spec"]["template"]["spec"]["containers"][0]["image"] = json!("");
+    cluster.plant("/registry/statefulsets/default/db", &stored);
+    let path = format!("{sets}/db");
+    client.once(&path, |set| set["kind"] == "StatefulSet").await;
+
+    let table = [
+        ("/scale", json!({"spec": {"replicas": 0}}), 200),
+        ("", json!({"metadata": {"finalizers": null}}), 200),
+        ("", json!({"spec": {"minReadySeconds": -1}}), 422),
+    ];
+    for (part, patch, expected) in table {
+        let (code, answer) = client.json(Method::PATCH, &format!("{path}{part}"), patch).await;
+        assert_eq!(code, expected, "{answer}");
+    }
+}

@@ -94,7 +94,12 @@ fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     if least.is_some_and(|least| most < least) {
         errors.invalid(&most_path, most, "must be greater than or equal to `minReplicas`");
     }
-    references::versioned(spec.sub("scaleTargetRef"), &path.child("scaleTargetRef"), errors);
+    let (target, target_path) = (spec.sub("scaleTargetRef"), path.child("scaleTargetRef"));
+    references::versioned(target, &target_path, errors);
+    let version = target.text("apiVersion");
+    if !version.contains('/') && target.text("kind") != "ReplicationController" {
+        errors.invalid(&target_path.child("apiVersion"), version, "apiVersion must specify API group");
+    }
     for (index, metric) in spec.items("metrics").iter().enumerate() {
         metrics::validate(metric, &path.child("metrics").index(index), errors);
     }

@@ -140,7 +140,7 @@ fn validate_common(container: &Value, facts: &PodFacts, path: &Path, errors: &mu
     if container.text("image").is_empty() {
         errors.required(&path.child("image"), "");
     }
-    errors.one_of(
+    errors.one_of_in_order(
         &path.child("terminationMessagePolicy"),
         container.text("terminationMessagePolicy"),
         &["File", "FallbackToLogsOnError"],

@@ -11,6 +11,7 @@ mod ephemeral;
 mod label_keys;
 mod mounts;
 pub mod placement;
+mod pod_level;
 mod probes;
 pub mod qos;
 mod resize;

@@ -10,7 +10,7 @@ use crate::validation::{Errors, Path, meta, names, selectors};
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const WEIGHT_TEXT: &str = "must be in the range 1-100";
-const EFFECTS: &[&str] = &["NoExecute", "NoSchedule", "PreferNoSchedule"];
+const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 pub fn validate_affinity(affinity: &Value, path: &Path, errors: &mut Errors) {
     let node = affinity.sub("nodeAffinity");
@@ -198,7 +198,7 @@ pub fn validate_taints(taints: &[Value], path: &Path, errors: &mut Errors) {
         if !broken.is_empty() {
             errors.invalid(&path.child("value"), value, broken.join(";"));
         }
-        errors.one_of(&path.child("effect"), effect, EFFECTS);
+        errors.one_of_in_order(&path.child("effect"), effect, EFFECTS);
         if !seen.insert((key, effect)) {
             errors.duplicate_because(&path, taint.clone(), "taints must be unique by key and effect pair");
         }

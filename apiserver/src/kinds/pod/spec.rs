@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::containers::{self, PodFacts};
-use super::{placement, resources, security, volumes};
+use super::{placement, pod_level, resources, security, volumes};
 use crate::fields::Fields;
 use crate::validation::{Errors, Path, ips, meta, names};
 
@@ -37,11 +37,12 @@ pub fn validate(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
     containers::validate_ephemeral(spec, &facts, &path.child("ephemeralContainers"), errors);
     if spec.present("resources") {
         resources::validate_pod_level(spec.sub("resources"), &path.child("resources"), errors);
+        pod_level::validate(spec, path, errors);
     }
 
     validate_host_network(spec, place, path, errors);
-    errors.one_of(&path.child("restartPolicy"), spec.text("restartPolicy"), &["Always", "OnFailure", "Never"]);
-    errors.one_of(
+    errors.one_of_in_order(&path.child("restartPolicy"), spec.text("restartPolicy"), &["Always", "OnFailure", "Never"]);
+    errors.one_of_in_order(
         &path.child("dnsPolicy"),
         spec.text("dnsPolicy"),
         &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"],
@@ -78,7 +79,7 @@ pub fn validate(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
     }
     if spec.present("preemptionPolicy") {
         let policy = spec.text("preemptionPolicy");
-        errors.one_of(&path.child("preemptionPolicy"), policy, &["PreemptLowerPriority", "Never"]);
+        errors.one_of_in_order(&path.child("preemptionPolicy"), policy, &["PreemptLowerPriority", "Never"]);
     }
     if spec.present("overhead") {
         let limits = serde_json::json!({ "limits": spec.sub("overhead") });

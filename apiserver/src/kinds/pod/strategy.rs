@@ -4,7 +4,7 @@ use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::spec::{self, Place};
-use super::{annotations, app_armor, containers, defaults, label_keys, qos, update, warnings};
+use super::{annotations, app_armor, containers, defaults, label_keys, pod_level, qos, update, warnings};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Context, DeleteOptions, Strategy, Termination};
 use crate::validation::{Errors, Path};
@@ -19,6 +19,7 @@ impl Strategy for PodStrategy {
     fn prepare_for_create(&self, context: &Context<'_>, pod: &mut Value) {
         label_keys::resolve(pod);
         context.remarks.lock().extend(app_armor::adopt(pod));
+        pod_level::default(pod.object("spec"));
         let class = qos::class(pod.sub("spec"));
         let mut status = json!({ "phase": "Pending", "qosClass": class });
         if !pod.sub("spec").items("schedulingGates").is_empty() {
@@ -36,6 +37,7 @@ impl Strategy for PodStrategy {
 
     fn prepare_for_update(&self, _context: &Context<'_>, pod: &mut Value, old: &Value) {
         pod.put("status", old.sub("status").clone());
+        pod_level::default_as(pod.object("spec"), old.sub("spec"));
     }
 
     fn prepare_for_status_update(&self, _context: &Context<'_>, pod: &mut Value, old: &Value) {

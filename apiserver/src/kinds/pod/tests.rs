@@ -116,7 +116,7 @@ fn what_is_wrong_is_named() {
         (
             |spec| spec["restartPolicy"] = json!("Sometimes"),
             &[
-                "spec.restartPolicy: Unsupported value: \"Sometimes\": supported values: \"Always\", \"Never\", \"OnFailure\"",
+                "spec.restartPolicy: Unsupported value: \"Sometimes\": supported values: \"Always\", \"OnFailure\", \"Never\"",
             ],
         ),
         (
@@ -187,6 +187,19 @@ fn what_is_wrong_is_named() {
         let mut pod = good();
         change(&mut pod["spec"]);
         assert_eq!(errors_of(&pod), expected, "{}", pod["spec"]);
+    }
+}
+
+#[test]
+fn an_update_does_not_make_a_container_root() {
+    let changes: [fn(&mut Value); 3] = [
+        |spec| spec["containers"][0]["securityContext"] = json!({"runAsUser": 0}),
+        |spec| spec["securityContext"]["runAsNonRoot"] = json!(false),
+        |spec| spec["hostUsers"] = json!(false),
+    ];
+    for change in changes {
+        let errors = update_errors(change);
+        assert!(errors.concat().starts_with("spec: Forbidden: pod updates may not change"), "{errors:?}");
     }
 }
 

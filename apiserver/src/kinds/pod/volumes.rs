@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::downward;
 use crate::fields::Fields;
-use crate::validation::{Errors, Path, files, names, non_negative_quantity, quantity_of};
+use crate::validation::{Errors, Path, claims, files, meta, names, quantity_of};
 
 /// A pod's volumes by name.
 #[derive(Default)]
@@ -60,7 +60,7 @@ pub const SOURCES: &[(&str, SourceRule)] = &[
     ("awsElasticBlockStore", |source, _, path, errors| need(source, &["volumeID"], path, errors)),
     ("secret", secret),
     ("nfs", nfs),
-    ("iscsi", |source, _, path, errors| need(source, &["targetPortal", "iqn"], path, errors)),
+    ("iscsi", iscsi),
     ("glusterfs", |source, _, path, errors| need(source, &["endpoints", "path"], path, errors)),
     ("flocker", |_, _, _, _| {}),
     ("persistentVolumeClaim", |source, _, path, errors| need(source, &["claimName"], path, errors)),
@@ -286,14 +286,24 @@ fn token(source: &Value, path: &Path, errors: &mut Errors) {
 }
 
 fn csi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
-    let driver = source.text("driver");
-    if driver.is_empty() {
-        errors.required(&path.child("driver"), "");
-    } else {
-        errors.messages(&path.child("driver"), driver, names::dns1123_subdomain(&driver.to_lowercase()));
+    names::csi_driver(source.text("driver"), &path.child("driver"), errors);
+    if source.present("nodePublishSecretRef") {
+        let (secret, path) = (source.sub("nodePublishSecretRef"), path.child("nodePublishSecretRef"));
+        names::required(secret, "name", names::dns1123_subdomain, &path, errors);
     }
-    if source.present("nodePublishSecretRef") && source.sub("nodePublishSecretRef").text("name").is_empty() {
-        errors.required(&path.child("nodePublishSecretRef").child("name"), "");
+}
+
+fn iscsi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
+    need(source, &["targetPortal", "iqn"], path, errors);
+    let name = source.text("iqn");
+    if !name.is_empty() && !["iqn", "eui", "naa"].iter().any(|format| name.starts_with(format)) {
+        errors.invalid(&path.child("iqn"), name, "must be valid format starting with iqn, eui, or naa");
+    }
+    if let Some(unit) = source.int("lun").filter(|unit| !(0..=255).contains(unit)) {
+        errors.invalid(&path.child("lun"), unit, "must be between 0 and 255, inclusive");
+    }
+    if ["chapAuthDiscovery", "chapAuthSession"].iter().any(|field| source.flag(field) == Some(true)) {
+        need(source, &["secretRef"], path, errors);
     }
 }
 
@@ -304,13 +314,8 @@ fn ephemeral(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
         errors.required(&path, "");
         return;
     }
-    let spec = template.sub("spec");
-    let path = path.child("spec");
-    if spec.items("accessModes").is_empty() {
-        errors.required(&path.child("accessModes"), "at least 1 access mode is required");
-    }
-    match quantity_of(spec.at(&["resources", "requests", "storage"])) {
-        None => errors.required(&path.child("resources").child("storage"), ""),
-        Some(size) => non_negative_quantity(&size, &path.child("resources").child("requests").key("storage"), errors),
-    }
+    let (metadata, of_metadata) = (template.sub("metadata"), path.child("metadata"));
+    meta::annotations(metadata.sub("annotations"), &of_metadata.child("annotations"), errors);
+    meta::labels(metadata.sub("labels"), &of_metadata.child("labels"), errors);
+    claims::validate_spec(template.sub("spec"), &path.child("spec"), errors);
 }
