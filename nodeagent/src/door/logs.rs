@@ -47,6 +47,8 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
                 open = pending.pop_front().map(OpenFile::open).transpose()?.flatten();
             }
             let Some(current) = &mut open else { break };
+            // Asked first: until a file is moved away, more may be written behind the end that was read.
+            let is_rotated = current.is_rotated(&path);
             let more = pump(current, &mut renderer, &sink).await?;
             if renderer.is_full() || sink.is_closed() {
                 return Ok(());
@@ -59,7 +61,7 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
                 continue;
             }
             // The runtime moved the file away: what follows is in a new one of the same name.
-            if current.is_rotated(&path) {
+            if is_rotated {
                 pending.push_back((path.clone(), 0));
                 open = None;
                 continue;

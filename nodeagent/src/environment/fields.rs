@@ -88,9 +88,10 @@ pub fn resource(
         return Err(unsupported());
     }
     let resources = container.resources.as_ref();
-    let limits = resources.and_then(|resources| resources.limits.as_ref());
+    let holders = resources.into_iter().chain(&spec::spec(pod).resources);
+    let limit = holders.filter_map(|resources| resources.limits.as_ref()).find_map(|limits| limits.get(name));
     let amount = match list {
-        "limits" => limits.and_then(|limits| limits.get(name)).or_else(|| around.allocatable.get(name)),
+        "limits" => limit.or_else(|| around.allocatable.get(name)),
         "requests" => resources.and_then(|resources| resources.requests.as_ref()).and_then(|list| list.get(name)),
         _ => return Err(unsupported()),
     };

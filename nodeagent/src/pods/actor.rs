@@ -30,7 +30,7 @@ use super::memory::{Durable, Memory, Operation, PodVerdict};
 use super::observation::Observation;
 use super::plan::{self, Action, Plan};
 use super::references::PodReferences;
-use super::{deadline, state_file};
+use super::{cgroups, deadline, state_file};
 use crate::context::Context;
 use crate::events::PodEvents;
 use crate::events::Reason;
@@ -191,6 +191,7 @@ impl PodRole {
             self.report_anew();
         }
         self.heed_others_status();
+        self.memory.is_resized |= cgroups::of_pod(&before) != cgroups::of_pod(&self.pod);
         for name in spec::changed_images(&before, &self.pod) {
             // Neither what was pulled nor how often that failed says anything of another image.
             let operation = Operation::EnsureImage(name.clone());
@@ -351,6 +352,7 @@ impl PodRole {
                 self.memory.stopping.insert(container.clone(), *deadline);
                 self.give_up(&Operation::PostStart(container.clone()));
             }
+            Action::Resize { .. } => self.memory.is_resized = false,
             _ => {}
         }
         tracing::debug!(pod = spec::long_name(&self.pod), operation = operation.name(), "begins");

@@ -35,6 +35,8 @@ pub struct Memory {
     pub stopping: BTreeMap<String, Timestamp>,
     /// When the pod was first seen to be ending.
     pub ending_since: Option<Timestamp>,
+    /// The pod's own cgroup has to get other settings, also if no container runs.
+    pub is_resized: bool,
     /// Why the containers' resources could not be changed.
     pub resize_failure: Option<String>,
     /// The API server no longer has the pod.

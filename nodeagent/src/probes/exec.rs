@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ExecAction;
+use k8s_openapi::api::core::v1::{Container, ExecAction};
 
 use super::execution::{Outcome, Target};
+use crate::environment::expansion;
 use crate::runtime::Error;
 
 pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> Outcome {
-    let command = action.command.clone().unwrap_or_default();
+    let command = command(action, &target.container);
     match target.runtime.exec_sync(&target.container_id, &command, timeout).await {
         Ok(result) if result.exit_code == 0 => Outcome::Success,
         Ok(result) => {
@@ -22,5 +23,29 @@ pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> O
         }
         Err(Error::Oci(reason)) => Outcome::Failure(reason),
         Err(error) => Outcome::Unknown(error.to_string()),
+    }
+}
+
+/// As upstream, `$(NAME)` stands only for what the spec itself says: a variable from another source is empty here.
+fn command(action: &ExecAction, container: &Container) -> Vec<String> {
+    let lookup = |name: &str| {
+        let variable = container.env.iter().flatten().rfind(|variable| variable.name == name)?;
+        Some(variable.value.as_deref().unwrap_or_default())
+    };
+    action.command.iter().flatten().map(|word| expansion::expand(word, lookup)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn variables_of_the_spec_are_expanded() {
+        let container = json!({"name": "a", "env": [{"name": "PORT", "value": "5432"}]});
+        let container = serde_json::from_value(container).expect("a container");
+        let action = ExecAction { command: Some(["--port=$(PORT)", "$(date)", "$$(PORT)"].map(String::from).into()) };
+        assert_eq!(command(&action, &container), ["--port=5432", "$(date)", "$(PORT)"]);
     }
 }

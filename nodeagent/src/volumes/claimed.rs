@@ -18,6 +18,11 @@ pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
     has_claim.then(|| pod_directory.join("volumes").join(CLAIMS).join(&volume.name))
 }
 
+pub(super) fn is_read_only(volume: &Volume) -> bool {
+    let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
+    of_claim.or(volume.csi.as_ref().and_then(|inline| inline.read_only)) == Some(true)
+}
+
 /// The volume that a claim has, or why the pod cannot have it now, in upstream's words.
 pub fn judge(claim: Option<&PersistentVolumeClaim>, name: &str) -> Result<String, String> {
     let claim = claim
@@ -80,7 +85,10 @@ pub fn set_up(directories: &Directories, link: &Path, pod: &Pod, persistent: &Pe
                 let advice = "mount the disk on the node and name its mount point, or use volumeMode: Block";
                 return Err(Problem::Refused(format!("path {:?} is not a directory: {advice}", local.path)));
             }
-            ownership::give_to_pod(&target, pod)?;
+            // Who only reads, a backup say, must not take the files from the group that writes them.
+            if !spec::spec(pod).volumes.iter().flatten().any(|own| link.ends_with(&own.name) && is_read_only(own)) {
+                ownership::give_to_pod(&target, pod)?;
+            }
         }
         target
     } else if let Some(host_path) = &source.host_path {
@@ -170,6 +178,23 @@ mod tests {
         assert_eq!(refused(json!({"local": {"path": "/does/not/exist"}})), "path \"/does/not/exist\" does not exist");
         let target = json!({"iscsi": {"targetPortal": "t", "iqn": "i", "lun": 0}, "capacity": {}});
         assert_eq!(refused(target), "this node does not support volumes of type iscsi: use a CSI driver");
+    }
+
+    #[test]
+    fn a_pod_that_only_reads_changes_no_modes() {
+        use std::os::unix::fs::MetadataExt as _;
+
+        let root = tempfile::tempdir().expect("a directory");
+        let disk = tempfile::tempdir().expect("a directory");
+        let found = || disk.path().metadata().expect("there");
+        let persistent = serde_json::from_value(json!({"spec": {"local": {"path": disk.path()}}})).expect("a volume");
+        for read_only in [true, false] {
+            let pod = json!({"spec": {"containers": [], "securityContext": {"fsGroup": found().gid()},
+                "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c", "readOnly": read_only}}]}});
+            let pod = serde_json::from_value(pod).expect("a pod");
+            set_up(&Directories::new(root.path(), "a"), &root.path().join("data"), &pod, &persistent).expect("mounted");
+            assert_eq!(found().mode() & 0o2000 == 0, read_only);
+        }
     }
 
     #[test]

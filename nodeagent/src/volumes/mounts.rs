@@ -49,7 +49,7 @@ pub fn resolve(
                 || volume.downward_api.is_some()
         });
         let made_by_us = made_by_us || volume.is_some_and(|volume| volume.image.is_some());
-        let is_claimed_read_only = volume.is_some_and(is_read_only);
+        let is_claimed_read_only = volume.is_some_and(claimed::is_read_only);
         mounts.push(Mount {
             source: source.clone(),
             destination: absolute(&mount.mount_path),
@@ -65,11 +65,6 @@ pub fn resolve(
     Ok(mounts)
 }
 
-fn is_read_only(volume: &Volume) -> bool {
-    let of_claim = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
-    of_claim.or(volume.csi.as_ref().and_then(|inline| inline.read_only)) == Some(true)
-}
-
 /// The raw block volumes of `container`.
 pub fn devices(pod_directory: &Path, pod: &Pod, container: &Container) -> Result<Vec<Device>, ConfigError> {
     let mut devices = Vec::new();
@@ -78,7 +73,7 @@ pub fn devices(pod_directory: &Path, pod: &Pod, container: &Container) -> Result
         let source = volume.and_then(|volume| claimed::path(pod_directory, volume)).ok_or_else(|| {
             ConfigError(format!("cannot find volume {:?} to pass into container {:?}", device.name, container.name))
         })?;
-        let permissions = if volume.is_some_and(is_read_only) { "r" } else { "mrw" };
+        let permissions = if volume.is_some_and(claimed::is_read_only) { "r" } else { "mrw" };
         devices.push(Device {
             source,
             destination: absolute(&device.device_path),

@@ -1,10 +1,16 @@
 //! fsGroup: a volume belongs to the group of the pod that uses it.
 
-use std::fs::{Metadata, Permissions};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::fs::{File, Metadata, Permissions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
+use nix::errno::Errno;
+use nix::fcntl::{AtFlags, OFlag, open};
+use nix::sys::stat::Mode;
+use nix::unistd::fchownat;
 
 use super::Failure;
 use crate::spec;
@@ -12,6 +18,8 @@ use crate::spec;
 /// Read and write for the group, and into directories.
 const FILE: u32 = 0o660;
 const DIRECTORY: u32 = 0o2770;
+/// Directories in directories; each holds two descriptors meanwhile.
+const DEEPEST: usize = 512;
 
 fn needed(metadata: &Metadata) -> u32 {
     if metadata.is_dir() { DIRECTORY } else { FILE }
@@ -25,54 +33,70 @@ pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
     give(path, group, policy == Some("OnRootMismatch"))
 }
 
-/// Gives all of `path` to the group, or nothing if only the root counts and that has it already. Links are not followed.
+/// Gives all of `path` to the group, or nothing if only the root counts and that has it already.
+///
+/// Another pod may be writing to the volume, so nothing below the root is reached by its path: a link put in the place of a
+/// file or a directory would lead to the node's own.
 fn give(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {
-    let metadata = std::fs::metadata(path).map_err(Failure::at("look at", path))?;
-    let needed = needed(&metadata);
-    if root_is_enough && metadata.gid() == group && metadata.mode() & needed == needed {
+    let root = Held::open(path, OFlag::empty()).map_err(Failure::at("look at", path))?;
+    let needed = needed(&root.metadata);
+    if root_is_enough && root.metadata.gid() == group && root.metadata.mode() & needed == needed {
         return Ok(());
     }
-    // The root comes last: it says that the rest is done.
-    let mut found = vec![(path.to_owned(), metadata)];
-    let mut next = 0;
-    while let Some((directory, metadata)) = found.get(next) {
-        next += 1;
-        if !metadata.is_dir() {
-            continue;
-        }
-        let directory = directory.clone();
-        for entry in std::fs::read_dir(&directory).map_err(Failure::at("read", &directory))? {
-            let entry = entry.map_err(Failure::at("read", &directory))?;
-            if let Ok(metadata) = entry.metadata() {
-                found.push((entry.path(), metadata));
+    give_tree(&root, path, group, 0)
+}
+
+/// A directory comes after what is in it, so the root says that the rest is done. `path` is for messages.
+fn give_tree(held: &Held, path: &Path, group: u32, depth: usize) -> Result<(), Failure> {
+    if held.metadata.is_dir() {
+        let entries = if depth < DEEPEST { std::fs::read_dir(held.link()) } else { Err(Errno::ENAMETOOLONG.into()) };
+        for entry in entries.map_err(Failure::at("read", path))? {
+            let entry = entry.map_err(Failure::at("read", path))?;
+            let path = path.join(entry.file_name());
+            match Held::open(&entry.path(), OFlag::O_NOFOLLOW) {
+                // What is gone by now needs no change.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                inner => give_tree(&inner.map_err(Failure::at("look at", &path))?, &path, group, depth + 1)?,
             }
         }
     }
-    for (path, metadata) in found.iter().rev() {
-        change(path, metadata, group)?;
-    }
-    Ok(())
+    held.give(group).map_err(Failure::at("give away", path))
 }
 
-/// What is gone by now needs no change.
-fn change(path: &Path, metadata: &Metadata, group: u32) -> Result<(), Failure> {
-    let is_gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
-    match lchown(path, None, Some(group)) {
-        Err(error) if !is_gone(&error) => return Err(Failure::at("give away", path)(error)),
-        _ => {}
+/// A file of any type, whatever becomes of its name.
+struct Held {
+    handle: File,
+    metadata: Metadata,
+}
+
+impl Held {
+    fn open(path: &Path, flags: OFlag) -> io::Result<Held> {
+        let handle = File::from(open(path, flags | OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?);
+        Ok(Held { metadata: handle.metadata()?, handle })
     }
-    let mode = metadata.mode() | needed(metadata);
-    if metadata.is_symlink() || mode == metadata.mode() {
-        return Ok(());
+
+    fn link(&self) -> String {
+        format!("/proc/self/fd/{}", self.handle.as_raw_fd())
     }
-    match std::fs::set_permissions(path, Permissions::from_mode(mode & 0o7777)) {
-        Err(error) if !is_gone(&error) => Err(Failure::at("open up", path)(error)),
-        _ => Ok(()),
+
+    fn give(&self, group: u32) -> io::Result<()> {
+        let mode = self.metadata.mode() | needed(&self.metadata);
+        let is_others = self.metadata.gid() != group;
+        if is_others {
+            fchownat(&self.handle, "", None, Some(group.into()), AtFlags::AT_EMPTY_PATH)?;
+        }
+        // A change of the group takes the set-id bits away.
+        if !self.metadata.is_symlink() && (is_others || mode != self.metadata.mode()) {
+            std::fs::set_permissions(self.link(), Permissions::from_mode(mode & 0o7777))?;
+        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::OpenOptionsExt as _;
+
     use super::*;
 
     #[test]
@@ -96,5 +120,26 @@ mod tests {
         std::fs::set_permissions(inside.join("deep/file"), Permissions::from_mode(0o600)).expect("closed");
         give(&inside, group, true).expect("looked at");
         assert_eq!(mode(&inside.join("deep/file")), 0o600, "the root was right, and that was enough");
+    }
+
+    #[test]
+    fn a_link_that_takes_the_place_of_a_file_meanwhile_is_not_followed() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (inside, outside) = (root.path().join("volume"), root.path().join("outside"));
+        std::fs::create_dir(&inside).expect("made");
+        let closed = |path: &Path| File::options().create_new(true).write(true).mode(0o600).open(path).expect("made");
+        let group = closed(&outside).metadata().expect("there").gid();
+        let (fresh, swapped) = (root.path().join("fresh"), inside.join("swapped"));
+        std::thread::scope(|scope| {
+            let giving = scope.spawn(|| (0..2000).try_for_each(|_| give(&inside, group, false)));
+            while !giving.is_finished() {
+                closed(&fresh);
+                std::fs::rename(&fresh, &swapped).expect("a file");
+                std::os::unix::fs::symlink(&outside, &fresh).expect("linked");
+                std::fs::rename(&fresh, &swapped).expect("a link");
+            }
+            giving.join().expect("no panic").expect("given");
+        });
+        assert_eq!(std::fs::metadata(&outside).expect("there").mode() & 0o777, 0o600);
     }
 }

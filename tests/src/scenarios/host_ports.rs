@@ -31,7 +31,7 @@ fn start(world: &World, kubectl: &Kubectl, name: &str, more: Value, container: V
     kubectl.run(&format!("wait --for=condition=Ready pod/{name} --timeout=120s")).map(drop)
 }
 
-/// The same number is free for each address and protocol.
+/// The same number is free for each address and protocol. A sidecar may have one too.
 fn shared_port(world: &World) -> Result<()> {
     const PORT: u16 = 54323;
     let kubectl = world.namespace("host-ports")?;
@@ -40,7 +40,13 @@ fn shared_port(world: &World) -> Result<()> {
         [("on-loopback", "127.0.0.1", "TCP"), ("outward", node.as_str(), "TCP"), ("datagrams", node.as_str(), "UDP")]
     {
         let port = json!({ "containerPort": 80, "hostPort": PORT, "hostIP": address, "protocol": protocol });
-        start(world, &kubectl, name, json!({}), json!({ "ports": [port] }))?;
+        if protocol == "UDP" {
+            let sidecar = json!({ "name": "sidecar", "image": world.image("peer:1")?, "restartPolicy": "Always",
+                "args": ["peer", "serve", "8096"], "ports": [port] });
+            start(world, &kubectl, name, json!({ "initContainers": [sidecar] }), json!({}))?;
+        } else {
+            start(world, &kubectl, name, json!({}), json!({ "ports": [port] }))?;
+        }
     }
     start(world, &kubectl, "client", json!({ "hostNetwork": true }), json!({ "args": ["peer", "serve", "8097"] }))?;
     let (host, only) = (Asker::Pod(&kubectl, "client"), |name: &str| BTreeSet::from([name.to_owned()]));

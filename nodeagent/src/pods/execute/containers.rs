@@ -166,7 +166,7 @@ impl Job {
             mounts,
             devices: Vec::new(),
             security: security::merged_with(&self.pod, container, defaults),
-            resources: cgroups::of_container(container),
+            resources: cgroups::of_container_in(&self.pod, container),
             oom_score_adj: cgroups::oom_score_adj(&self.pod, container, node.memory_capacity),
             tty: container.tty.unwrap_or(false),
             stdin: container.stdin.unwrap_or(false),

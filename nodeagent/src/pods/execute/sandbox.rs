@@ -12,7 +12,7 @@ use super::super::mail::{Done, Failure};
 use super::super::{cgroups, dns, security};
 use super::Job;
 use crate::runtime::{PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
-use crate::spec;
+use crate::spec::{self, Role};
 use crate::volumes::kernel;
 
 impl Job {
@@ -89,7 +89,8 @@ impl Job {
         }
         let (hostname, fqdn) = dns::hostname(&self.pod, &node.name, &node.dns.domain);
         let aliases = pod.host_aliases.iter().flatten();
-        let ports = spec::app_containers(&self.pod).iter().flat_map(|container| container.ports.iter().flatten());
+        let lasting = spec::all_containers(&self.pod).filter(|(_, role)| *role != Role::Init);
+        let ports = lasting.flat_map(|(container, _)| container.ports.iter().flatten());
         SandboxSpec {
             pod: identity(&self.pod),
             attempt,

@@ -214,7 +214,9 @@ impl<'a> Planner<'a> {
                 containers.push(Resized { container, id, resources, restart });
             }
         }
-        if !containers.is_empty() && self.may_begin(&Operation::Resize) {
+        let is_pod_behind = self.memory.is_resized || self.memory.resize_failure.is_some();
+        let is_due = !containers.is_empty() || (is_pod_behind && self.seen.running_sandbox().is_some());
+        if is_due && self.may_begin(&Operation::Resize) {
             self.act(Action::Resize { containers });
         }
     }
@@ -238,7 +240,7 @@ impl<'a> Planner<'a> {
         }
         match self.memory.images.get(name) {
             Some(ImageState::Ready { .. }) => {
-                if self.memory.volumes_ready && self.seen.running_sandbox().is_some() {
+                if self.has_sandbox_and_volumes() {
                     self.act(Action::StartContainer { container: name.to_owned(), attempt, crash });
                 }
             }
@@ -250,6 +252,14 @@ impl<'a> Planner<'a> {
                 }
             }
         }
+    }
+
+    /// Volumes that were in use do with what they hold when they cannot be brought up to date: a ConfigMap was deleted, say,
+    /// or the API server is away.
+    fn has_sandbox_and_volumes(&self) -> bool {
+        let Some(sandbox) = self.seen.running_sandbox() else { return false };
+        let is_stale = self.memory.retries.contains_key(&Operation::MountVolumes);
+        self.memory.volumes_ready || (is_stale && self.seen.containers.iter().any(|one| one.sandbox_id == sandbox.id))
     }
 
     fn default_grace(&self) -> SignedDuration {

@@ -112,6 +112,15 @@ fn ended_containers_are_restarted_as_the_policy_says() {
 }
 
 #[test]
+fn a_container_is_restarted_on_volumes_that_cannot_be_renewed() {
+    let mut memory = Memory { volumes_ready: false, ..prepared(&["a"]) };
+    memory.retry_later(Operation::MountVolumes, at(100), SYNC);
+    let with = |containers: &[_]| words(&simple("Always"), &seen(&[sandbox(0, true)], containers), &memory);
+    assert_eq!(with(&[exited("a", 0, 1, 90)]), ["start a 1 backoff 10"]);
+    assert!(with(&[]).is_empty(), "they never were in place");
+}
+
+#[test]
 fn a_stop_that_failed_waits_before_it_is_tried_again() {
     let (pod, up) = (deleted(simple("Always"), 30), seen(&[sandbox(0, true)], &[running("a", 0)]));
     let mut memory = prepared(&[]);
