@@ -129,9 +129,11 @@ mod tests {
         std::fs::create_dir(&inside).expect("made");
         let closed = |path: &Path| File::options().create_new(true).write(true).mode(0o600).open(path).expect("made");
         let group = closed(&outside).metadata().expect("there").gid();
+        // They make the time long between a look at the file and its change.
+        (0..500).for_each(|number| drop(closed(&inside.join(number.to_string()))));
         let (fresh, swapped) = (root.path().join("fresh"), inside.join("swapped"));
         std::thread::scope(|scope| {
-            let giving = scope.spawn(|| (0..2000).try_for_each(|_| give(&inside, group, false)));
+            let giving = scope.spawn(|| (0..50).try_for_each(|_| give(&inside, group, false)));
             while !giving.is_finished() {
                 closed(&fresh);
                 std::fs::rename(&fresh, &swapped).expect("a file");
