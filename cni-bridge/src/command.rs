@@ -35,7 +35,9 @@ pub fn execute(program: &str, environment: &Environment, input: &[u8]) -> Result
 
     let config: NetworkConfig = serde_json::from_slice(input)
         .map_err(|error| Error::decoding(format!("parsing the configuration: {error}")))?;
-    version::require_supported(&config.cni_version)?;
+    if !SUPPORTED.contains(&config.cni_version.as_str()) {
+        return Err(Error::incompatible_version(&config.cni_version));
+    }
 
     let program = Path::new(program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let plugin = named(program).or_else(|| named(&config.kind)).ok_or_else(|| {

@@ -1,12 +1,6 @@
 //! Versions of the specification.
 
-use super::Error;
-
 pub const SUPPORTED: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-
-pub fn require_supported(asked: &str) -> Result<(), Error> {
-    if SUPPORTED.contains(&asked) { Ok(()) } else { Err(Error::incompatible_version(asked)) }
-}
 
 /// The version to answer in: the one asked for where it is one of ours, the newest otherwise.
 pub fn reported(input: &[u8]) -> &'static str {

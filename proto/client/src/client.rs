@@ -4,26 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_objects::status::{Status, StatusError};
 use keelson_wire::api::{self as wire, LeaderGuard, Verb};
 use serde_json::Value;
 
+use crate::error::status_error;
 use crate::transport::Transport;
 use crate::watch::Events;
-use crate::{Api, Error, Kubeconfig, Object, Resource, WatchOptions, lookout};
-
-/// Where the API servers are and who calls. Without a certificate the caller is anonymous.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientOptions {
-    /// `https://host:port` of gRPC doors; equal doors of one cluster.
-    pub endpoints: Vec<String>,
-    /// PEM.
-    pub ca: Option<Vec<u8>>,
-    pub certificate: Option<Vec<u8>>,
-    pub key: Option<Vec<u8>>,
-    /// `name/version`; the name is also the field manager of writes.
-    pub user_agent: String,
-}
+use crate::{Api, ClientOptions, Error, Kubeconfig, Object, Resource, WatchOptions, lookout};
 
 /// A connection to the cluster. Cheap to clone.
 #[derive(Clone)]
@@ -79,10 +66,6 @@ impl Client {
         Api::new(self.clone(), resource.clone(), namespace)
     }
 
-    pub(crate) fn transport(&self) -> &Transport {
-        &self.transport
-    }
-
     pub(crate) async fn call(&self, call: Call) -> Result<Bytes, Error> {
         let writes = !matches!(call.verb, Verb::Get | Verb::List);
         let mut options = call.options;
@@ -124,7 +107,7 @@ impl Client {
             timeout_seconds: i64::try_from(timeout).unwrap_or(i64::MAX),
         };
         let (stream, server) = self.transport.watch(request).await?;
-        Ok(Events::new(self.clone(), stream, server))
+        Ok(Events::new(self.transport.clone(), stream, server))
     }
 }
 
@@ -135,12 +118,4 @@ pub(crate) struct Call {
     pub options: wire::Options,
     pub body: Bytes,
     pub content_type: &'static str,
-}
-
-/// A failure's Status; if the body is none, one made from the code.
-pub(crate) fn status_error(body: &[u8], code: i32) -> StatusError {
-    match serde_json::from_slice::<Status>(body) {
-        Ok(status) => status.into(),
-        Err(_) => StatusError::internal(format!("the API server answered {code} without a status")),
-    }
 }

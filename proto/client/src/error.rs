@@ -1,6 +1,6 @@
 //! What a call can answer other than its result.
 
-use keelson_objects::status::{Reason, StatusError};
+use keelson_objects::status::{Reason, Status, StatusError};
 
 /// A failed call. [`Error::is_retryable`] says whether the same call may succeed later.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -83,5 +83,13 @@ impl Error {
 impl From<StatusError> for Error {
     fn from(status: StatusError) -> Error {
         Error::Api(status)
+    }
+}
+
+/// A failure's Status; if the body is none, one made from the code.
+pub(crate) fn status_error(body: &[u8], code: i32) -> StatusError {
+    match serde_json::from_slice::<Status>(body) {
+        Ok(status) => status.into(),
+        Err(_) => StatusError::internal(format!("the API server answered {code} without a status")),
     }
 }

@@ -26,12 +26,12 @@ mod watch;
 pub mod workqueue;
 
 pub use api::{Api, List};
-pub use client::{Client, ClientOptions};
+pub use client::Client;
 pub use error::Error;
 pub use key::ObjectKey;
 pub use kubeconfig::{Kubeconfig, KubeconfigError};
 pub use object::{Cached, Object, PartialObject, Resource, is_later, key_of, reference, slim_metadata};
-pub use options::{DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
+pub use options::{ClientOptions, DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
 pub use watch::{WatchEvent, WatchStream};
 
 /// The Lease that makes the caller a leader; each write can be made to depend on it.

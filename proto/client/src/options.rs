@@ -1,8 +1,21 @@
-//! The options of calls, under the API's names.
+//! The options of a client, and those of its calls under the API's names.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
+
+/// Where the API servers are and who calls. Without a certificate the caller is anonymous.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientOptions {
+    /// `https://host:port` of gRPC doors; equal doors of one cluster.
+    pub endpoints: Vec<String>,
+    /// PEM.
+    pub ca: Option<Vec<u8>>,
+    pub certificate: Option<Vec<u8>>,
+    pub key: Option<Vec<u8>>,
+    /// `name/version`; the name is also the field manager of writes.
+    pub user_agent: String,
+}
 
 /// Which objects to list, and how fresh.
 #[derive(Clone, Debug, Default)]

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tonic::Streaming;
 
-use crate::client::status_error;
-use crate::transport::transport_error;
-use crate::{Client, Error};
+use crate::Error;
+use crate::error::status_error;
+use crate::transport::{Transport, transport_error};
 
 /// The annotation on the bookmark that ends the initial events (KEP-3157).
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -51,15 +51,15 @@ struct BookmarkMeta {
 
 /// What a watch sends, not decoded yet.
 pub(crate) struct Events {
-    client: Client,
+    transport: Arc<Transport>,
     stream: Streaming<WatchResponse>,
     server: Arc<str>,
     waiting: VecDeque<wire::WatchEvent>,
 }
 
 impl Events {
-    pub(crate) fn new(client: Client, stream: Streaming<WatchResponse>, server: Arc<str>) -> Events {
-        Events { client, stream, server, waiting: VecDeque::new() }
+    pub(crate) fn new(transport: Arc<Transport>, stream: Streaming<WatchResponse>, server: Arc<str>) -> Events {
+        Events { transport, stream, server, waiting: VecDeque::new() }
     }
 
     async fn next(&mut self) -> Result<Option<wire::WatchEvent>, Error> {
@@ -81,7 +81,7 @@ impl Events {
     }
 
     async fn message(&mut self) -> Result<Option<Vec<wire::WatchEvent>>, Error> {
-        match self.client.transport().answer(&self.server, self.stream.message()).await {
+        match self.transport.answer(&self.server, self.stream.message()).await {
             Ok(Some(response)) => Ok(Some(response.events)),
             Ok(None) => Ok(None),
             Err(status) => Err(transport_error(&self.server, &status)),

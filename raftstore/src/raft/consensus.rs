@@ -16,15 +16,13 @@ use super::following::{Claim, Following, Heard};
 use super::forward::{self, Fate, Forwarded, Forwarder};
 use super::gate::{self, Gate};
 use super::log::Log;
-use super::machine::{Applier, Machine};
+use super::machine::{Applier, Machine, RaftHandle};
 use super::network::Dialer;
 use super::proposer::{self, Proposed, Proposer};
 use super::solitude::Presence;
 use super::types::{Command, Peer, TypeConfig};
 use super::watch;
 use crate::refusal::Refusal;
-
-pub type RaftHandle = Raft<TypeConfig, Applier>;
 
 /// How soon a failed disk ends the process. Whatever is proposed meanwhile is refused.
 const FAILURE_LOOK: Duration = Duration::from_millis(200);

@@ -281,6 +281,8 @@ impl Machine {
 #[derive(Clone)]
 pub struct Applier(pub Arc<Machine>);
 
+pub type RaftHandle = openraft::Raft<TypeConfig, Applier>;
+
 impl RaftStateMachine<TypeConfig> for Applier {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;

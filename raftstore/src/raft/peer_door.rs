@@ -16,7 +16,7 @@ use super::consensus::Consensus;
 use super::machine::MachineSnapshot;
 use super::network::MAX_PEER_MESSAGE;
 use super::snapshot::{self, SnapshotData};
-use super::snapshot_receiver::SnapshotReceiver;
+use super::snapshot_receiver::{SnapshotReceiver, stopped};
 use super::types::{Command, Peer, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::leases::Leases;
 
@@ -28,10 +28,6 @@ pub struct PeerDoor {
 
 fn malformed(error: codec::Error) -> Status {
     Status::invalid_argument(error.to_string())
-}
-
-pub(super) fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(error.to_string())
 }
 
 impl PeerDoor {

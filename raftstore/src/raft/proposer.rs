@@ -9,7 +9,7 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::mpsc;
 
-use super::consensus::RaftHandle;
+use super::machine::RaftHandle;
 use super::types::{Command, TypeConfig};
 
 /// What waits at most; who comes then waits for a place.

@@ -20,7 +20,6 @@ use tonic::Status;
 
 use super::machine::Machine;
 use super::off_thread;
-use super::peer_door::stopped;
 use crate::disk::{self, Batch, NextState, Storage};
 use crate::mvcc::Key;
 
@@ -211,6 +210,10 @@ impl SnapshotReceiver {
             }
         });
     }
+}
+
+pub(super) fn stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Disruption budgets, as preemption heeds them: it breaks them only where nothing else helps.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -7,7 +8,7 @@ use keelson_client::ObjectKey;
 use keelson_client::labels::selector;
 use keelson_objects::selector::label::Selector;
 
-use super::{ClusterState, PodInfo};
+use super::PodInfo;
 
 /// What a budget allows now.
 #[derive(Debug)]
@@ -32,28 +33,26 @@ impl Budget {
     }
 }
 
-impl ClusterState {
-    /// Of pods that would go in this order, brings those to the front whose budgets that breaks, and counts them.
-    pub(crate) fn protected_first(&self, pods: &mut Vec<&Arc<PodInfo>>) -> usize {
-        if self.budgets.is_empty() {
-            return 0;
-        }
-        let mut left: Vec<(&ObjectKey, &Budget, i32)> =
-            self.budgets.iter().map(|(key, budget)| (key, budget, budget.allowed)).collect();
-        let (protected, free): (Vec<_>, Vec<_>) = pods.drain(..).partition(|pod| {
-            let mut is_broken = false;
-            for (key, budget, left) in &mut left {
-                let is_meant = key.namespace == pod.key.namespace
-                    && budget.selector.matches(pod.labels())
-                    && !budget.disrupted.iter().any(|name| *name == *pod.key.name);
-                if is_meant {
-                    *left -= 1;
-                    is_broken |= *left < 0;
-                }
-            }
-            is_broken
-        });
-        pods.extend(protected.iter().chain(&free));
-        protected.len()
+/// Of pods that would go in this order, brings those to the front whose budgets that breaks, and counts them.
+pub(super) fn protected_first(budgets: &BTreeMap<ObjectKey, Budget>, pods: &mut Vec<&Arc<PodInfo>>) -> usize {
+    if budgets.is_empty() {
+        return 0;
     }
+    let mut left: Vec<(&ObjectKey, &Budget, i32)> =
+        budgets.iter().map(|(key, budget)| (key, budget, budget.allowed)).collect();
+    let (protected, free): (Vec<_>, Vec<_>) = pods.drain(..).partition(|pod| {
+        let mut is_broken = false;
+        for (key, budget, left) in &mut left {
+            let is_meant = key.namespace == pod.key.namespace
+                && budget.selector.matches(pod.labels())
+                && !budget.disrupted.iter().any(|name| *name == *pod.key.name);
+            if is_meant {
+                *left -= 1;
+                is_broken |= *left < 0;
+            }
+        }
+        is_broken
+    });
+    pods.extend(protected.iter().chain(&free));
+    protected.len()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::{Cached, ObjectKey};
 
+use super::budget;
 use super::census::Census;
 use super::tally::Namespaces;
 use super::{Budget, Counts, NodeInfo, PodChange, PodInfo, Storage, Subject, Tally, Topology};
@@ -40,7 +41,7 @@ pub struct ClusterState {
     /// Pods for which room is being made on a node.
     nominated: HashMap<ObjectKey, String>,
     pub storage: Storage,
-    pub(super) budgets: BTreeMap<ObjectKey, Budget>,
+    budgets: BTreeMap<ObjectKey, Budget>,
     /// The pods on nodes that use a claim.
     claim_users: HashMap<ObjectKey, BTreeSet<ObjectKey>>,
     /// Not yet taken by [`Self::take_pod_changes`].
@@ -65,6 +66,11 @@ impl ClusterState {
             Some(budget) => self.budgets.insert(key.clone(), budget),
             None => self.budgets.remove(key),
         };
+    }
+
+    /// See [`budget::protected_first`].
+    pub(crate) fn protected_first(&self, pods: &mut Vec<&Arc<PodInfo>>) -> usize {
+        budget::protected_first(&self.budgets, pods)
     }
 
     /// The less important pods for which room was to be kept on the node, too: who preempts there takes it from them.

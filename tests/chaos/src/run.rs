@@ -13,11 +13,12 @@ use tokio::task::JoinHandle;
 use crate::clients::{Client, Compactor, Generator, Habit, Load, Pulse, Watcher, all_keys};
 use crate::cluster::{Cluster, Operator};
 use crate::faults::{Executor, Monitor, schedule};
-use crate::history::{Clock, Outcome, Recorder, Revision, Span, Watching};
+use crate::history::{Clock, Recorder, Revision, Span, Watching};
 use crate::judge::{Beginning, Evidence, Kind, Violation, judge};
 use crate::options::Options;
 use crate::plan::Plan;
 use crate::summary::Summary;
+pub use crate::summary::tally;
 use crate::{Error, Result};
 
 /// Watchers get this long to reach the end when all is whole again.
@@ -255,14 +256,4 @@ impl Run {
             self.summary.violations.push(Violation::new(Kind::Diverged, text));
         }
     }
-}
-
-/// Of operations, how many were answered, refused, and never answered.
-pub fn tally(operations: &[crate::history::Operation]) -> (usize, usize, usize) {
-    let count = |is_it: fn(&Outcome) -> bool| operations.iter().filter(|operation| is_it(&operation.outcome)).count();
-    (
-        count(|outcome| matches!(outcome, Outcome::Answered { .. })),
-        count(|outcome| matches!(outcome, Outcome::Refused { .. })),
-        count(|outcome| matches!(outcome, Outcome::Open)),
-    )
 }

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::history::{Operation, Watching};
+use crate::history::{Operation, Outcome, Watching};
 use crate::judge::Violation;
-use crate::run::tally;
 
 /// Broken promises that are printed.
 const MAX_PRINTED: usize = 20;
@@ -98,4 +97,14 @@ impl fmt::Display for Summary {
         }
         write!(formatter, "verdict           {}", if self.is_good() { "every promise was kept" } else { "WRONG" })
     }
+}
+
+/// Of operations, how many were answered, refused, and never answered.
+pub fn tally(operations: &[Operation]) -> (usize, usize, usize) {
+    let count = |is_it: fn(&Outcome) -> bool| operations.iter().filter(|operation| is_it(&operation.outcome)).count();
+    (
+        count(|outcome| matches!(outcome, Outcome::Answered { .. })),
+        count(|outcome| matches!(outcome, Outcome::Refused { .. })),
+        count(|outcome| matches!(outcome, Outcome::Open)),
+    )
 }

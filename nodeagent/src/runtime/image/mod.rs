@@ -12,7 +12,6 @@ mod steady;
 mod store;
 mod unpack;
 
-pub use pause::REFERENCE as PAUSE;
 #[cfg(test)]
 pub use platform::Execution;
-pub use store::{Images, Unpacked};
+pub use store::{Images, PAUSE, Unpacked};

@@ -1,6 +1,6 @@
 //! The pause image: made here from the helper that was built with the agent, imported, never pulled.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use serde_json::json;
 use sha2::Digest;
@@ -10,13 +10,10 @@ use containerd_client::types::Descriptor as Target;
 use super::content::{Blob, Labels};
 use super::platform::MANIFEST_TYPES;
 use super::pull::references;
-use super::store::{Images, Unpacked, parse_manifest};
+use super::store::{Images, PAUSE, Unpacked, parse_manifest};
 use crate::runtime::{Error, Image};
 
-pub const REFERENCE: &str = "keelson.dev/pause:1";
 const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
-
-pub(super) type Found = OnceLock<(Image, Arc<Unpacked>)>;
 
 struct Document {
     digest: String,
@@ -35,11 +32,11 @@ impl Images {
         if let Some(found) = self.pause.get() {
             return Ok(found.clone());
         }
-        let found = match self.find(REFERENCE).await? {
+        let found = match self.find(PAUSE).await? {
             Some(found) => found,
             None => {
                 self.import_pause().await?;
-                self.find(REFERENCE).await?.ok_or_else(|| Error::ImageNotPresent(REFERENCE.into()))?
+                self.find(PAUSE).await?.ok_or_else(|| Error::ImageNotPresent(PAUSE.into()))?
             }
         };
         Ok(self.pause.get_or_init(|| found).clone())
@@ -74,7 +71,7 @@ impl Images {
             .into_bytes(),
         );
 
-        if let Some(record) = self.record(REFERENCE).await?
+        if let Some(record) = self.record(PAUSE).await?
             && let Some(target) = record.target
             && target.digest == manifest.digest
             && self.understand(&target).await?.is_some()
@@ -94,8 +91,8 @@ impl Images {
                 let blob = Blob { digest: &document.digest, size: document.data.len() as i64, labels };
                 self.containerd.write_blob(blob, document.data, &lease).await?;
             }
-            self.set_record(REFERENCE, &target, Labels::new()).await?;
-            self.understand(&target).await?.ok_or_else(|| Error::ImageNotPresent(REFERENCE.into()))
+            self.set_record(PAUSE, &target, Labels::new()).await?;
+            self.understand(&target).await?.ok_or_else(|| Error::ImageNotPresent(PAUSE.into()))
         }
         .await;
         self.containerd.release(lease).await;

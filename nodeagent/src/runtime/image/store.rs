@@ -1,7 +1,7 @@
 //! Images that are here: what a reference stands for, and the snapshot and settings that containers start from.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use containerd_client::services::v1::{
     CreateImageRequest, DeleteImageRequest, GetImageRequest, Image as Record, ListImagesRequest, UpdateImageRequest,
@@ -19,6 +19,8 @@ use crate::runtime::{Error, Image, Registries, RegistryAuth};
 
 /// Bound of the cache of understood images; each is a few hundred bytes.
 const CACHE_LIMIT: usize = 512;
+/// The image that is made here and never pulled.
+pub const PAUSE: &str = "keelson.dev/pause:1";
 
 pub struct Images {
     pub(super) containerd: Containerd,
@@ -27,7 +29,7 @@ pub struct Images {
     pub(super) pulls: Semaphore,
     /// Of those who want the same image, one downloads it.
     pub(super) turns: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
-    pub(super) pause: super::pause::Found,
+    pub(super) pause: OnceLock<(Image, Arc<Unpacked>)>,
     /// By digest of what a reference names: content never changes, so neither does what is known of it.
     cache: Mutex<HashMap<String, Arc<Unpacked>>>,
 }
@@ -50,7 +52,7 @@ impl Images {
             registries,
             pulls: Semaphore::new(parallel_pulls.max(1)),
             turns: Mutex::default(),
-            pause: super::pause::Found::new(),
+            pause: OnceLock::new(),
             cache: Mutex::new(HashMap::new()),
         }
     }
@@ -184,7 +186,7 @@ impl Images {
         for record in answer.into_inner().images {
             let target = record.target.unwrap_or_default();
             let Ok(reference) = reference::parse(&record.name) else { continue };
-            if record.name == super::PAUSE {
+            if record.name == PAUSE {
                 continue;
             }
             // An image of another platform, or one half pulled by somebody else, is nothing that a pod can use.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use oci_spec::runtime::{Capability, LinuxCapabilities, LinuxCapabilitiesBuilder};
 
-use super::{HostLimits, invalid};
+use super::invalid;
 use crate::runtime::{Error, Security};
 
 /// In the kernel's order: the place is the bit.
@@ -91,8 +91,8 @@ fn parse(text: &str) -> Result<Capability, Error> {
         .ok_or_else(|| Error::InvalidSpec(format!("unknown capability {text:?}")))
 }
 
-pub fn of_container(security: &Security, limits: &HostLimits) -> Result<LinuxCapabilities, Error> {
-    build(chosen(security)?.intersection(&limits.capabilities).copied().collect())
+pub fn of_container(security: &Security, of_host: &HashSet<Capability>) -> Result<LinuxCapabilities, Error> {
+    build(chosen(security)?.intersection(of_host).copied().collect())
 }
 
 pub fn none() -> Result<LinuxCapabilities, Error> {

@@ -47,7 +47,7 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Process, Error> {
         .env(environment(spec, image, &identity))
         .cwd(working_dir)
         .user(user(&identity)?)
-        .capabilities(capabilities::of_container(&spec.security, input.limits)?)
+        .capabilities(capabilities::of_container(&spec.security, &input.limits.capabilities)?)
         .no_new_privileges(no_new_privileges)
         .oom_score_adj(input.limits.oom_score_adj(spec.oom_score_adj))
         // Those that containerd itself runs with: raising them may not be ours to do.

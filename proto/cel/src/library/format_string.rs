@@ -2,8 +2,7 @@
 
 use std::fmt::Write;
 
-use super::strings::fits;
-use super::text;
+use super::{fits, text};
 use crate::error::Error;
 use crate::types::{Constructor, Type};
 use crate::value::{List, Map, Value, to_text};

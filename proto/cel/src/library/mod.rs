@@ -96,6 +96,15 @@ pub(crate) fn find(name: &str) -> Option<&'static [Overload]> {
     FUNCTIONS.get(name).map(Vec::as_slice)
 }
 
+/// Bytes of text that one call may make. What calls cost does not bound it: a long text can be put in at many places.
+const LONGEST_TEXT: usize = 16 << 20;
+
+/// # Errors
+/// Text of this length would be too long.
+fn fits(length: usize) -> Result<(), Error> {
+    if length > LONGEST_TEXT { Err(Error::text("the result is longer than 16 MiB")) } else { Ok(()) }
+}
+
 /// The text in an argument.
 fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, Error> {
     value.as_str().ok_or(Error::NoOverload)

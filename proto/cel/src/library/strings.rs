@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Row, format_string, text};
+use super::{Row, fits, format_string, text};
 use crate::error::Error;
 use crate::value::{List, Value};
 
@@ -63,15 +63,6 @@ pub(super) const TABLE: &[Row] = &[
 ];
 
 type Result<'a> = std::result::Result<Value<'a>, Error>;
-
-/// Bytes of text that one call may make. What calls cost does not bound it: a long text can be put in at many places.
-const LONGEST: usize = 16 << 20;
-
-/// # Errors
-/// Text of this length would be too long.
-pub(super) fn fits(length: usize) -> std::result::Result<(), Error> {
-    if length > LONGEST { Err(Error::text("the result is longer than 16 MiB")) } else { Ok(()) }
-}
 
 fn integer(value: &Value<'_>) -> std::result::Result<i64, Error> {
     match value {

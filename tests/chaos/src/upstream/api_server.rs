@@ -8,13 +8,10 @@ use rcgen::KeyPair;
 use tokio::time::{Duration, Instant};
 
 use super::aside;
-use super::kubectl::Kubectl;
+use super::kubectl::{Kubectl, PORT, TOKEN};
 use crate::cluster::bind;
 use crate::{Error, Result};
 
-/// Nobody outside this process's network can reach it.
-const TOKEN: &str = "whoever-is-in-this-network";
-const PORT: u16 = 6443;
 /// On a whole store it is up within seconds; a machine may be busy.
 const START: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -56,15 +53,6 @@ impl ApiServer {
         bind(&mut command, None);
         let child = command.spawn().map_err(|error| Error::tried("start", program.display(), error))?;
         Ok(Self { child })
-    }
-
-    /// The flags with which kubectl comes in.
-    pub fn way_in() -> [String; 3] {
-        [
-            format!("--server=https://127.0.0.1:{PORT}"),
-            format!("--token={TOKEN}"),
-            "--insecure-skip-tls-verify".to_owned(),
-        ]
     }
 
     /// Waits until it says that it is ready.

@@ -5,8 +5,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use super::api_server::ApiServer;
 use crate::{Error, Result};
+
+/// Nobody outside this process's network can reach it.
+pub const TOKEN: &str = "whoever-is-in-this-network";
+pub const PORT: u16 = 6443;
 
 #[derive(Clone)]
 pub struct Kubectl {
@@ -27,7 +30,8 @@ impl Kubectl {
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command
-            .args(ApiServer::way_in())
+            .args([format!("--server=https://127.0.0.1:{PORT}"), format!("--token={TOKEN}")])
+            .arg("--insecure-skip-tls-verify")
             .arg(format!("--cache-dir={}", self.cache.display()))
             .arg(format!("--namespace={}", self.namespace))
             .args(words)
