@@ -5,12 +5,13 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::informer::{Event, Informer};
-use keelson_client::storage::{claim_of, class_of_volume, volume_name};
+use keelson_client::storage::{claim_of, class_of_volume};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, ObjectKey};
 
 use super::volumes;
-use crate::storage::{Item, WAITING};
+use crate::meta;
+use crate::storage::{CLAIM, Item, WAITING};
 
 pub async fn follow_claims(
     claims: Informer<PersistentVolumeClaim>,
@@ -20,17 +21,25 @@ pub async fn follow_claims(
     let mut changes = claims.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { new, .. } => queue.add(Item::Claim(new.key())),
-            // Its volume is free to go.
-            Event::Deleted(claim) => {
-                volume_name(&claim).into_iter().for_each(|name| queue.add(Item::Volume(ObjectKey::cluster(name))));
+            Event::Applied { new, .. } => {
+                queue.add(Item::Claim(new.key()));
+                queue_volumes(&new, &volumes, &queue);
             }
+            Event::Deleted(claim) => queue_volumes(&claim, &volumes, &queue),
             Event::Resync => {
                 claims.store().iter().for_each(|(key, _)| queue.add(Item::Claim(key.clone())));
                 volumes.store().iter().for_each(|(key, _)| queue.add(Item::Volume(key.clone())));
             }
         }
     }
+}
+
+/// Volumes know their claim before it knows them, and it may go or take another one in between.
+fn queue_volumes(claim: &PersistentVolumeClaim, volumes: &Informer<PersistentVolume>, queue: &WorkQueue<Item>) {
+    volumes
+        .by_index(CLAIM, &meta::key(&claim.metadata))
+        .iter()
+        .for_each(|volume| queue.add(Item::Volume(volume.key())));
 }
 
 pub async fn follow_volumes(
@@ -41,7 +50,9 @@ pub async fn follow_volumes(
     let mut changes = volumes.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { new: volume, .. } => {
+            Event::Applied { old, new: volume } => {
+                // A claim that the volume has left is lost.
+                old.iter().for_each(|old| queue_claim(old, &queue));
                 queue.add(Item::Volume(volume.key()));
                 match claim_of(&volume) {
                     Some(_) => queue_claim(&volume, &queue),

@@ -99,3 +99,26 @@ pub fn claims(world: &World) -> Result<()> {
     }
     here.delete()
 }
+
+/// A volume knows its claim first. The claim's other mode holds the two at that step.
+pub fn half_bound(world: &World) -> Result<()> {
+    const CLAIM: &str = "PersistentVolumeClaim";
+    const VOLUME: &str = "/api/v1/persistentvolumes/half-bound";
+    let here = Namespace::new(world, "half-bound")?;
+    let (size, modes) = (json!({ "storage": "1Mi" }), ["ReadWriteOnce"]);
+    let claim = json!({ "accessModes": modes, "resources": { "requests": size }, "storageClassName": "", "volumeMode": "Block" });
+    here.create(CLAIM, "data", &claim)?;
+    let uid = &here.call("GET", CLAIM, "data", None)?["metadata"]["uid"];
+    let volume = json!({ "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": "half-bound" }, "spec": {
+        "accessModes": modes, "capacity": size, "csi": { "driver": "example.com", "volumeHandle": "1" },
+        "claimRef": { "namespace": "half-bound", "name": "data", "uid": uid } } });
+    here.api.call("POST", "/api/v1/persistentvolumes", Some(&volume))?;
+    here.shows("Event", "data", "VolumeMismatch")?;
+    here.call("DELETE", CLAIM, "data", None)?;
+    eventually("the volume is released", || {
+        let status = &here.api.call("GET", VOLUME, None)?["status"];
+        if status["phase"] == "Released" { Ok(()) } else { Err(status.to_string().into()) }
+    })?;
+    here.api.call("DELETE", VOLUME, None)?;
+    here.delete()
+}
