@@ -16,6 +16,9 @@ pub fn of_pod(pod: &mut Value) {
     if spec.flag("hostNetwork") == Some(true) {
         host_ports(spec);
     }
+    if spec.int("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
+        spec.put("terminationGracePeriodSeconds", 1);
+    }
     spec.put_if_absent("enableServiceLinks", true);
 }
 

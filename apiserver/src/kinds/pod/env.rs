@@ -80,6 +80,8 @@ fn validate_file_key(reference: &Value, volumes: &Volumes, path: &Path, errors: 
     let volume = reference.text("volumeName");
     if !volume.is_empty() && !volumes.contains(volume) {
         errors.not_found(&path.child("volumeName"), volume);
+    } else if volumes.source(volume).is_some_and(|source| !source.present("emptyDir")) {
+        errors.invalid(&path.child("volumeName"), volume, "referenced volume must be of type emptyDir");
     }
     let file = reference.text("path");
     if !file.is_empty() {

@@ -167,6 +167,9 @@ fn validate_host_users(spec: &Value, path: &Path, errors: &mut Errors) {
     }
 }
 
+/// Of Linux.
+const HOST_NAME_MAX: usize = 64;
+
 fn validate_names(spec: &Value, path: &Path, errors: &mut Errors) {
     for field in ["serviceAccountName", "nodeName", "priorityClassName", "runtimeClassName"] {
         let name = spec.text(field);
@@ -179,6 +182,16 @@ fn validate_names(spec: &Value, path: &Path, errors: &mut Errors) {
         if !name.is_empty() {
             errors.messages(&path.child(field), name, names::dns1123_label(name));
         }
+    }
+    if let Some(name) = spec.sub("hostnameOverride").as_str() {
+        let path = path.child("hostnameOverride");
+        for field in ["setHostnameAsFQDN", "hostNetwork"].into_iter().filter(|field| spec.flag(field) == Some(true)) {
+            errors.forbidden(&path, format!("may not be specified when {field} is true"));
+        }
+        if name.len() > HOST_NAME_MAX {
+            errors.too_long(&path, HOST_NAME_MAX);
+        }
+        errors.messages(&path, name, names::subdomain(name, false));
     }
 }
 

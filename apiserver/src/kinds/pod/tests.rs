@@ -166,6 +166,26 @@ fn what_is_wrong_is_named() {
             ],
         ),
         (
+            |spec| {
+                spec["hostnameOverride"] = json!("a".repeat(65));
+                spec["setHostnameAsFQDN"] = json!(true);
+            },
+            &[
+                "spec.hostnameOverride: Forbidden: may not be specified when setHostnameAsFQDN is true",
+                "spec.hostnameOverride: Too long: may not be more than 64 bytes",
+            ],
+        ),
+        (
+            |spec| {
+                spec["volumes"] = json!([{"name": "v", "secret": {"secretName": "s"}}]);
+                let file = json!({"volumeName": "v", "path": "p", "key": "k"});
+                spec["containers"][0]["env"] = json!([{"name": "A", "valueFrom": {"fileKeyRef": file}}]);
+            },
+            &[
+                "spec.containers[0].env[0].valueFrom.fileKeyRef.volumeName: Invalid value: \"v\": referenced volume must be of type emptyDir",
+            ],
+        ),
+        (
             |spec| spec["securityContext"] = json!({"runAsUser": -1}),
             &["spec.securityContext.runAsUser: Invalid value: -1: must be between 0 and 2147483647, inclusive"],
         ),
@@ -270,4 +290,11 @@ fn grace_ends_where_nothing_runs() {
     pod["status"] = json!({"phase": "Succeeded"});
     assert_eq!(seconds(&pod, Some(5)), 0);
     assert_eq!(pod.sub("status").text("phase"), "Succeeded");
+}
+
+#[test]
+fn a_negative_grace_period_is_one_second() {
+    let mut pod = json!({"spec": {"terminationGracePeriodSeconds": -5}});
+    super::defaults::of_pod(&mut pod);
+    assert_eq!(pod["spec"]["terminationGracePeriodSeconds"], 1);
 }
