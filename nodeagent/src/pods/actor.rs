@@ -30,7 +30,7 @@ use super::memory::{Durable, Memory, Operation, PodVerdict};
 use super::observation::Observation;
 use super::plan::{self, Action, Plan};
 use super::references::PodReferences;
-use super::{cgroups, deadline, state_file};
+use super::{allocation, cgroups, deadline, state_file};
 use crate::context::Context;
 use crate::events::PodEvents;
 use crate::events::Reason;
@@ -191,6 +191,7 @@ impl PodRole {
             self.report_anew();
         }
         self.heed_others_status();
+        self.memory.durable.resources.get_or_insert_with(|| allocation::whole(&before));
         self.memory.is_resized |= cgroups::of_pod(&before) != cgroups::of_pod(&self.pod);
         for name in spec::changed_images(&before, &self.pod) {
             // Neither what was pulled nor how often that failed says anything of another image.
@@ -345,7 +346,9 @@ impl PodRole {
                 self.note_start(container, *attempt, *crash);
                 let resources = spec::find_container(&self.pod, container).map(|(container, _)| &container.resources);
                 let resources = resources.map(|resources| resources.clone().unwrap_or_default());
-                self.memory.container_mut(container).resources = resources;
+                let memory = self.memory.container_mut(container);
+                memory.resources = resources;
+                memory.whole = Some(allocation::whole(&self.pod));
             }
             Action::StopContainer { container, deadline, .. } => {
                 job.hook_tried = self.memory.stopping.contains_key(container);

@@ -24,7 +24,7 @@ use crate::events::Reason;
 use crate::spec;
 pub use preemption::victims;
 pub use pressure::refusal as under_pressure;
-pub use resources::{requested, unallocatable};
+pub use resources::{requested, requests, unallocatable};
 
 const OS_LABEL: &str = "kubernetes.io/os";
 const OS: &str = "linux";

@@ -1,4 +1,4 @@
-//! What the containers of running pods were given, where that is not yet what their spec asks for (KEP-1287).
+//! What running pods and their containers were given, where that is not yet what their spec asks for (KEP-1287).
 //!
 //! A pod's actor works on the pod as it is here: what a resize asks for reaches it when the node has room. The API's status keeps
 //! what was given while the agent is away.
@@ -9,18 +9,31 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use crate::resources::{quantity_milli, quantity_value};
-use crate::spec::{self, Role};
+use crate::spec;
 
-/// By the containers' names.
+/// By the containers' names; what the pod has as a whole under a name that no container can have.
 pub type Allocation = BTreeMap<String, ResourceRequirements>;
 
-/// Init containers that run to completion keep what they began with.
-fn resizable(pod: &Pod) -> impl Iterator<Item = &Container> {
-    spec::all_containers(pod).filter(|(_, role)| *role != Role::Init).map(|(container, _)| container)
+const WHOLE: &str = "";
+
+/// What the pod asks for as a whole; mostly nothing.
+pub fn whole(pod: &Pod) -> ResourceRequirements {
+    spec::spec(pod).resources.clone().unwrap_or_default()
 }
 
 pub fn asked(pod: &Pod) -> Allocation {
-    resizable(pod).map(|container| (container.name.clone(), container.resources.clone().unwrap_or_default())).collect()
+    let of =
+        |(container, _): (&Container, _)| (container.name.clone(), container.resources.clone().unwrap_or_default());
+    spec::all_containers(pod).map(of).chain([(WHOLE.to_owned(), whole(pod))]).collect()
+}
+
+/// A container's resources with the pod's limits where it has none (KEP-2837).
+pub fn within(own: &ResourceRequirements, whole: &ResourceRequirements) -> ResourceRequirements {
+    let mut both = own.clone();
+    for (name, limit) in whole.limits.iter().flatten() {
+        both.limits.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
+    }
+    both
 }
 
 /// What an agent before this one reported; what is asked for where it reported nothing.
@@ -31,6 +44,14 @@ pub fn reported(pod: &Pod) -> Allocation {
     for status in all.flat_map(|list| list.iter().flatten()) {
         if let (Some(given), Some(known)) = (&status.resources, allocation.get_mut(&status.name)) {
             known.clone_from(given);
+        }
+    }
+    let given = pod.status.as_ref().and_then(|status| status.resources.as_ref());
+    if let Some((given, known)) = given.zip(allocation.get_mut(WHOLE)) {
+        // The status also tells sums of the containers, which nobody asked of the whole.
+        for (given, known) in [(&given.requests, &mut known.requests), (&given.limits, &mut known.limits)] {
+            let Some(known) = known else { continue };
+            *known = known.keys().filter_map(|name| Some((name.clone(), given.as_ref()?.get(name)?.clone()))).collect();
         }
     }
     allocation
@@ -47,6 +68,9 @@ pub fn applied(pod: &Arc<Pod>, allocation: &Allocation) -> Arc<Pod> {
         if let Some(resources) = allocation.get(&container.name) {
             container.resources = Some(resources.clone());
         }
+    }
+    if let Some((spec, whole)) = given.spec.as_mut().zip(allocation.get(WHOLE)) {
+        spec.resources = Some(whole.clone()).filter(|whole| *whole != ResourceRequirements::default());
     }
     Arc::new(given)
 }
@@ -90,6 +114,19 @@ mod tests {
         assert!(Arc::ptr_eq(&applied(&resized, &asked(&resized)), &resized));
         let new = pod(large, json!(null));
         assert_eq!(reported(&new), asked(&new));
+    }
+
+    #[test]
+    fn so_has_its_whole() {
+        let of = |asked: Value, status: Value| -> Arc<Pod> {
+            let pod = json!({"spec": {"containers": [], "resources": asked}, "status": {"resources": status}});
+            Arc::new(serde_json::from_value(pod).expect("a pod"))
+        };
+        let (small, large) = (json!({"limits": {"cpu": "1"}}), json!({"limits": {"cpu": "2", "memory": "1Gi"}}));
+        let status = json!({"requests": {"cpu": "1m"}, "limits": {"cpu": "1"}});
+        let (resized, same) = (of(large, status.clone()), of(small, status));
+        assert_eq!(whole(&applied(&resized, &reported(&resized))), whole(&same));
+        assert_eq!(reported(&same), asked(&same));
     }
 
     #[test]

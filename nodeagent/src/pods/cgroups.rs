@@ -55,6 +55,12 @@ pub fn of_pod(pod: &Pod) -> Resources {
     )
 }
 
+/// The limits of the containers together, of what every one of them limits: thousandths of a CPU, and bytes.
+pub(super) fn summed_limits(pod: &Pod) -> impl Iterator<Item = (&'static str, i64)> {
+    let cpu = at_its_peak(pod, |amounts| amounts.cpu_limit).map(|limit| ("cpu", limit));
+    cpu.into_iter().chain(at_its_peak(pod, |amounts| amounts.memory_limit).map(|limit| ("memory", limit)))
+}
+
 fn cpu_request(pod: &Pod) -> i64 {
     let whole = Some(Amounts::of(spec::spec(pod).resources.as_ref()).cpu_request).filter(|request| *request > 0);
     let request = whole.or_else(|| at_its_peak(pod, |amounts| Some(amounts.cpu_request))).unwrap_or(0);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
 
 use super::memory::{Operation, PodVerdict};
-use super::plan::Resized;
+use super::resizing::Resized;
 use crate::events::Reason;
 use crate::probes::Report;
 use crate::runtime;
@@ -40,7 +40,8 @@ pub enum Done {
     SandboxGone(Option<String>),
     Image(String),
     Container(runtime::Container),
-    Resized(Vec<Resized>),
+    /// These containers, under what the pod now has as a whole.
+    Resized(Vec<Resized>, ResourceRequirements),
     /// The container is gone from the runtime.
     NoContainer(String),
     /// The status that the API server took, and the pod's version from then: none if there is no such pod any more.

@@ -62,6 +62,8 @@ pub struct Durable {
     pub restarts_all: Option<String>,
     /// Ids of the newest instances when all began anew last.
     pub swept: BTreeSet<String>,
+    /// What the pod was given as a whole: at its start, or since.
+    pub resources: Option<ResourceRequirements>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -80,6 +82,10 @@ pub struct ContainerMemory {
     pub hook_done_id: String,
     /// What the newest instance was given: at its start, or since.
     pub resources: Option<ResourceRequirements>,
+    /// What the pod had as a whole then: its limits hold where the container has none.
+    pub whole: Option<ResourceRequirements>,
+    /// This instance has to end for a resize.
+    pub resized_id: String,
     /// This instance is replaced by another when it has ended, whatever the restart policy says.
     pub replaced_id: String,
     /// As whom the newest instance was started.

@@ -26,6 +26,7 @@ pub mod observation;
 pub mod plan;
 pub mod qos;
 pub mod references;
+mod resizing;
 mod restart_all;
 pub mod security;
 pub mod spec;

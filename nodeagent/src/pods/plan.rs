@@ -16,11 +16,12 @@ mod tests;
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::backoff::{Backoff, CRASH_LOOP, go_duration};
 use super::memory::{Memory, Operation};
 use super::observation::{self, Observation};
+pub use super::resizing::Resized;
 use crate::events::Reason;
 use crate::spec::{self, Role};
 use crate::time::later;
@@ -79,16 +80,6 @@ pub enum Action {
     CleanUp,
     /// Confirm the pod's end to the API server.
     Delete,
-}
-
-/// A running container and its new resources.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Resized {
-    pub container: String,
-    pub id: String,
-    pub resources: ResourceRequirements,
-    /// It has to begin anew for them.
-    pub restart: bool,
 }
 
 /// The planner's answer.

@@ -3,6 +3,7 @@
 mod conditions;
 mod containers;
 mod phase;
+mod resources;
 #[cfg(test)]
 mod tests;
 
@@ -70,6 +71,7 @@ pub fn compute(inputs: Inputs<'_>) -> PodStatus {
     let ephemeral = containers::ephemeral_statuses(&inputs);
     let conditions = conditions::conditions(&inputs, phase, &init, &app);
     let (pod_ip, pod_ips) = pod_ips(&inputs);
+    let allocated_resources = resources::allocated(&inputs);
     PodStatus {
         phase: Some(phase.to_owned()),
         conditions: Some(conditions),
@@ -84,6 +86,8 @@ pub fn compute(inputs: Inputs<'_>) -> PodStatus {
         init_container_statuses: (!init.is_empty()).then_some(init),
         container_statuses: Some(app),
         ephemeral_container_statuses: (!ephemeral.is_empty()).then_some(ephemeral),
+        resources: Some(resources::given(&inputs, allocated_resources.as_ref())),
+        allocated_resources,
         qos_class: Some(qos::class(inputs.pod).as_str().to_owned()),
         observed_generation: inputs.pod.metadata.generation,
         ..PodStatus::default()

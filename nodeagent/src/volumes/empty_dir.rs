@@ -16,12 +16,14 @@ use crate::resources::quantity_value;
 const MODE: u32 = 0o777;
 /// New files take the directory's group.
 const SET_GROUP: u32 = 0o2000;
+/// As in `/tmp`, and in any tmpfs that says nothing else, only its owner may remove a file.
+const STICKY: u32 = 0o1000;
 
 pub fn set_up(path: &Path, source: &EmptyDirVolumeSource, fs_group: Option<u32>) -> Result<(), Failure> {
     let mode = if fs_group.is_some() { MODE | SET_GROUP } else { MODE };
     if source.medium.as_deref() == Some("Memory") {
         let size = source.size_limit.as_ref().map(quantity_value).filter(|size| *size > 0);
-        return tmpfs::ensure(path, tmpfs::Options { size, mode: Some(mode), group: fs_group });
+        return tmpfs::ensure(path, tmpfs::Options { size, mode: Some(mode | STICKY), group: fs_group });
     }
     if path.exists() {
         return Ok(());

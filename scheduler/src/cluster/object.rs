@@ -83,6 +83,8 @@ pub struct PodStatus {
     pub start_time: Option<Time>,
     /// Once in the cache, what they say stands in the spec.
     pub container_statuses: Option<Vec<ContainerStatus>>,
+    pub init_container_statuses: Option<Vec<ContainerStatus>>,
+    pub resources: Option<Box<ResourceRequirements>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -122,16 +124,23 @@ impl Pod {
         }
         let amount =
             |quantity: &Quantity| quantity.0.parse::<keelson_objects::quantity::Quantity>().unwrap_or_default();
-        for status in self.status.container_statuses.iter().flatten() {
-            let named = |container: &&mut Container| container.name.as_deref() == Some(status.name.as_str());
-            let Some(container) = self.spec.containers.iter_mut().find(named) else { continue };
-            let requests = container.resources.get_or_insert_default().requests.get_or_insert_default();
-            for (name, given) in status.allocated_resources.iter().flatten() {
-                let asked = requests.get(name).map(amount);
-                if is_vain || asked.is_none_or(|asked| asked < amount(given)) {
-                    requests.insert(name.clone(), given.clone());
-                }
+        let count = |requests: &mut BTreeMap<String, Quantity>, name: &String, given: &Quantity| {
+            if is_vain || requests.get(name).is_none_or(|asked| amount(asked) < amount(given)) {
+                requests.insert(name.clone(), given.clone());
             }
+        };
+        for status in
+            [&self.status.container_statuses, &self.status.init_container_statuses].into_iter().flatten().flatten()
+        {
+            let named = |container: &&mut Container| container.name.as_deref() == Some(status.name.as_str());
+            let mut all = self.spec.containers.iter_mut().chain(self.spec.init_containers.iter_mut().flatten());
+            let Some(container) = all.find(named) else { continue };
+            let requests = container.resources.get_or_insert_default().requests.get_or_insert_default();
+            status.allocated_resources.iter().flatten().for_each(|(name, given)| count(requests, name, given));
+        }
+        if let Some(requests) = self.spec.resources.as_mut().and_then(|whole| whole.requests.as_mut()) {
+            let given = self.status.resources.iter().flat_map(|given| given.requests.iter().flatten());
+            given.for_each(|(name, given)| count(requests, name, given));
         }
     }
 
@@ -173,6 +182,8 @@ impl Cached for Pod {
     fn slim(&mut self) {
         self.count_resize();
         self.status.container_statuses = None;
+        self.status.init_container_statuses = None;
+        self.status.resources = None;
         self.spec.containers.iter_mut().for_each(|container| container.name = None);
         self.spec.volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
         self.spec.volumes.shrink_to_fit();
@@ -217,5 +228,16 @@ mod tests {
         assert_eq!(requested(pending("Deferred"), "1"), "2");
         assert_eq!(requested(pending("Deferred"), "3"), "3");
         assert_eq!(requested(pending("Infeasible"), "300"), "2");
+    }
+
+    #[test]
+    fn so_does_one_of_the_whole() {
+        let mut pod: Pod = serde_json::from_value(json!({
+            "spec": {"resources": {"requests": {"cpu": "1"}}},
+            "status": {"conditions": [{"type": "PodResizeInProgress", "status": "True"}], "resources": {"requests": {"cpu": "2"}}},
+        }))
+        .expect("a pod");
+        pod.slim();
+        assert_eq!(pod.requests()[0].milli_cpu, 2000);
     }
 }

@@ -1,10 +1,10 @@
-//! pods/resize: what the containers of a running pod ask for changes, and nothing else (KEP-1287).
+//! pods/resize: what a running pod and its containers ask for changes, and nothing else (KEP-1287).
 
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::containers::is_sidecar;
-use super::{annotations, ephemeral, qos, strategy};
+use super::{annotations, ephemeral, pod_level, qos, strategy};
 use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Context, Variant};
 use crate::validation::{Errors, Path};
@@ -24,17 +24,33 @@ impl Variant for Resize {
     }
 }
 
-/// The stored pod with the resources that were sent. Containers are known by their names.
+/// The stored pod with the resources that were sent. Other containers than its own are taken as they are, to be refused.
 fn take_resources(pod: &mut Value, old: &Value) {
     let sent = std::mem::replace(pod, ephemeral::unowned(old));
+    let (sent, spec) = (sent.sub("spec"), pod.object("spec"));
+    take(spec, sent, "resources");
     for list in LISTS {
-        for container in pod.object("spec").items_mut(list) {
-            let same_name = |other: &&Value| other.text("name") == container.text("name");
-            if let Some(wanted) = sent.sub("spec").items(list).iter().find(same_name) {
-                container.put("resources", wanted.sub("resources").clone());
-            }
+        if !names(sent, list).eq(names(spec, list)) {
+            take(spec, sent, list);
+            continue;
+        }
+        for (container, wanted) in spec.items_mut(list).iter_mut().zip(sent.items(list)) {
+            take(container, wanted, "resources");
+            take(container, wanted, "resizePolicy");
         }
     }
+    pod_level::default_as(spec, old.sub("spec"));
+}
+
+fn take(into: &mut Value, from: &Value, field: &str) {
+    match from.sub(field) {
+        Value::Null => drop(into.remove_field(field)),
+        value => into.put(field, value.clone()),
+    }
+}
+
+fn names<'a>(spec: &'a Value, list: &'a str) -> impl Iterator<Item = &'a str> {
+    spec.items(list).iter().map(|container| container.text("name"))
 }
 
 fn judge(pod: &Value, old: &Value) -> Errors {
@@ -61,39 +77,66 @@ fn judge(pod: &Value, old: &Value) -> Errors {
     if !is_supported(old) {
         errors.forbidden(&path, "Pod running on node without support for resize");
     }
-    if before.sub("resources").map("requests").is_some() || before.sub("resources").map("limits").is_some() {
-        errors.forbidden(&whole, "pods with pod-level resources cannot be resized");
+    judge_whole(spec, before, &path, &mut errors);
+    if !has_its_containers(spec, before, &path, &mut errors) {
         return errors;
     }
     for list in LISTS {
         let of_list = path.child(list);
-        for (index, (now, was)) in spec.items(list).iter().zip(before.items(list)).enumerate() {
-            let (now, was) = (now.sub("resources"), (was, was.sub("resources")));
-            if list == "initContainers" && !is_sidecar(was.0) {
-                if !same(now, was.1) {
-                    errors.forbidden(&path, "resources for non-sidecar init containers are immutable");
-                }
-                continue;
+        for (index, (container, was)) in spec.items(list).iter().zip(before.items(list)).enumerate() {
+            let (now, was, own) = (container.sub("resources"), was.sub("resources"), of_list.index(index));
+            judge_removals(now, was, "resource", &own.child("resources"), &mut errors);
+            match (list, same(&others(now), &others(was))) {
+                (_, true) => {}
+                ("containers", false) => errors.forbidden(&path, "only cpu and memory resources are mutable"),
+                _ => errors.forbidden(&own, "only cpu and memory resources for init or sidecar containers are mutable"),
             }
-            judge_container(now, was.1, &of_list.index(index).child("resources"), &mut errors);
-            if !same(&others(now), &others(was.1)) {
-                let detail = match list {
-                    "containers" => "only cpu and memory resources are mutable",
-                    _ => "only cpu and memory resources for sidecar containers are mutable",
-                };
-                errors.forbidden(&path, detail);
+            let restarts = |policy: &Value| policy.text("restartPolicy") == "RestartContainer";
+            let runs_once = list == "initContainers" && !is_sidecar(container);
+            if runs_once && !same(now, was) && container.items("resizePolicy").iter().any(restarts) {
+                let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+                errors.forbidden(&own, detail);
             }
         }
     }
     errors
 }
 
+/// What the pod has as a whole (KEP-5419).
+fn judge_whole(spec: &Value, before: &Value, path: &Path, errors: &mut Errors) {
+    let (now, was) = (spec.sub("resources"), before.sub("resources"));
+    if now.is_null() && (was.map("requests").is_some() || was.map("limits").is_some()) {
+        return errors.forbidden(&path.child("resources"), "pod-level resources cannot be removed");
+    }
+    judge_removals(now, was, "pod-level resource", &path.child("resources"), errors);
+    if !same(&others(now), &others(was)) {
+        errors.forbidden(path, "only cpu and memory resources are mutable at pod-level");
+    }
+}
+
+fn has_its_containers(spec: &Value, before: &Value, path: &Path, errors: &mut Errors) -> bool {
+    for list in LISTS {
+        let path = path.child(list);
+        if spec.items(list).len() != before.items(list).len() {
+            errors.forbidden(&path, format!("{list} may not be added or removed on resize"));
+            continue;
+        }
+        for (index, _) in names(spec, list).zip(names(before, list)).enumerate().filter(|(_, (now, was))| now != was) {
+            errors.forbidden(
+                &path.index(index).child("name"),
+                format!("{list} may not be renamed or reordered on resize"),
+            );
+        }
+    }
+    LISTS.into_iter().all(|list| names(spec, list).eq(names(before, list)))
+}
+
 /// What is limited or requested once stays so: only the amounts change.
-fn judge_container(now: &Value, was: &Value, path: &Path, errors: &mut Errors) {
+fn judge_removals(now: &Value, was: &Value, what: &str, path: &Path, errors: &mut Errors) {
     for list in ["requests", "limits"] {
         let has_lost = was.map(list).into_iter().flatten().any(|(name, _)| !now.sub(list).present(name));
         if has_lost {
-            errors.forbidden(&path.child(list), format!("resource {list} cannot be removed"));
+            errors.forbidden(&path.child(list), format!("{what} {list} cannot be removed"));
         }
     }
 }
@@ -102,9 +145,7 @@ fn judge_container(now: &Value, was: &Value, path: &Path, errors: &mut Errors) {
 fn others(resources: &Value) -> Value {
     let mut rest = resources.clone();
     for list in ["requests", "limits"] {
-        if rest.present(list) {
-            RESIZABLE.iter().for_each(|name| drop(rest.object(list).remove_field(name)));
-        }
+        RESIZABLE.iter().for_each(|name| drop(rest.object(list).remove_field(name)));
     }
     rest
 }
@@ -139,6 +180,40 @@ mod tests {
         sent["metadata"]["labels"] = json!({"a": "b"});
         take_resources(&mut sent, &old);
         assert_eq!(sent, pod(json!({"requests": {"cpu": "2"}})));
+    }
+
+    #[test]
+    fn the_whole_and_init_containers_are_resized_too() {
+        let mut old = pod(json!({}));
+        old["spec"]["resources"] = json!({"requests": {"cpu": "1"}});
+        let table = [
+            ("/spec/resources/requests/cpu", json!("2"), None),
+            ("/spec/initContainers/0/resources/requests/cpu", json!("2m"), None),
+            ("/spec/resources", Value::Null, Some("spec.resources: Forbidden: pod-level resources cannot be removed")),
+            (
+                "/spec/resources/requests",
+                json!({"memory": "1Gi"}),
+                Some("spec.resources.requests: Forbidden: pod-level resource requests cannot be removed"),
+            ),
+            (
+                "/spec/containers/0/name",
+                json!("z"),
+                Some("spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize"),
+            ),
+            (
+                "/spec/initContainers",
+                json!([]),
+                Some("spec.initContainers: Forbidden: initContainers may not be added or removed on resize"),
+            ),
+        ];
+        for (pointer, value, expected) in table {
+            let mut sent = old.clone();
+            *sent.pointer_mut(pointer).expect("the pod has it") = value.clone();
+            take_resources(&mut sent, &old);
+            let found: Vec<String> = judge(&sent, &old).into_vec().iter().map(ToString::to_string).collect();
+            assert_eq!(found, Vec::from_iter(expected), "{pointer}");
+            assert_eq!(sent.pointer(pointer).unwrap_or(&Value::Null), &value);
+        }
     }
 
     #[test]

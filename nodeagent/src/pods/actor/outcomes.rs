@@ -1,7 +1,7 @@
 //! What the end of an operation changes in the actor's picture.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::LinuxContainerUser;
+use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 
 use super::super::backoff::{self, Backoff};
 use super::super::mail::{Done, Failure};
@@ -56,7 +56,7 @@ impl PodRole {
                 }
             }
             Done::Container(container) => self.take_container(operation, &container),
-            Done::Resized(containers) => self.take_resized(containers),
+            Done::Resized(containers, whole) => self.take_resized(containers, &whole),
             Done::NoContainer(id) => self.seen.remove_container(&id),
             Done::Reported(status, version) => {
                 self.reported = *status;
@@ -120,15 +120,17 @@ impl PodRole {
         }
     }
 
-    fn take_resized(&mut self, containers: Vec<Resized>) {
+    fn take_resized(&mut self, containers: Vec<Resized>, whole: &ResourceRequirements) {
+        self.memory.durable.resources = Some(whole.clone());
         self.memory.resize_failure = None;
         for Resized { container, id, resources, restart } in containers {
             let memory = self.memory.container_mut(&container);
             memory.resources = Some(resources);
+            memory.whole = Some(whole.clone());
             if restart {
                 memory.replaced_id.clone_from(&id);
-                let message = format!("Container {container} resize requires restart");
-                self.memory.condemned.insert(container, Verdict { container_id: id, message, grace: None });
+                memory.resized_id = id;
+                self.memory.is_resized = true;
             }
         }
     }

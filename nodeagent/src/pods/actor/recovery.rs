@@ -2,9 +2,11 @@
 
 use keelson_process::BoxError;
 
+use super::super::allocation;
 use super::super::memory::{ContainerMemory, Durable};
 use super::super::observation::{Container, Sandbox};
 use super::super::state_file;
+use super::super::status::RESIZE;
 use super::PodRole;
 use crate::runtime::ContainerFilter;
 use crate::spec;
@@ -71,9 +73,13 @@ impl PodRole {
 
     /// Agents of before there were resizes did not write down what they gave.
     fn adopt_resources(&mut self) {
+        // One that ended in the middle of a resize may have left the pod without limits of its own.
+        let mut conditions = self.pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        self.memory.is_resized |= conditions.any(|condition| condition.type_ == RESIZE[1]);
         for (container, _) in spec::all_containers(&self.pod) {
             if let Some(memory) = self.memory.durable.containers.get_mut(&container.name) {
                 memory.resources.get_or_insert_with(|| container.resources.clone().unwrap_or_default());
+                memory.whole.get_or_insert_with(|| allocation::whole(&self.pod));
             }
         }
     }

@@ -95,7 +95,7 @@ fn is_extended(name: &str) -> bool {
 /// What a pod needs at its greediest moment: all containers and sidecars together, or an init container beside the
 /// sidecars before it (KEP-753). What is asked for the pod as a whole counts instead of the sum (KEP-2837); the
 /// runtime's overhead comes on top (KEP-688).
-fn requests(pod: &PodSpec) -> Amounts {
+pub fn requests(pod: &PodSpec) -> Amounts {
     let of = |container: &Container| amounts(container.resources.as_ref().and_then(|asked| asked.requests.as_ref()));
     let mut running = Amounts::new();
     for container in &pod.containers {

@@ -1,42 +1,53 @@
 //! Running containers get other resources.
 
-use super::super::cgroups;
 use super::super::mail::{Done, Failure};
-use super::super::plan::Resized;
+use super::super::resizing::Resized;
+use super::super::{allocation, cgroups};
 use super::Job;
-use crate::resources::quantity_value;
 use crate::runtime::Resources;
 use crate::spec;
 
 impl Job {
-    /// The pod's own limits stand aside meanwhile: no container may have more than its pod, neither before nor after.
+    /// The pod's own limits stand aside meanwhile: no container may have more than its pod, neither before nor after. Where one
+    /// begins anew they are left to the next round, for until it has ended it may use more than they allow.
     pub(super) async fn resize(&self, containers: Vec<Resized>) -> Result<Done, Failure> {
         let runtime = &self.context.runtime;
-        containers.iter().filter(|resized| !resized.restart).try_for_each(|resized| self.check_memory(resized))?;
-        let group = cgroups::parent(&self.context.node.cgroup_root, &self.pod);
+        let (group, of_pod) = (cgroups::parent(&self.context.node.cgroup_root, &self.pod), cgroups::of_pod(&self.pod));
+        let settings = |resized: &Resized| {
+            let (container, _) = spec::find_container(&self.pod, &resized.container)?;
+            Some(cgroups::of_container_in(&self.pod, container))
+        };
+        let settings: Vec<_> = containers.iter().filter_map(|resized| Some((resized, settings(resized)?))).collect();
+        for (Resized { container, id, .. }, settings) in settings.iter().filter(|(resized, _)| !resized.restart) {
+            self.check_memory(&format!("container {container:?}"), id, settings)?;
+        }
+        let is_last = containers.iter().all(|resized| !resized.restart);
+        if is_last {
+            self.check_memory("pod", &group, &of_pod)?;
+        }
         runtime
             .limit_pod(&group, &Resources { cpu_quota: Some(-1), memory_limit: Some(-1), ..Resources::default() })?;
-        for resized in &containers {
-            let Some((container, _)) = spec::find_container(&self.pod, &resized.container) else { continue };
-            match runtime.limit_container(&resized.id, &cgroups::of_container_in(&self.pod, container)).await {
-                // One that begins anew gets them then.
-                Err(error) if !resized.restart && !error.is_not_found() => return Err(error.into()),
+        // One that begins anew gets them then.
+        for (resized, settings) in settings.iter().filter(|(resized, _)| !resized.restart) {
+            match runtime.limit_container(&resized.id, settings).await {
+                Err(error) if !error.is_not_found() => return Err(error.into()),
                 _ => {}
             }
         }
-        runtime.limit_pod(&group, &cgroups::of_pod(&self.pod))?;
-        let message = format!("Pod resize completed: {}", cgroups::summary(&self.pod));
-        self.events.pod_normal("ResizeCompleted", &message);
-        Ok(Done::Resized(containers))
+        if is_last {
+            runtime.limit_pod(&group, &of_pod)?;
+            let message = format!("Pod resize completed: {}", cgroups::summary(&self.pod));
+            self.events.pod_normal("ResizeCompleted", &message);
+        }
+        Ok(Done::Resized(containers, allocation::whole(&self.pod)))
     }
 
     /// Under cgroup v2 the kernel would take the limit, and kill the container.
-    fn check_memory(&self, Resized { container, id, resources, .. }: &Resized) -> Result<(), Failure> {
-        let limit = resources.limits.as_ref().and_then(|limits| limits.get("memory")).map(quantity_value);
-        let limit = limit.and_then(|limit| u64::try_from(limit).ok()).filter(|limit| *limit > 0);
-        match limit.zip(self.context.runtime.usage(id).map(|usage| usage.memory_working_set_bytes)) {
+    fn check_memory(&self, whose: &str, cgroup: &str, settings: &Resources) -> Result<(), Failure> {
+        let limit = settings.memory_limit.and_then(|limit| u64::try_from(limit).ok());
+        match limit.zip(self.context.runtime.usage(cgroup).map(|usage| usage.memory_working_set_bytes)) {
             Some((limit, used)) if used > limit => Err(Failure::new(format!(
-                "cannot decrease memory limits: attempting to set container {container:?} memory limit ({limit}) below current usage ({used})"
+                "cannot decrease memory limits: attempting to set {whose} memory limit ({limit}) below current usage ({used})"
             ))),
             _ => Ok(()),
         }

@@ -3,11 +3,11 @@
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Container;
 
-use super::super::allocation;
 use super::super::backoff::Backoff;
 use super::super::memory::{ImageState, Operation};
 use super::super::observation::{self, ContainerState, spec_hash};
-use super::{Action, Planner, Resized};
+use super::super::resizing;
+use super::{Action, Planner};
 use crate::spec::{self, Role};
 use crate::time::later;
 
@@ -176,7 +176,7 @@ impl<'a> Planner<'a> {
         self.start(name, attempt, None);
     }
 
-    /// A running instance is left alone unless a probe or hook condemned it, or its image is no longer the spec's.
+    /// A running instance is left alone unless a probe or hook condemned it, a resize needs its end, or its image is no longer the spec's.
     fn watch_over(&mut self, container: &Container, instance: &observation::Container) {
         let name = &container.name;
         if self.memory.is_running(&Operation::StopContainer(name.clone())) {
@@ -185,6 +185,11 @@ impl<'a> Planner<'a> {
         if let Some(verdict) = self.memory.condemned(name, &instance.id) {
             let grace = verdict.grace.map_or(self.default_grace(), |grace| SignedDuration::from_secs(grace.max(1)));
             self.stop(name, &instance.id, later(self.now, grace), verdict.message.clone());
+            return;
+        }
+        if resizing::has_to_end(self.memory, instance) {
+            let message = format!("Container {name} resize requires restart");
+            self.stop(name, &instance.id, later(self.now, self.default_grace()), message);
             return;
         }
         let hook = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.post_start.as_ref());
@@ -199,23 +204,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Running containers whose resources are not those that they were given last.
     fn plan_resize(&mut self) {
-        let mut containers = Vec::new();
-        for (container, role) in spec::all_containers(self.pod) {
-            let name = &container.name;
-            let running = self.current(name).filter(|instance| instance.is_running() && role != Role::Init);
-            let given = self.memory.container(name).and_then(|memory| memory.resources.as_ref());
-            let Some((instance, given)) = running.zip(given) else { continue };
-            let resources = container.resources.clone().unwrap_or_default();
-            if *given != resources {
-                let restart = allocation::needs_restart(container, given, &resources);
-                let (container, id) = (name.clone(), instance.id.clone());
-                containers.push(Resized { container, id, resources, restart });
-            }
-        }
-        let is_pod_behind = self.memory.is_resized || self.memory.resize_failure.is_some();
-        let is_due = !containers.is_empty() || (is_pod_behind && self.seen.running_sandbox().is_some());
+        let containers = resizing::containers(self.pod, self.seen, self.memory);
+        let is_due = !containers.is_empty() || resizing::is_pod_behind(self.pod, self.seen, self.memory);
         if is_due && self.may_begin(&Operation::Resize) {
             self.act(Action::Resize { containers });
         }

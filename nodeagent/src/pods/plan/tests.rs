@@ -353,3 +353,30 @@ fn what_failed_is_tried_again_later() {
     assert!(held.actions.is_empty());
     assert_eq!(held.wake_at, Some(at(101)));
 }
+
+#[test]
+fn a_container_follows_the_limits_of_its_pod() {
+    let policy = json!([{"resourceName": "memory", "restartPolicy": "RestartContainer"}]);
+    let pod = pod(json!({"resources": {"limits": {"cpu": "2", "memory": "2Gi"}},
+        "containers": [{"name": "a", "image": "img", "resizePolicy": policy}]}));
+    let seen = seen(&[sandbox(0, true)], &[running("a", 0)]);
+    for (cpu, bytes, restarts) in [("2", "2Gi", None), ("1", "2Gi", Some(false)), ("2", "1Gi", Some(true))] {
+        let mut memory = prepared(&[]);
+        let known = memory.container_mut("a");
+        known.resources = serde_json::from_value(json!({})).ok();
+        known.whole = serde_json::from_value(json!({"limits": {"cpu": cpu, "memory": bytes}})).ok();
+        let found = plan(&pod, &seen, &memory, at(100)).actions.pop().map(|action| match action {
+            Action::Resize { containers } => containers[0].restart,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(found, restarts, "{cpu} {bytes}");
+    }
+}
+
+#[test]
+fn an_end_for_a_resize_outlives_the_agent() {
+    let mut memory = prepared(&[]);
+    memory.container_mut("a").resized_id = "a0".to_owned();
+    let seen = seen(&[sandbox(0, true)], &[running("a", 0)]);
+    assert_eq!(words(&simple("Always"), &seen, &memory), ["stop a0 by 130"]);
+}

@@ -1,10 +1,10 @@
 //! `status.conditions`: the kubelet's five, beside those that others keep.
 
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, PodCondition, ResourceRequirements};
+use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::super::memory::{EVICTED, PREEMPTING, TERMINATED};
-use super::super::restart_all;
+use super::super::memory::{EVICTED, Operation, PREEMPTING, TERMINATED};
+use super::super::{resizing, restart_all};
 use super::{Inputs, phase};
 use crate::events::Reason;
 use crate::spec::{self, Role};
@@ -17,7 +17,6 @@ const SCHEDULED: &str = "PodScheduled";
 const DISRUPTION: &str = "DisruptionTarget";
 /// Those of a resize are there only while it lasts.
 pub const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
-static NOTHING: ResourceRequirements = ResourceRequirements { claims: None, limits: None, requests: None };
 
 /// A condition before its times are filled in.
 struct Verdict {
@@ -69,27 +68,24 @@ pub fn conditions(
         .collect();
     conditions.extend(disruption(inputs, previous));
     conditions.extend(resize(inputs, previous));
-    conditions.extend(scheduled(inputs, previous, theirs));
-    // PodScheduled, readiness gates …: each belongs to whoever wrote it.
+    conditions.push(scheduled(inputs, previous, theirs));
+    // Readiness gates and the like: each belongs to whoever wrote it.
     let is_ours = |kind: &str| RESIZE.contains(&kind) || conditions.iter().any(|condition| condition.type_ == kind);
     let theirs: Vec<PodCondition> = theirs.iter().filter(|condition| !is_ours(&condition.type_)).cloned().collect();
     conditions.extend(theirs);
     conditions
 }
 
-/// A pod that named its node never met a scheduler, which says this of all others.
-fn scheduled(inputs: &Inputs<'_>, previous: &[PodCondition], theirs: &[PodCondition]) -> Option<PodCondition> {
-    if theirs.iter().any(|condition| condition.type_ == SCHEDULED) {
-        return None;
-    }
-    let known = previous.iter().find(|condition| condition.type_ == SCHEDULED).cloned();
-    Some(known.unwrap_or_else(|| PodCondition {
+/// A pod that named its node never met a scheduler, which says this of all others. It holds for each later generation too.
+fn scheduled(inputs: &Inputs<'_>, previous: &[PodCondition], theirs: &[PodCondition]) -> PodCondition {
+    let known = theirs.iter().chain(previous).find(|condition| condition.type_ == SCHEDULED).cloned();
+    let condition = known.unwrap_or_else(|| PodCondition {
         type_: SCHEDULED.to_owned(),
         status: "True".to_owned(),
         last_transition_time: Some(Time(inputs.now)),
-        observed_generation: inputs.pod.metadata.generation,
         ..PodCondition::default()
-    }))
+    });
+    PodCondition { observed_generation: inputs.pod.metadata.generation, ..condition }
 }
 
 /// That an eviction was no fault of the pod's own (KEP-3329): Jobs may count it apart.
@@ -120,15 +116,12 @@ fn resize(inputs: &Inputs<'_>, previous: &[PodCondition]) -> Vec<PodCondition> {
     if phase::settled(inputs.previous).is_some() {
         return Vec::new();
     }
-    let is_behind = |container: &Container| {
-        let name = &container.name;
-        let runs = inputs.seen.current(name).is_some_and(|instance| instance.is_running());
-        let given = inputs.memory.container(name).and_then(|memory| memory.resources.as_ref());
-        runs && given.is_some_and(|given| Some(given) != container.resources.as_ref().or(Some(&NOTHING)))
-    };
-    let failure = inputs.memory.resize_failure.as_ref();
-    let under_way =
-        spec::all_containers(inputs.pod).any(|(container, role)| role != Role::Init && is_behind(container));
+    let Inputs { pod, seen, memory, .. } = *inputs;
+    let failure = memory.resize_failure.as_ref();
+    let under_way = memory.is_running(&Operation::Resize)
+        || seen.containers.iter().any(|instance| resizing::has_to_end(memory, instance))
+        || resizing::is_pod_behind(pod, seen, memory)
+        || !resizing::containers(pod, seen, memory).is_empty();
     let in_progress = under_way.then(|| failure.map(|message| Reason::new("Error", message.clone())));
     let [pending, progress] = RESIZE;
     let mut found: Vec<(&str, Option<Reason>)> = Vec::new();

@@ -90,6 +90,7 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
         state: Some(state),
         last_state: Some(last.unwrap_or_default()),
         resources: remembered
+            .filter(|_| running)
             .and_then(|memory| memory.resources.clone())
             .or_else(|| container.resources.clone())
             .filter(|_| instance.is_some()),

@@ -266,6 +266,8 @@ fn readiness_gates_and_foreign_conditions_are_respected() {
     let open = status(&pod, &up, &memory);
     assert_eq!(condition(&open, "Ready"), "True");
     assert_eq!(condition(&open, "PodScheduled"), "True");
+    let scheduled = open.conditions.iter().flatten().find(|condition| condition.type_ == "PodScheduled");
+    assert_eq!(scheduled.and_then(|condition| condition.observed_generation), Some(1), "it follows the pod");
 }
 
 #[test]

@@ -14,4 +14,4 @@ mod unpack;
 
 #[cfg(test)]
 pub use platform::Execution;
-pub use store::{Images, PAUSE, Unpacked};
+pub use store::{Images, Unpacked};

@@ -29,6 +29,7 @@ fn chart(world: &World) -> Result<()> {
     spec["containers"][0]["env"] = json!([{ "name": "WORD", "valueFrom": word }]);
     create(&kubectl, "prepared", spec)?;
     ready(&kubectl, "pod/bounded pod/prepared")?;
+    assert_eq!(shell(&kubectl, "bounded", "stat -c %a /work /fast | xargs")?, "2777 3777");
 
     assert_eq!(shell(&kubectl, "prepared", "httpd -p 80 -h /work > /dev/null 2>&1; echo $WORD")?, "ahoy");
     assert!(shell(&kubectl, "bounded", "df -k /fast")?.contains(" 32768 "), "it is as large as the pod's memory");

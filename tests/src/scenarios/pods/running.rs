@@ -64,6 +64,12 @@ fn memory_limits(world: &World) -> Result<()> {
     phase(&kubectl, "whole", "Running")?;
     shows(&kubectl, "whole", "/status/qosClass", &json!("Guaranteed"))?;
     assert_eq!(shell(&kubectl, "whole", MEMORY_LIMIT)?, (64 << 20).to_string());
+    let more = json!({ "memory": "80Mi" });
+    let patch = json!({ "spec": { "resources": { "requests": more, "limits": more } } });
+    kubectl.run(&format!("patch pod whole --subresource=resize --patch={patch}"))?;
+    shows(&kubectl, "whole", "/status/resources/limits/memory", &json!("80Mi"))?;
+    shows(&kubectl, "whole", "/status/allocatedResources/memory", &json!("80Mi"))?;
+    assert_eq!(shell(&kubectl, "whole", MEMORY_LIMIT)?, (80 << 20).to_string());
 
     shows(&kubectl, "hungry", "/status/containerStatuses/0/state/waiting/reason", &json!("CrashLoopBackOff"))?;
     resize(&kubectl, "hungry", "96Mi")?;
