@@ -1,166 +1,222 @@
-//! YAML input, turned into the same values as JSON input and held to the same limits while it is read: an alias can
-//! make a large tree of a small document.
+//! YAML input, read as Kubernetes reads it (YAML 1.1, by the rules of `sigs.k8s.io/yaml`) into the same values as JSON input.
+//!
+//! Aliases can make a large tree of a small document. So the document is first read into nodes that aliases only point to, and
+//! each node knows how large it would become. It is expanded once it is known to be within the limits.
 
-use std::cell::{Cell, RefCell};
-use std::fmt;
+mod scalar;
 
-use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value};
+use std::collections::HashMap;
+
+use libyaml_safer::{Event, EventData, Parser, ScalarStyle};
+use serde_json::{Map, Value};
 
 use super::json::{Limits, MOST_DUPLICATES, ParseError, Parsed};
 
-/// Reads one YAML document. Keys that are not strings become strings, as upstream's conversion to JSON has it.
+const MERGE_TAG: &str = "tag:yaml.org,2002:merge";
+
+/// Reads one YAML document. Keys that are not strings become strings, as upstream's conversion to JSON has it. A byte-order
+/// mark and empty documents before and after it are ignored.
 pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
     if bytes.len() > limits.bytes {
         return Err(ParseError::TooLarge { bytes: bytes.len(), limit: limits.bytes });
     }
-    let reading = Reading {
-        limits,
-        source: bytes,
-        text_at: Cell::new(None),
-        values: Cell::new(0),
-        refused: Cell::new(None),
-        duplicates: RefCell::default(),
+    let mut parser = Parser::new();
+    parser.set_input(bytes);
+    let mut reader = Reader { parser, limits, nodes: Vec::new(), anchors: HashMap::new(), total: Size::default() };
+    let mut duplicates = Vec::new();
+    let value = match reader.only_document()? {
+        Some(root) => expand(&reader.nodes, root, &mut duplicates)?,
+        None => Value::Null,
     };
-    let deserializer = serde_yaml_ng::Deserializer::from_slice(bytes);
-    match (Seed { reading: &reading, depth: 0 }).deserialize(deserializer) {
-        Ok(value) => Ok(Parsed { value, duplicates: reading.duplicates.into_inner() }),
-        Err(error) => Err(match reading.refused.get() {
-            Some(Refused::Deep) => ParseError::TooDeep,
-            Some(Refused::Many) => ParseError::TooManyValues { limit: limits.values },
-            None => ParseError::Syntax(format!("error converting YAML to JSON: yaml: {error}")),
-        }),
-    }
+    Ok(Parsed { value, duplicates })
 }
 
-#[derive(Clone, Copy)]
-enum Refused {
-    Deep,
-    Many,
+fn syntax(problem: impl std::fmt::Display) -> ParseError {
+    ParseError::Syntax(format!("error converting YAML to JSON: yaml: {problem}"))
 }
 
-/// What is counted over the whole document.
-struct Reading<'l> {
-    limits: &'l Limits,
-    source: &'l [u8],
-    /// Where in the source the last text stood, if it stands there as it is. The parser tells no places but those of errors.
-    text_at: Cell<Option<usize>>,
-    values: Cell<usize>,
-    refused: Cell<Option<Refused>>,
-    duplicates: RefCell<Vec<String>>,
+/// What a node comes to with its aliases expanded.
+#[derive(Clone, Copy, Default)]
+struct Size {
+    values: usize,
+    text_bytes: usize,
 }
 
-#[derive(Clone, Copy)]
-struct Seed<'r> {
-    reading: &'r Reading<'r>,
-    depth: usize,
+struct Node {
+    content: Content,
+    line: u64,
+    size: Size,
+    /// Levels of lists and maps, itself included.
+    height: usize,
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        let Reading { limits, values, refused, .. } = self.reading;
-        self.reading.text_at.set(None);
-        values.set(values.get() + 1);
-        let reason = if values.get() > limits.values {
-            Some(Refused::Many)
-        } else if self.depth > limits.depth {
-            Some(Refused::Deep)
-        } else {
-            None
-        };
-        if reason.is_some() {
-            refused.set(reason);
-            return Err(D::Error::custom("over a limit"));
-        }
-        deserializer.deserialize_any(self)
-    }
+/// Children are indexes of nodes.
+enum Content {
+    Scalar(Value),
+    /// The key `<<`.
+    Merge,
+    List(Vec<usize>),
+    /// Keys and values in turns.
+    Map(Vec<usize>),
 }
 
-impl<'de> Visitor<'de> for Seed<'_> {
-    type Value = Value;
+struct Reader<'a> {
+    parser: Parser<&'a [u8]>,
+    limits: &'a Limits,
+    nodes: Vec<Node>,
+    anchors: HashMap<String, usize>,
+    total: Size,
+}
 
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("any YAML value")
+impl Reader<'_> {
+    fn event(&mut self) -> Result<Event, ParseError> {
+        self.parser.parse().map_err(|error| match error.problem_mark() {
+            Some(mark) => syntax(format_args!("line {}: {}", mark.line + 1, error.problem())),
+            None => syntax(error.problem()),
+        })
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Bool(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(Value::from(value))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(Value::from(value))
-    }
-
-    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<Value, E> {
-        Number::from_f64(value).map(Value::Number).ok_or_else(|| E::custom(format!("json: unsupported value: {value}")))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
-        Ok(Value::from(value))
-    }
-
-    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
-        self.reading.text_at.set(value.as_ptr().addr().checked_sub(self.reading.source.as_ptr().addr()));
-        Ok(Value::from(value))
-    }
-
-    fn visit_string<E>(self, value: String) -> Result<Value, E> {
-        Ok(Value::String(value))
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let below = Seed { depth: self.depth + 1, ..self };
-        let mut out = Vec::new();
-        while let Some(item) = items.next_element_seed(below)? {
-            out.push(item);
-        }
-        Ok(Value::Array(out))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let below = Seed { depth: self.depth + 1, ..self };
-        let mut out = Map::new();
-        while let Some(key) = entries.next_key_seed(below)? {
-            let key = match key {
-                Value::String(text) => text,
-                Value::Null | Value::Bool(_) | Value::Number(_) => key.to_string(),
-                Value::Array(_) | Value::Object(_) => return Err(A::Error::custom("a key is a list or a map")),
-            };
-            let before = self.reading.text_at.get().and_then(|at| self.reading.source.get(..at));
-            let value = entries.next_value_seed(below)?;
-            let mut duplicates = self.reading.duplicates.borrow_mut();
-            if out.contains_key(&key) && duplicates.len() < MOST_DUPLICATES {
-                let line = before.map(|before| format!("line {}: ", before.split(|byte| *byte == b'\n').count()));
-                let line = line.unwrap_or_default();
-                duplicates.push(format!("{line}key {key:?} already set in map"));
+    /// None: all documents are empty.
+    fn only_document(&mut self) -> Result<Option<usize>, ParseError> {
+        let mut found = None;
+        loop {
+            let event = self.event()?;
+            match event.data {
+                EventData::StreamEnd => return Ok(found),
+                EventData::StreamStart { .. } | EventData::DocumentStart { .. } | EventData::DocumentEnd { .. } => {}
+                _ => {
+                    let line = event.start_mark.line + 1;
+                    let root = self.node(event, 0)?;
+                    let is_empty = matches!(self.nodes[root].content, Content::Scalar(Value::Null));
+                    if !is_empty && found.replace(root).is_some() {
+                        return Err(syntax(format_args!("line {line}: expected one document, but found another")));
+                    }
+                }
             }
-            drop(duplicates);
-            out.insert(key, value);
         }
-        Ok(Value::Object(out))
     }
+
+    /// Reads the node that begins with the event, below `depth` lists and maps.
+    fn node(&mut self, event: Event, depth: usize) -> Result<usize, ParseError> {
+        let (before, line) = (self.total, event.start_mark.line + 1);
+        let (anchor, content) = match event.data {
+            EventData::Alias { anchor } => return self.alias(&anchor, depth),
+            EventData::Scalar { anchor, tag, value, style, .. } => {
+                self.count(Size { values: 1, text_bytes: value.len() })?;
+                let is_plain = style == ScalarStyle::Plain;
+                let is_merge = value == "<<" && tag.as_deref().map_or(is_plain, |tag| tag == MERGE_TAG);
+                let content = match is_merge {
+                    true => Content::Merge,
+                    false => Content::Scalar(scalar::resolve(value, tag.as_deref(), is_plain).map_err(syntax)?),
+                };
+                (anchor, content)
+            }
+            EventData::SequenceStart { anchor, .. } => (anchor, Content::List(self.children(depth + 1)?)),
+            EventData::MappingStart { anchor, .. } => (anchor, Content::Map(self.children(depth + 1)?)),
+            _ => return Err(syntax(format_args!("line {line}: did not find expected node content"))),
+        };
+        let height = match &content {
+            Content::List(children) | Content::Map(children) => {
+                1 + children.iter().map(|child| self.nodes[*child].height).max().unwrap_or(0)
+            }
+            Content::Scalar(_) | Content::Merge => 0,
+        };
+        let size =
+            Size { values: self.total.values - before.values, text_bytes: self.total.text_bytes - before.text_bytes };
+        self.nodes.push(Node { content, line, size, height });
+        let index = self.nodes.len() - 1;
+        self.anchors.extend(anchor.map(|anchor| (anchor, index)));
+        Ok(index)
+    }
+
+    fn children(&mut self, depth: usize) -> Result<Vec<usize>, ParseError> {
+        if depth > self.limits.depth {
+            return Err(ParseError::TooDeep);
+        }
+        self.count(Size { values: 1, text_bytes: 0 })?;
+        let mut children = Vec::new();
+        loop {
+            let event = self.event()?;
+            if matches!(event.data, EventData::SequenceEnd | EventData::MappingEnd) {
+                return Ok(children);
+            }
+            children.push(self.node(event, depth)?);
+        }
+    }
+
+    /// An anchor is known once its node has ended, so no node contains itself.
+    fn alias(&mut self, anchor: &str, depth: usize) -> Result<usize, ParseError> {
+        let unknown = || syntax(format_args!("unknown anchor '{anchor}' referenced"));
+        let index = *self.anchors.get(anchor).ok_or_else(unknown)?;
+        if depth + self.nodes[index].height > self.limits.depth {
+            return Err(ParseError::TooDeep);
+        }
+        self.count(self.nodes[index].size)?;
+        if self.total.text_bytes > self.limits.bytes {
+            return Err(syntax("document contains excessive aliasing"));
+        }
+        Ok(index)
+    }
+
+    fn count(&mut self, more: Size) -> Result<(), ParseError> {
+        self.total.values += more.values;
+        self.total.text_bytes += more.text_bytes;
+        match self.total.values > self.limits.values {
+            true => Err(ParseError::TooManyValues { limit: self.limits.values }),
+            false => Ok(()),
+        }
+    }
+}
+
+fn expand(nodes: &[Node], index: usize, duplicates: &mut Vec<String>) -> Result<Value, ParseError> {
+    match &nodes[index].content {
+        Content::Scalar(value) => Ok(value.clone()),
+        Content::Merge => Ok("<<".into()),
+        Content::List(items) => items.iter().map(|item| expand(nodes, *item, duplicates)).collect(),
+        Content::Map(_) => {
+            let mut map = Map::new();
+            fill(nodes, index, &mut map, duplicates)?;
+            Ok(Value::Object(map))
+        }
+    }
+}
+
+/// Sets the entries of a map node in their order. As upstream, a merge replaces what stands before it, and counts as a duplicate.
+fn fill(
+    nodes: &[Node],
+    index: usize,
+    map: &mut Map<String, Value>,
+    duplicates: &mut Vec<String>,
+) -> Result<(), ParseError> {
+    let Content::Map(children) = &nodes[index].content else {
+        return Err(syntax("map merge requires map or sequence of maps as the value"));
+    };
+    for [key, value] in children.as_chunks().0 {
+        let key = match (&nodes[*key].content, &nodes[*value].content) {
+            (Content::Merge, Content::List(merged)) => {
+                // The first of several wins.
+                merged.iter().rev().try_for_each(|one| fill(nodes, *one, map, duplicates))?;
+                continue;
+            }
+            (Content::Merge, _) => {
+                fill(nodes, *value, map, duplicates)?;
+                continue;
+            }
+            (Content::Scalar(Value::String(text)), _) => text.clone(),
+            (Content::Scalar(other), _) => other.to_string(),
+            _ => return Err(syntax(format_args!("line {}: a key is a list or a map", nodes[*key].line))),
+        };
+        if map.contains_key(&key) && duplicates.len() < MOST_DUPLICATES {
+            duplicates.push(format!("line {}: key {key:?} already set in map", nodes[*value].line));
+        }
+        map.insert(key, expand(nodes, *value, duplicates)?);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
     use serde_json::json;
 
     use super::*;
@@ -184,6 +240,23 @@ mod tests {
     }
 
     #[test]
+    fn merge_keys_are_followed() {
+        let text = "a: &a {k: 1, l: 1}\nb: &b {k: 2, m: 2}\nc: {<<: [*a, *b], l: 3}\nd: {'<<': <<}\n";
+        let value = parse(text).unwrap().value;
+        assert_eq!((&value["c"], &value["d"]), (&json!({"k": 1, "l": 3, "m": 2}), &json!({"<<": "<<"})));
+        assert!(parse("a: {<<: 1}").is_err());
+    }
+
+    #[test]
+    fn files_are_read_as_people_save_them() {
+        for text in ["\u{feff}a: 1\n", "---\na: 1\n---\n", "# why\r\n---\r\n---\r\na: 1\r\n\r\n", "a: 1\n...\n"] {
+            assert_eq!(parse(text).unwrap().value, json!({"a": 1}), "{text:?}");
+        }
+        assert_eq!(parse("# nothing\n").unwrap().value, Value::Null);
+        assert!(parse("a: 1\n---\nb: 2\n").unwrap_err().to_string().contains("line 3: expected one document"));
+    }
+
+    #[test]
     fn an_alias_bomb_is_refused() {
         let mut bomb = "a0: &a0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned();
         for level in 1..9 {
@@ -193,7 +266,25 @@ mod tests {
         assert!(parse(&bomb).is_err());
         let limits = Limits { values: 100, ..Limits::default() };
         assert_eq!(parse_yaml(bomb.as_bytes(), &limits), Err(ParseError::TooManyValues { limit: 100 }));
-        let deep = "[".repeat(200) + &"]".repeat(200);
-        assert!(parse(&deep).is_err());
+        let long_text = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), vec!["*a"; 3000].join(","));
+        assert!(parse(&long_text).unwrap_err().to_string().ends_with("document contains excessive aliasing"));
+        assert!(parse("a: &a [*a]").unwrap_err().to_string().ends_with("unknown anchor 'a' referenced"));
+    }
+
+    #[test]
+    fn depth_is_refused_where_it_begins_and_through_aliases() {
+        // It has no end: a reader that looked at all of it first would report that instead.
+        assert_eq!(parse(&"[".repeat(1_000_000)), Err(ParseError::TooDeep));
+        let nested = |inner: &str| "[".repeat(100) + inner + &"]".repeat(100);
+        assert_eq!(parse(&format!("a: &a {}\nb: {}", nested(""), nested("*a"))), Err(ParseError::TooDeep));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn no_text_makes_it_panic(text in r#"([\[\]{}:,&*!|>'"%#?<\\ \n\t-]|a|0|---){0,40}"#) {
+            let _ = parse(&text);
+        }
     }
 }
