@@ -18,6 +18,7 @@ mod shutdown;
 pub mod supervision;
 mod task;
 pub mod telemetry;
+pub mod terminal;
 
 pub use eager::Eagerness;
 pub use file_stream::FileStream;

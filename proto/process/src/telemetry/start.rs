@@ -14,6 +14,7 @@ use tracing_subscriber::{Layer, Registry};
 
 use super::span_file::SpanFile;
 use super::{LogFormat, Options, TRACE};
+use crate::terminal::LogLines;
 
 /// Spans that wait for a file or a collector; more are dropped, and the exporter logs how many. The queue's memory
 /// (near 400 bytes a span) is resident from the start.
@@ -54,10 +55,12 @@ impl Telemetry {
 /// Sets up the logs and traces of a process; called inside its runtime, once.
 pub fn start(process: &'static str, options: &Options) -> Result<Telemetry, Error> {
     let filter = EnvFilter::try_new(options.filter())?;
-    let format = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_target(true);
+    let format = tracing_subscriber::fmt::layer().with_target(true);
     let logs: Box<dyn Layer<Registry> + Send + Sync> = match options.log_format {
-        LogFormat::Text => format.with_ansi(false).with_filter(filter).boxed(),
-        LogFormat::Json => format.json().with_filter(filter).boxed(),
+        LogFormat::Text => {
+            format.with_ansi(false).with_writer(|| LogLines(std::io::stderr())).with_filter(filter).boxed()
+        }
+        LogFormat::Json => format.json().with_writer(std::io::stderr).with_filter(filter).boxed(),
     };
     let provider = tracer_provider(process, options)?;
     let traces = provider.as_ref().map(|provider| {

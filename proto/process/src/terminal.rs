@@ -1,0 +1,61 @@
+//! Text from API objects and requests on its way to a terminal or a log, where it must not act as control characters.
+
+use std::borrow::Cow;
+use std::io::{self, Write};
+
+/// The text on one line: control characters, and those that reorder or break lines, are written as escapes (`\n`, `\u{1b}`).
+pub fn escaped(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_active) {
+        return Cow::Borrowed(text);
+    }
+    let mut shown = String::with_capacity(text.len() + 8);
+    for character in text.chars() {
+        match is_active(character) {
+            true => shown.extend(character.escape_default()),
+            false => shown.push(character),
+        }
+    }
+    Cow::Owned(shown)
+}
+
+/// C0 and C1 controls, the Unicode line separators, and the bidirectional overrides.
+fn is_active(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Keeps each log event on one line. The formatter hands over a whole event, with its newline, in one write.
+pub(crate) struct LogLines<Output>(pub Output);
+
+impl<Output: Write> Write for LogLines<Output> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        match escaped(text.strip_suffix('\n').unwrap_or(&text)) {
+            Cow::Borrowed(_) => self.0.write_all(text.as_bytes())?,
+            Cow::Owned(line) => self.0.write_all((line + "\n").as_bytes())?,
+        }
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_become_text() {
+        assert_eq!(escaped("pod/wéb \"1\" \\"), "pod/wéb \"1\" \\");
+        assert_eq!(escaped("x\u{1b}[31m\r\n\u{9b}\u{202e}"), r"x\u{1b}[31m\r\n\u{9b}\u{202e}");
+    }
+
+    #[test]
+    fn a_field_cannot_forge_a_log_line() {
+        let mut log = LogLines(Vec::new());
+        log.write_all(b"INFO name=x\nERROR forged\x1b[0m\n").expect("memory");
+        log.write_all(b"INFO next\n").expect("memory");
+        assert_eq!(String::from_utf8_lossy(&log.0), "INFO name=x\\nERROR forged\\u{1b}[0m\nINFO next\n");
+    }
+}
