@@ -5,8 +5,8 @@
 use std::process::ExitCode;
 
 pub fn process() -> ExitCode {
-    let options: crate::Options = keelson_process::configuration::parse();
-    let mut telemetry = options.telemetry.clone();
+    let command_line: crate::CommandLine = keelson_process::configuration::parse();
+    let mut telemetry = command_line.options.telemetry.clone();
     // All that the HTTP/2 server warns of is a client that gave up an answer, which is how every watch ends.
     if !telemetry.filter().contains("actix_http") {
         telemetry.log_level = format!("{},actix_http::h2::dispatcher=error", telemetry.filter());
@@ -14,6 +14,6 @@ pub fn process() -> ExitCode {
     }
     keelson_process::main("apiserver", &telemetry, |process| {
         keelson_process::descriptors::raise_limit();
-        crate::run(options, process)
+        command_line.run(process, Box::new(drop))
     })
 }

@@ -10,13 +10,17 @@ use keelson_process::{
 use crate::{
     admission, aggregation, authentication,
     authentication::{Authenticator, Issuer, Verifier},
-    authorization::Modes,
+    authorization::{self, Modes},
     basics, bootstrap,
     cache::Cache,
     cluster::Ground,
     credentials,
     custom::Custom,
-    doors, kinds,
+    doors::{
+        self,
+        gate::{self, Gate},
+    },
+    encryption, kinds,
     metrics::Metrics,
     options::Options,
     pipeline::{Limits, Pipeline},
@@ -51,20 +55,39 @@ pub struct Addresses {
     pub grpc: SocketAddr,
 }
 
-/// Serves until the process is asked to stop.
+/// What the flags beyond [`Options`] come to, with their files read.
+#[derive(Default)]
+pub(crate) struct Security {
+    pub authentication: authentication::flags::Config,
+    pub authorization: authorization::flags::Config,
+    pub admission: admission::flags::Config,
+    pub encryption: encryption::flags::Config,
+    pub gate: gate::Config,
+}
+
+/// Serves until the process is asked to stop, with the defaults for all flags that [`Options`] does not have.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     run_with(options, process, |_| {}).await
 }
 
 /// The same; `listening` is told the addresses, which matters where ports are chosen freely.
 pub async fn run_with(options: Options, process: Process, listening: impl FnOnce(Addresses)) -> Result<(), Error> {
+    serve(options, Security::default(), process, Box::new(listening)).await
+}
+
+pub(crate) async fn serve(
+    options: Options,
+    security: Security,
+    process: Process,
+    listening: Box<dyn FnOnce(Addresses) + '_>,
+) -> Result<(), Error> {
     let store_check = process.health.check("etcd");
     let cache_check = process.health.check("informer-sync");
     let roles_check = process.health.check("poststarthook/rbac/bootstrap-roles");
     let definitions_check = process.health.check("poststarthook/crd-informer-synced");
     let objects_check = process.health.check("poststarthook/start-system-namespaces-controller");
 
-    let pipeline_parts = Parts::load(&options)?;
+    let pipeline_parts = Parts::load(&options, security.authentication)?;
     let store_tls = StoreTls {
         ca: options.etcd_cafile.clone(),
         certificate: options.etcd_certfile.clone(),
@@ -86,7 +109,13 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
         let interval = Duration::from_secs(options.etcd_compaction_interval);
         tokio::spawn(crate::storage::compaction::run(store.clone(), cache.clone(), interval));
     }
-    let pipeline = Arc::new(pipeline_parts.assemble(&options, registry, store, cache, metrics));
+    let authorizer = Modes::configured(security.authorization, &registry, &cache);
+    let pipeline = Arc::new(Pipeline {
+        ground: pipeline_parts.assemble(&options, registry, store, cache, authorizer),
+        admission: admission::configured_chain(security.admission),
+        metrics,
+        limits: Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight),
+    });
 
     tokio::select! {
         _ = fill => {}
@@ -100,6 +129,7 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
     };
     definitions_check.set_ok();
 
+    let gate = Gate::new(pipeline.clone(), security.gate, &process);
     let files = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
     let tls = files.server_config(ClientAuth::Optional)?;
     let workers = match options.workers {
@@ -107,15 +137,17 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
         workers => workers,
     };
     let address = SocketAddr::new(options.bind_address, options.secure_port);
-    let (rest, handle) = doors::rest::serve(address, tls, pipeline.clone(), process.clone(), workers)
+    let (rest, handle) = doors::rest::serve_through(address, tls, gate.clone(), process.clone(), workers)
         .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
-    let grpc = doors::grpc::serve(address, &files, pipeline.clone(), process.shutdown.clone()).await?;
+    let grpc = doors::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
     tracing::info!(%rest, %grpc, "serving");
     listening(Addresses { rest, grpc });
 
     tokio::select! {
         () = custom.keep() => {}
+        () = gate.keep() => {}
+        () = pipeline.authenticator.keep(&cluster) => {}
         () = bootstrap::keep(&pipeline, || objects_check.set_ok()) => {}
         () = crate::fellows::keep(&pipeline) => {}
         () = basics::keep(&cluster) => {}
@@ -128,6 +160,7 @@ pub async fn run_with(options: Options, process: Process, listening: impl FnOnce
     }
     crate::fellows::leave(&pipeline).await;
     handle.stop(true).await;
+    gate.finish().await;
     Ok(())
 }
 
@@ -139,7 +172,7 @@ struct Parts {
 }
 
 impl Parts {
-    fn load(options: &Options) -> Result<Parts, Error> {
+    fn load(options: &Options, authentication: authentication::flags::Config) -> Result<Parts, Error> {
         let issuer_name = options.service_account_issuer.clone();
         let mut keys: Vec<PathBuf> = options.service_account_key_file.clone();
         if keys.is_empty() {
@@ -161,7 +194,8 @@ impl Parts {
             proxies: options.requestheader_client_ca_file.as_ref().map(readable).transpose()?,
             proxy_names: options.requestheader_allowed_names.clone(),
         };
-        Ok(Parts { authenticator: Authenticator::new(options.token_auth_file.as_ref(), verifier)?, issuer, trusted })
+        let authenticator = Authenticator::new(options.token_auth_file.as_ref(), verifier)?.configured(authentication);
+        Ok(Parts { authenticator, issuer, trusted })
     }
 
     fn assemble(
@@ -170,8 +204,8 @@ impl Parts {
         registry: Registry,
         store: Store,
         cache: Arc<Cache>,
-        metrics: Metrics,
-    ) -> Pipeline {
+        authorizer: Modes,
+    ) -> Ground {
         let settings = Settings {
             service_cidr: options.service_cluster_ip_range,
             cluster_dns: options.cluster_dns,
@@ -183,21 +217,15 @@ impl Parts {
             proxy_client: proxy_client(options),
             trusted: self.trusted,
         };
-        let ground = Ground {
+        Ground {
             authenticator: self.authenticator,
-            authorizer: Box::new(Modes::new(&registry, &cache)),
+            authorizer: Box::new(authorizer),
             registry,
             settings,
             store,
             cache,
             issuer: self.issuer,
             reach: Reach::default(),
-        };
-        Pipeline {
-            ground,
-            admission: admission::chain(),
-            metrics,
-            limits: Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight),
         }
     }
 }

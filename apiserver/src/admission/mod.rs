@@ -9,6 +9,7 @@ mod certificate_subject_restriction;
 mod default_ingress_class;
 mod default_storage_class;
 mod default_toleration_seconds;
+pub(crate) mod flags;
 mod limit_ranger;
 pub mod matching;
 mod mutating_admission_policy;
@@ -89,6 +90,10 @@ pub fn chain() -> Chain {
     let mut plugins: Vec<Arc<dyn Plugin>> = include!(concat!(env!("OUT_DIR"), "/plugins.rs"));
     plugins.sort_by_key(|plugin| ORDER.iter().position(|name| *name == plugin.name()));
     Chain::new(plugins)
+}
+
+pub(crate) fn configured_chain(_config: flags::Config) -> Chain {
+    chain()
 }
 
 /// The [`chain`]: no setting changes it.

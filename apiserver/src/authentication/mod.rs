@@ -4,6 +4,7 @@
 //! service-account token is bound to is looked up in the watch cache. Only before it refuses a token for what the cache
 //! does not hold does it ask the store.
 
+pub(crate) mod flags;
 mod issuer;
 mod legacy;
 mod service_account;
@@ -53,6 +54,15 @@ impl Authenticator {
             None => HashMap::new(),
         };
         Ok(Authenticator { anonymous: Arc::new(User::anonymous()), tokens, service_accounts })
+    }
+
+    pub(crate) fn configured(self, _config: flags::Config) -> Authenticator {
+        self
+    }
+
+    /// Runs for as long as the server serves.
+    pub(crate) async fn keep(&self, _cluster: &crate::cluster::Cluster) {
+        std::future::pending::<()>().await;
     }
 
     /// The user of a verified client certificate: CN is the name, O are the groups.

@@ -6,6 +6,7 @@
 
 mod components;
 pub mod coverage;
+pub(crate) mod flags;
 mod modes;
 mod node;
 pub mod policy;

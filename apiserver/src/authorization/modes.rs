@@ -14,6 +14,10 @@ pub struct Modes {
 }
 
 impl Modes {
+    pub(crate) fn configured(_config: super::flags::Config, registry: &Registry, cache: &Arc<Cache>) -> Modes {
+        Modes::new(registry, cache)
+    }
+
     pub fn new(registry: &Registry, cache: &Arc<Cache>) -> Modes {
         let mut modes: Vec<Box<dyn Authorizer>> = vec![Box::new(Components::new())];
         if let Some(node) = NodeAuthorizer::new(registry, cache.clone()) {

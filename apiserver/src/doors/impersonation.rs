@@ -2,15 +2,36 @@
 //!
 //! The headers are upstream's (`Impersonate-User`, `-Group`, `-Uid`, `-Extra-…`); each of what they name is a right of its own.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use actix_web::http::header::HeaderMap;
+use keelson_objects::status::StatusError;
 
 use super::path::decode;
-use crate::{authorization::Attributes, user::User};
+use crate::{authorization::Attributes, pipeline::Pipeline, request_info::RequestInfo, user::User};
 
 const PREFIX: &str = "impersonate-";
 const EXTRA: &str = "impersonate-extra-";
+
+pub(super) struct Impersonated {
+    pub user: Arc<User>,
+    /// The verb by which constrained impersonation allowed it, for the audit log. None: by the verb `impersonate`.
+    pub constraint: Option<&'static str>,
+}
+
+/// Who the sender acts as in this request. None: the headers name nobody.
+pub(super) async fn apply(
+    pipeline: &Pipeline,
+    sender: &User,
+    headers: &HeaderMap,
+    _request: &RequestInfo<'_>,
+) -> Result<Option<Impersonated>, StatusError> {
+    let Some((user, asked)) = of_headers(headers).map_err(StatusError::internal)? else { return Ok(None) };
+    for asked in &asked {
+        pipeline.permit(&asked.attributes(sender))?;
+    }
+    Ok(Some(Impersonated { user: Arc::new(user), constraint: None }))
+}
 
 /// What the sender must be allowed to impersonate, in the terms of the authorizer.
 #[derive(Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@
 
 pub mod admission;
 mod apply;
+mod authorize;
 mod codec;
 mod collection;
 mod create;
@@ -31,21 +32,17 @@ mod write;
 
 use std::{ops::Deref, sync::Arc, time::Instant};
 
-use keelson_objects::{
-    names, selector,
-    status::{GroupResource, StatusError},
-};
+use keelson_objects::status::StatusError;
 
 pub use admission::{Attributes, Chain, Company, Operation, Plugin};
 pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, place_of};
 pub use limits::Limits;
 
 use crate::{
-    authorization::{self, Decision},
     cluster::{Cluster, Ground},
     metrics::Metrics,
     registry::{Action, Kind, Verb},
-    user::User,
+    request_info::RequestInfo,
 };
 pub use crate::{
     query::Options,
@@ -83,7 +80,7 @@ impl Pipeline {
     }
 
     async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
-        self.authorize_verb(request, request.verb).await?;
+        self.authorize_request(&request.user, &RequestInfo::of(request)).await?;
         ownership::check_options(request)?;
         let _slot = self.limits.enter(request.verb).await?;
         let mut answer = match trace::span(request) {
@@ -92,70 +89,6 @@ impl Pipeline {
         }?;
         answer.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
         Ok(answer)
-    }
-
-    /// May the user do this, by the rights that the cache knows?
-    pub fn authorize(&self, request: &Request) -> Result<(), StatusError> {
-        self.permit_verb(request, request.verb)
-    }
-
-    /// Before a request is refused, the cache hears of the rights that were given a moment ago. `verb` is the request's own, unless
-    /// it comes to more than it says.
-    pub(crate) async fn authorize_verb(&self, request: &Request, verb: Verb) -> Result<(), StatusError> {
-        match self.permit_verb(request, verb) {
-            Err(_) if self.cache.caught_up(&self.store).await.is_ok() => self.permit_verb(request, verb),
-            decided => decided,
-        }
-    }
-
-    fn permit_verb(&self, request: &Request, verb: Verb) -> Result<(), StatusError> {
-        // Who selects one object by its name asks for that object only.
-        let selected = match verb {
-            Verb::List | Verb::Watch | Verb::DeleteCollection if request.name.is_empty() => {
-                selected_name(&request.options.field_selector)
-            }
-            _ => None,
-        };
-        // A namespace is in itself: a Role there may allow it.
-        let is_namespace = request.kind.group.is_empty() && request.kind.resource == "namespaces";
-        let attributes = authorization::Attributes {
-            user: &request.user,
-            verb: verb.name(),
-            group: &request.kind.group,
-            resource: &request.kind.resource,
-            subresource: &request.subresource,
-            namespace: if is_namespace && verb != Verb::Create { &request.name } else { &request.namespace },
-            name: selected.as_deref().unwrap_or(&request.name),
-            path: "",
-        };
-        self.permit(&attributes)
-    }
-
-    /// May the user do this with a path that is no resource?
-    pub fn authorize_path(&self, user: &User, method: &str, path: &str) -> Result<(), StatusError> {
-        let attributes = authorization::Attributes {
-            user,
-            verb: method,
-            group: "",
-            resource: "",
-            subresource: "",
-            namespace: "",
-            name: "",
-            path,
-        };
-        self.permit(&attributes)
-    }
-
-    /// Asks the authorizer; a denial is a Status in upstream's words.
-    pub fn permit(&self, attributes: &authorization::Attributes<'_>) -> Result<(), StatusError> {
-        match self.authorizer.authorize(attributes) {
-            Decision::Allowed | Decision::AllowedBy(_) => Ok(()),
-            Decision::Denied(reason) => {
-                let why = authorization::denial(attributes, &reason);
-                let resource = GroupResource::new(attributes.group, attributes.resource);
-                Err(StatusError::forbidden(&resource, attributes.name, why))
-            }
-        }
     }
 
     /// Writes are boxed: a future is as large as its largest branch, and is copied at every level on its way to the door.
@@ -217,16 +150,6 @@ impl Pipeline {
             (Action::Status | Action::Variant(_), _) => Err(not_supported(kind, request.verb)),
         }
     }
-}
-
-/// The name in `metadata.name=x`, if the selector insists on one.
-fn selected_name(field_selector: &str) -> Option<String> {
-    if !field_selector.contains("metadata.name") {
-        return None;
-    }
-    let selector = selector::field::parse(field_selector).ok()?;
-    let name = selector.required("metadata.name")?;
-    names::path_segment(name).is_empty().then(|| name.to_owned())
 }
 
 fn not_supported(kind: &Kind, verb: Verb) -> StatusError {

@@ -46,6 +46,11 @@ impl Access {
 pub struct Client(legacy::Client<Connector, Body>);
 
 impl Client {
+    /// A client for hosts that the server's own configuration names.
+    pub(crate) fn direct(access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
+        connecting(None, access, own)
+    }
+
     /// The URI is a [`Destination`](super::Destination)'s. No redirection is followed.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, legacy::Error> {
         self.0.request(request).await
@@ -72,7 +77,7 @@ impl Reach {
             clients.push(known);
             return Ok(client);
         }
-        let client = connecting(cluster, access, own)?;
+        let client = connecting(Some(cluster), access, own)?;
         if clients.len() == CLIENTS {
             clients.remove(0);
         }
@@ -81,7 +86,7 @@ impl Reach {
     }
 }
 
-fn connecting(cluster: &Cluster, access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
+fn connecting(cluster: Option<&Cluster>, access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
     let tls = match access.server_name.as_str() {
         "" => None,
         name => {

@@ -30,13 +30,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 #[derive(Clone)]
 pub struct Connector {
     /// The server owns its clients, and not they it.
-    cluster: Weak<dyn Requests>,
+    cluster: Option<Weak<dyn Requests>>,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
 }
 
 impl Connector {
-    pub fn new(cluster: &Cluster, tls: Option<(Arc<ClientConfig>, ServerName<'static>)>) -> Connector {
-        Connector { cluster: Arc::downgrade(&cluster.0), tls }
+    /// Without a cluster it reaches hosts only.
+    pub fn new(cluster: Option<&Cluster>, tls: Option<(Arc<ClientConfig>, ServerName<'static>)>) -> Connector {
+        Connector { cluster: cluster.map(|cluster| Arc::downgrade(&cluster.0)), tls }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
@@ -52,7 +53,8 @@ impl Connector {
         let destination = Destination::of_uri(uri).ok_or_else(|| io::Error::other(format!("{uri} leads nowhere")))?;
         match destination {
             Destination::Pod { namespace, name, port } => {
-                let cluster = self.cluster.upgrade().ok_or_else(|| io::Error::other("the server is stopping"))?;
+                let cluster = self.cluster.as_ref().and_then(Weak::upgrade);
+                let cluster = cluster.ok_or_else(|| io::Error::other("the server is stopping"))?;
                 Ok(Stream(Box::new(Tunnel::open(&Cluster(cluster), &namespace, &name, port).await?)))
             }
             Destination::Host { host, port } => {

@@ -6,6 +6,7 @@
 //! - Connections are kept and used again. There is one [`Client`] for each way in which a server is known ([`Access`]).
 
 mod client;
+mod configured;
 mod connector;
 mod destination;
 mod failure;
@@ -13,6 +14,7 @@ mod tunnel;
 mod webhook;
 
 pub use client::{Access, Body, Client, Reach, body};
+pub(crate) use configured::ConfiguredWebhook;
 pub use destination::Destination;
 pub use failure::in_words;
 pub use webhook::{Webhook, complaint};

@@ -16,7 +16,7 @@ use crate::fields::Fields;
 
 const HTTPS: u16 = 443;
 /// More than the largest patch of the largest object.
-const LARGEST_ANSWER: usize = 16 << 20;
+pub(super) const LARGEST_ANSWER: usize = 16 << 20;
 /// How much of an error page is told.
 const SHOWN: usize = 1024;
 

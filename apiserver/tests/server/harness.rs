@@ -3,6 +3,7 @@
 
 use std::{
     net::Ipv4Addr,
+    path::Path,
     process::{Child, Command, Stdio},
     sync::{
         Arc,
@@ -11,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use apiserver::{Addresses, Options};
+use apiserver::{Addresses, CommandLine};
 use clap::Parser;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -35,7 +36,9 @@ pub const NOBODY: &str = "nobody-token";
 pub struct Cluster {
     pub addresses: Addresses,
     pub directory: TempDir,
-    endpoint: String,
+    pub endpoint: String,
+    /// Beyond those that every test has. A change counts from the next restart.
+    pub flags: Vec<String>,
     store: Child,
     shutdown: Shutdown,
     server: Option<std::thread::JoinHandle<()>>,
@@ -80,40 +83,56 @@ fn start_store(directory: &TempDir) -> (Child, String) {
     (child, client)
 }
 
+fn ca_parameters() -> rcgen::CertificateParams {
+    let mut ca = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
+    ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    ca
+}
+
+/// Writes `FILE.crt` and `FILE.key`, signed by the directory's CA, for clients and for servers on loopback.
+pub fn write_identity(directory: &Path, file: &str, name: &str, organization: &str) {
+    let ca_key = std::fs::read_to_string(directory.join("ca.key")).expect("the CA's key");
+    let issuer = rcgen::Issuer::new(ca_parameters(), rcgen::KeyPair::from_pem(&ca_key).expect("a key"));
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+    let mut parameters = rcgen::CertificateParams::new(names).expect("parameters");
+    parameters.distinguished_name = rcgen::DistinguishedName::new();
+    parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+    if !organization.is_empty() {
+        parameters.distinguished_name.push(rcgen::DnType::OrganizationName, organization);
+    }
+    let certificate = parameters.signed_by(&key, &issuer).expect("signed");
+    std::fs::write(directory.join(format!("{file}.crt")), certificate.pem()).expect("a writable directory");
+    std::fs::write(directory.join(format!("{file}.key")), key.serialize_pem()).expect("a writable directory");
+}
+
 fn write_identities(directory: &TempDir) {
     let write =
         |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("a writable directory");
     let ca_key = rcgen::KeyPair::generate().expect("a key");
-    let mut ca = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
-    ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    write("ca.crt", &ca.self_signed(&ca_key).expect("self-signed").pem());
+    write("ca.crt", &ca_parameters().self_signed(&ca_key).expect("self-signed").pem());
     write("ca.key", &ca_key.serialize_pem());
-    let issuer = rcgen::Issuer::new(ca, ca_key);
     for (file, name, organization) in [
         ("server", "kube-apiserver", ""),
         ("admin", "kubernetes-admin", "system:masters"),
         ("kcm", "system:kube-controller-manager", ""),
         ("front-proxy", "front-proxy-client", ""),
     ] {
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-        let mut parameters = rcgen::CertificateParams::new(names).expect("parameters");
-        parameters.distinguished_name = rcgen::DistinguishedName::new();
-        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
-        if !organization.is_empty() {
-            parameters.distinguished_name.push(rcgen::DnType::OrganizationName, organization);
-        }
-        write(&format!("{file}.crt"), &parameters.signed_by(&key, &issuer).expect("signed").pem());
-        write(&format!("{file}.key"), &key.serialize_pem());
+        write_identity(directory.path(), file, name, organization);
     }
     write("sa.key", &rcgen::KeyPair::generate().expect("a key").serialize_pem());
     write("tokens.csv", &format!("{ADMIN},admin,1,\"system:masters\"\n{NOBODY},nobody,2\n"));
 }
 
 /// A server in a thread of its own; comes back when it listens.
-async fn serve(directory: &TempDir, endpoint: &str, shutdown: &Shutdown) -> (Addresses, std::thread::JoinHandle<()>) {
+async fn serve(
+    directory: &TempDir,
+    endpoint: &str,
+    flags: &[String],
+    shutdown: &Shutdown,
+) -> (Addresses, std::thread::JoinHandle<()>) {
     let file = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
-    let options = Options::parse_from([
+    let common = [
         "apiserver",
         "--etcd-servers",
         endpoint,
@@ -141,7 +160,8 @@ async fn serve(directory: &TempDir, endpoint: &str, shutdown: &Shutdown) -> (Add
         &file("ca.key"),
         "--token-auth-file",
         &file("tokens.csv"),
-    ]);
+    ];
+    let command_line = CommandLine::parse_from(common.into_iter().chain(flags.iter().map(String::as_str)));
     let (told, addresses) = tokio::sync::oneshot::channel();
     let shutdown = shutdown.clone();
     let server = std::thread::spawn(move || {
@@ -152,7 +172,7 @@ async fn serve(directory: &TempDir, endpoint: &str, shutdown: &Shutdown) -> (Add
             let listening = |addresses| {
                 let _ = told.send(addresses);
             };
-            apiserver::run_with(options, process, listening).await.expect("the server runs");
+            command_line.run(process, Box::new(listening)).await.expect("the server runs");
         });
     });
     let addresses = tokio::time::timeout(Duration::from_secs(60), addresses)
@@ -165,15 +185,21 @@ async fn serve(directory: &TempDir, endpoint: &str, shutdown: &Shutdown) -> (Add
 impl Cluster {
     /// Comes back when the server is ready.
     pub async fn start() -> Cluster {
+        Cluster::start_with(|_| Vec::new()).await
+    }
+
+    /// The same with further flags. `prepare` may write files into the cluster's directory, which has the CA and identities already.
+    pub async fn start_with(prepare: impl FnOnce(&Path) -> Vec<String>) -> Cluster {
         let directory = TempDir::new().expect("a temporary directory");
         write_identities(&directory);
+        let flags = prepare(directory.path());
         let (store, endpoint) = start_store(&directory);
         let file = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
         let admin = TlsFiles::new(file("ca.crt"), file("admin.crt"), file("admin.key"));
         let tls = Arc::new(admin.client_config().expect("a client configuration"));
         let shutdown = Shutdown::new();
-        let (addresses, server) = serve(&directory, &endpoint, &shutdown).await;
-        let cluster = Cluster { addresses, directory, endpoint, store, shutdown, server: Some(server), tls };
+        let (addresses, server) = serve(&directory, &endpoint, &flags, &shutdown).await;
+        let cluster = Cluster { addresses, directory, endpoint, flags, store, shutdown, server: Some(server), tls };
         cluster.until_ready().await;
         cluster
     }
@@ -182,7 +208,7 @@ impl Cluster {
     pub async fn restart(&mut self) {
         self.end_server();
         self.shutdown = Shutdown::new();
-        let (addresses, server) = serve(&self.directory, &self.endpoint, &self.shutdown).await;
+        let (addresses, server) = serve(&self.directory, &self.endpoint, &self.flags, &self.shutdown).await;
         (self.addresses, self.server) = (addresses, Some(server));
         self.until_ready().await;
     }

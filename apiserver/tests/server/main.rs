@@ -1,22 +1,31 @@
 //! The API server end to end, in this process, over a real store.
 
 mod admission;
+mod admission_plugins;
 mod aggregation;
 mod allocations;
 mod apply;
+mod audit;
+mod authentication;
+mod authorization;
+mod both_ports;
 mod conversion;
 mod credentials;
 mod custom;
 mod details;
+mod encryption;
+mod fairness;
 mod grpc;
 mod harness;
 mod kinds;
 mod kubectl;
+mod limits;
 mod listener;
 mod policies;
 mod rbac;
 mod released;
 mod rest;
+mod service_account_tokens;
 mod stored_kinds;
 mod versions;
 mod webhooks;

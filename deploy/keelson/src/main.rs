@@ -14,6 +14,7 @@ mod firewall;
 mod flags;
 mod images;
 mod join;
+mod keys;
 mod kubeconfig;
 mod layout;
 mod lookout;
@@ -125,6 +126,13 @@ enum Action {
         #[command(subcommand)]
         action: Option<certs::Action>,
     },
+    /// Show, turn on and rotate the keys that encrypt Secrets at rest and that sign service account tokens
+    Keys {
+        #[command(flatten)]
+        place: Place,
+        #[command(subcommand)]
+        action: Option<keys::Action>,
+    },
     /// Save the store, the CA, keys and configuration in one file, once or again and again
     Backup {
         #[command(flatten)]
@@ -224,6 +232,7 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Trace { place, object, namespace } => trace::trace(&layout(place)?, &object, &namespace).await,
         Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
         Action::Certs { place, action } => certs::act(&layout(place)?, action).await,
+        Action::Keys { place, action } => keys::act(&layout(place)?, action).await,
         Action::Backup { place, options } => backup::backup(&layout(place)?, options).await,
         Action::Restore { place, options } => {
             let layout = layout(place)?;

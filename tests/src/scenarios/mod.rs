@@ -5,6 +5,7 @@ mod applications;
 mod asking;
 mod bad_input;
 mod between_nodes;
+mod configuration;
 mod conformance;
 mod faults;
 mod host_ports;
@@ -23,7 +24,9 @@ mod pods;
 mod policies;
 mod servers;
 mod services;
+mod sharing;
 mod storage;
+mod tutorial;
 mod walk;
 mod workloads;
 mod world;
@@ -52,6 +55,8 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(conformance::SCENARIOS);
     on_the_cluster.extend(operator::SCENARIOS);
     on_the_cluster.extend(bad_input::SCENARIOS);
+    on_the_cluster.extend(sharing::scenarios());
+    on_the_cluster.extend(tutorial::SCENARIOS);
     on_the_cluster.extend(faults::SCENARIOS);
     on_the_cluster.extend(workloads::scenarios());
     on_the_cluster.push(Scenario::alone("down-and-up-again", life_cycle::down_and_up_again));
@@ -66,6 +71,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(years::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
+    scenarios.extend(configuration::SCENARIOS);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
     scenarios

@@ -1,0 +1,39 @@
+//! The whole command line: [`Options`], and the flags of each part of a request's way that can be configured.
+
+use clap::Parser;
+use keelson_process::{BoxError, Process};
+
+use crate::server::{self, Addresses, Security};
+use crate::{Options, admission, authentication, authorization, doors::gate, encryption};
+
+/// Keelson's API server: the Kubernetes API on an etcd v3 store
+#[derive(Debug, Clone, Parser)]
+#[command(name = "apiserver", version)]
+pub struct CommandLine {
+    #[command(flatten)]
+    pub(crate) options: Options,
+    #[command(flatten)]
+    authentication: authentication::flags::Flags,
+    #[command(flatten)]
+    authorization: authorization::flags::Flags,
+    #[command(flatten)]
+    admission: admission::flags::Flags,
+    #[command(flatten)]
+    encryption: encryption::flags::Flags,
+    #[command(flatten)]
+    gate: gate::Flags,
+}
+
+impl CommandLine {
+    /// Serves until the process is asked to stop. `listening` is told the addresses, which matters where ports are chosen freely.
+    pub async fn run(self, process: Process, listening: Box<dyn FnOnce(Addresses)>) -> Result<(), BoxError> {
+        let security = Security {
+            authentication: self.authentication.load()?,
+            authorization: self.authorization.load()?,
+            admission: self.admission.load()?,
+            encryption: self.encryption.load()?,
+            gate: self.gate.load()?,
+        };
+        Ok(server::serve(self.options, security, process, listening).await?)
+    }
+}

@@ -1,0 +1,3 @@
+//! Encryption at rest.
+
+pub(crate) mod flags;

@@ -1,0 +1,1 @@
+//! Admission plugins that flags turn on and configure.

@@ -1,0 +1,1 @@
+//! Authorization modes, impersonation, and what nodes may do.

@@ -1,0 +1,1 @@
+//! Service-account tokens: what they are bound to, and the keys that sign them.

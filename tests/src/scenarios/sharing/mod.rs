@@ -1,0 +1,18 @@
+//! Several teams share a cluster.
+
+mod identities;
+mod keys;
+mod machine;
+mod neighbours;
+
+use super::World;
+use crate::harness::Scenario;
+
+pub fn scenarios() -> Vec<Scenario<World>> {
+    let mut scenarios = Vec::new();
+    scenarios.extend(identities::SCENARIOS);
+    scenarios.extend(keys::SCENARIOS);
+    scenarios.extend(machine::SCENARIOS);
+    scenarios.extend(neighbours::SCENARIOS);
+    scenarios
+}
