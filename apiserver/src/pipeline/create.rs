@@ -11,6 +11,7 @@ use super::{
     codec, metadata, ownership, refused, validation,
     write::Written,
 };
+use crate::request_info::RequestInfo;
 use crate::{
     cache::{encode, with_version},
     cluster::Cluster,
@@ -53,7 +54,7 @@ impl Pipeline {
         warnings: &mut Vec<String>,
     ) -> Result<bytes::Bytes, StatusError> {
         if request.verb != Verb::Create {
-            self.authorize_verb(request, Verb::Create).await?;
+            self.authorize_request(&request.user, &RequestInfo { verb: "create", ..RequestInfo::of(request) }).await?;
         }
         let kind = &request.kind;
         if kind.is_closing() {
