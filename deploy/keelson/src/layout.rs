@@ -46,6 +46,11 @@ impl Layout {
         self.pki().join(format!("{name}.{extension}"))
     }
 
+    /// The EncryptionConfiguration that `keelson keys` keeps for the API server.
+    pub fn encryption_config(&self) -> PathBuf {
+        self.pki().join("encryption.json")
+    }
+
     pub fn kubeconfig(&self, name: &str) -> PathBuf {
         self.configuration().join(format!("{name}.kubeconfig"))
     }

@@ -118,6 +118,17 @@ impl<'a> Flags<'a> {
         self.path(flag, ca)
     }
 
+    /// A flag that the user gives comes later on the command line, and wins.
+    fn encryption(self) -> Self {
+        let file = self.layout.encryption_config();
+        match file.exists() {
+            true => {
+                self.path("encryption-provider-config", file).set("encryption-provider-config-automatic-reload", true)
+            }
+            false => self,
+        }
+    }
+
     fn traces(self, process: &str) -> Self {
         let traces = self.layout.traces().join(process);
         self.path("trace-dir", traces)
@@ -205,6 +216,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .path("service-account-key-file", layout.pki_file("sa", "pub"))
         .path("service-account-signing-key-file", layout.pki_file("sa", "key"))
         .set("service-account-issuer", format!("https://kubernetes.default.svc.{}", cluster.domain()))
+        .encryption()
         .set("service-cluster-ip-range", SERVICE_NETWORK)
         .set("cluster-dns", cluster.dns_address())
         .traces("apiserver");
