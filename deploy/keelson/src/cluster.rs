@@ -166,7 +166,7 @@ impl Cluster {
 
     pub fn save(&self, layout: &Layout) -> Result<()> {
         let text = serde_json::to_vec_pretty(self).expect("a cluster is always JSON");
-        crate::files::write(&layout.cluster_file(), &text, 0o644)
+        crate::files::write(&layout.cluster_file(), &text, 0o600)
     }
 
     /// Upstream's well-known ports for the first cluster, a block of a hundred for each further one.

@@ -46,7 +46,7 @@ disabled_plugins = [
         socket = quoted(&layout.containerd_socket(node)),
         ttrpc = quoted(&runtime.join("containerd.ttrpc.sock")),
     );
-    crate::files::write(&configuration_file(layout, node), text.as_bytes(), 0o644)
+    crate::files::write(&configuration_file(layout, node), text.as_bytes(), 0o600)
 }
 
 /// A TOML basic string.

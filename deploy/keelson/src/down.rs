@@ -108,7 +108,7 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
                 child.stop(Duration::ZERO).await;
             }
         }
-        Err(error) => eprintln!("\nPods end without their hooks: {error}"),
+        Err(error) => crate::output::warn(format_args!("Pods end without their hooks: {error}")),
     }
 }
 

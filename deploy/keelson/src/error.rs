@@ -5,22 +5,40 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use keelson_process::terminal::escaped;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Debug)]
 pub struct Error {
     what: String,
+    /// What another process printed.
+    quoted: Vec<String>,
     hint: Option<String>,
 }
 
 impl Error {
     pub fn new(what: impl Into<String>) -> Self {
-        Self { what: what.into(), hint: None }
+        Self { what: what.into(), quoted: Vec::new(), hint: None }
     }
 
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    /// Adds the output of another process, which may have several lines.
+    pub fn quoting(mut self, output: &str) -> Self {
+        self.quoted.extend(output.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));
+        self
+    }
+
+    /// As the error is shown when it ends a command. They are not escaped yet.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![format!("keelson: {}", self.what)];
+        lines.extend(self.quoted.iter().map(|line| format!("  | {line}")));
+        lines.extend(self.hint.iter().map(|hint| format!("  what to do: {hint}")));
+        lines
     }
 
     /// `cannot <verb> <path>: <why>`.
@@ -51,11 +69,15 @@ pub async fn in_time<Done>(
     }
 }
 
+/// On one line and without control characters, so that it can be part of any other text.
 impl Display for Error {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.what)?;
+        formatter.write_str(&escaped(&self.what))?;
+        if !self.quoted.is_empty() {
+            write!(formatter, ": {}", escaped(&self.quoted.join(" ")))?;
+        }
         if let Some(hint) = &self.hint {
-            write!(formatter, "\n  what to do: {hint}")?;
+            write!(formatter, " ({})", escaped(hint))?;
         }
         Ok(())
     }

@@ -1,13 +1,17 @@
 //! Files that are either the old or the new, never half of one.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 
+use keelson_objects::schema::{Limits, parse_yaml};
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::error::{Error, Result};
+
+/// The mode of directories that are created on the way to another one, such as /var/lib.
+const PARENTS: u32 = 0o755;
 
 /// Writes a file whole. One that is right already stays, which needs no room on the disk.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<()> {
@@ -29,11 +33,12 @@ fn replace(path: &Path, mut content: impl Read, mode: u32) -> Result<()> {
     let beside = path.with_added_extension(format!("{}.new", std::process::id()));
     let written = (|| {
         if let Some(parent) = path.parent() {
-            std::fs::create_dir_all(parent)?;
+            create_directory(parent, PARENTS)?;
         }
         // One that is there has a mode and an owner of its own.
         let _ = std::fs::remove_file(&beside);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;
+        file.set_permissions(Permissions::from_mode(mode))?;
         io::copy(&mut content, &mut file)?;
         file.sync_all()?;
         std::fs::rename(&beside, path)
@@ -66,6 +71,18 @@ pub fn names(directory: &Path) -> Vec<String> {
     names
 }
 
+/// The paths of what is in a directory, sorted.
+pub fn entries(directory: &Path) -> Vec<PathBuf> {
+    names(directory).iter().map(|name| directory.join(name)).collect()
+}
+
+/// A YAML file that a user wrote.
+pub fn yaml(path: &Path) -> Result<serde_json::Value> {
+    let text = text(path)?;
+    let parsed = parse_yaml(text.trim_start_matches('\u{feff}').as_bytes(), &Limits::default());
+    parsed.map(|parsed| parsed.value).map_err(|error| Error::tried(format!("read {}", path.display()), error))
+}
+
 /// Tells a file from one that takes its place, without reading either.
 pub fn stamp(path: &Path) -> Option<String> {
     let file = path.metadata().ok()?;
@@ -74,17 +91,27 @@ pub fn stamp(path: &Path) -> Option<String> {
 
 /// Makes a directory and those above it; the last one gets the mode if it is new.
 pub fn directory(path: &Path, mode: u32) -> Result<()> {
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(mode)
-        .create(path)
-        .map_err(|error| Error::file("create", path, error))
+    create_directory(path, mode).map_err(|error| Error::file("create", path, error))
+}
+
+/// Modes are set whatever the umask is.
+fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
+    if path.is_dir() || path.as_os_str().is_empty() {
+        return Ok(());
+    }
+    path.parent().map_or(Ok(()), |parent| create_directory(parent, PARENTS))?;
+    match std::fs::DirBuilder::new().mode(mode).create(path) {
+        Ok(()) => std::fs::set_permissions(path, Permissions::from_mode(mode)),
+        Err(_) if path.is_dir() => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// A directory for one process at a time, until the lock is dropped. It is made if it is not there.
 pub fn lock(path: &Path) -> Result<Flock<File>> {
     loop {
-        directory(path, 0o755)?;
+        // Who can open it can lock it.
+        directory(path, 0o711)?;
         let lock = File::open(path).and_then(|opened| {
             Flock::lock(opened, FlockArg::LockExclusive).map_err(|(_, error)| io::Error::from(error))
         });

@@ -54,8 +54,8 @@ pub fn check(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
             let answer = Command::new(&process.program).args(&process.arguments).arg("--help").output();
             let answer = answer.map_err(|error| Error::file("run", &process.program, error))?;
             if !answer.status.success() {
-                let why = String::from_utf8_lossy(&answer.stderr).trim().to_owned();
-                return Err(Error::new(format!("{} refuses its flags: {why}", process.name)));
+                let why = String::from_utf8_lossy(&answer.stderr);
+                return Err(Error::new(format!("{} refuses its flags", process.name)).quoting(&why));
             }
         }
     }

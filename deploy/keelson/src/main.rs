@@ -1,10 +1,11 @@
 //! `keelson`: makes, stops, shows and explains a cluster on this machine.
 
-#![deny(clippy::print_stdout)]
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod api;
 mod backup;
 mod certs;
+mod check;
 mod cluster;
 mod containerd;
 mod down;
@@ -22,6 +23,7 @@ mod machine;
 mod network;
 mod node;
 mod output;
+mod permissions;
 mod person;
 mod pki;
 mod plan;
@@ -108,6 +110,13 @@ enum Action {
         #[command(flatten)]
         place: Place,
     },
+    /// Evaluate this machine and its cluster against the CIS Kubernetes Benchmark
+    Check {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: check::Options,
+    },
     /// Draw the timeline of what made an object: from the request through the store, the controllers and the scheduler
     /// to running containers
     Trace {
@@ -193,20 +202,19 @@ enum Action {
 
 fn main() -> ExitCode {
     let command = Command::parse();
-    // Every process of a cluster takes it over, and what they make is read by containers that run as anybody. Secrets have modes of
-    // their own.
-    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+    // Snapshots, backups and keys are private from their first byte. A file that others may read gets its mode explicitly.
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("keelson: cannot start: {error}");
+            output::error(&error::Error::tried("start", error));
             return ExitCode::FAILURE;
         }
     };
     match runtime.block_on(act(command.action)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("keelson: {error}");
+            output::error(&error);
             ExitCode::FAILURE
         }
     }
@@ -229,6 +237,7 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Token { place, action } => join::act(&layout(place)?, action).await,
         Action::Join { place, options } => join::join(&layout(place)?, options).await,
         Action::Status { place } => status::status(&layout(place)?).await,
+        Action::Check { place, options } => check::check(&layout(place)?, &options).await,
         Action::Trace { place, object, namespace } => trace::trace(&layout(place)?, &object, &namespace).await,
         Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
         Action::Certs { place, action } => certs::act(&layout(place)?, action).await,

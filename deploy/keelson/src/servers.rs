@@ -43,5 +43,5 @@ pub fn known(layout: &Layout) -> Vec<Server> {
 }
 
 pub fn remember(layout: &Layout, servers: &[Server]) -> Result<()> {
-    crate::files::write(&file(layout), &serde_json::to_vec(servers).expect("servers are always JSON"), 0o644)
+    crate::files::write(&file(layout), &serde_json::to_vec(servers).expect("servers are always JSON"), 0o600)
 }

@@ -28,7 +28,7 @@ impl Mark {
     }
 
     pub fn set(self, layout: &Layout) -> Result<()> {
-        crate::files::write(&self.file(layout), b"", 0o644)
+        crate::files::write(&self.file(layout), b"", 0o600)
     }
 
     pub fn clear(self, layout: &Layout) -> Result<()> {

@@ -25,17 +25,17 @@ pub async fn status(layout: &Layout) -> Result<()> {
     }
     let (members, mut servers) = tokio::join!(store_lines(layout, &cluster), api::nodes_by_server(layout, &cluster));
     lines.extend(members?);
-    lines.push(format!("\n{:<32} STATUS", "API SERVER"));
+    lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
     lines.extend(servers.iter().map(|(door, answer)| match answer {
         Ok(_) => format!("{door:<32} answers"),
         Err(error) => format!("{door:<32} unreachable: {error}"),
     }));
-    lines.push(format!("\n{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"));
+    lines.push(String::new());
+    lines.push(format!("{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"));
     // Without an API server the rest is told all the same.
     let (_, nodes) = servers.swap_remove(servers.iter().position(|(_, answer)| answer.is_ok()).unwrap_or(0));
     lines.extend(nodes.iter().flatten().map(node_line));
-    lines.push(String::new());
-    output::show(&lines.join("\n"))?;
+    output::lines(lines)?;
     nodes.map(drop)
 }
 
@@ -44,7 +44,7 @@ async fn store_lines(layout: &Layout, cluster: &Cluster) -> Result<Vec<String>> 
         return Ok(Vec::new());
     }
     let (name, role, term, index, size) = ("STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE");
-    let mut lines = vec![format!("\n{name:<24} {role:<10} {term:>10} {index:>12} {size:>10}")];
+    let mut lines = vec![String::new(), format!("{name:<24} {role:<10} {term:>10} {index:>12} {size:>10}")];
     let reports = store::Access::new(layout, store::Endpoints::default())?.reports().await;
     for report in &reports {
         let name = if report.member.name.is_empty() { report.url() } else { &report.member.name };

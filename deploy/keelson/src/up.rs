@@ -16,8 +16,8 @@ use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::standing::Mark;
 use crate::{
-    api, backup, certs, containerd, firewall, kubeconfig, machine, network, person, pki, plan, servers, slot, store,
-    supervisor, upgrade,
+    api, backup, certs, containerd, firewall, kubeconfig, machine, network, permissions, person, pki, plan, servers,
+    slot, store, supervisor, upgrade,
 };
 
 /// The names under which configurations ask for the CNI plugin.
@@ -140,7 +140,7 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     progress.step("Issuing identities", async { issue(layout, cluster, facts) }).await?;
     progress.step("Preparing the network", network::ensure(cluster)).await?;
     if let Some(advice) = machine::firewall_advice(&firewall::networks(cluster)) {
-        say!("\n{advice}");
+        crate::output::show(&format!("\n{advice}\n"))?;
     }
     progress.step("Starting the processes", async { start(layout, cluster) }).await?;
     // One that joins has to be let in before its API server finds anything.
@@ -237,9 +237,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
     cluster.binaries = binaries;
     options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;
-    for directory in [layout.configuration(), layout.state(), layout.logs(), layout.runtime()] {
-        crate::files::directory(&directory, 0o755)?;
-    }
+    permissions::restrict(layout, &cluster)?;
     cluster.save(layout)?;
     drop(reserved);
     Ok(cluster)
@@ -309,6 +307,7 @@ fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
 
 pub fn start(layout: &Layout, cluster: &Cluster) -> Result<()> {
     install_plugins(layout, &cluster.binaries)?;
+    permissions::restrict(layout, cluster)?;
     supervisor::start(layout)
 }
 

@@ -160,7 +160,7 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
                 let end = Timestamp::from_second(kept.expires).map(|end| end.to_string()).unwrap_or_default();
                 format!("{id:<10} {:<8} {end}", kept.role)
             }));
-            output::show(&format!("{}\n", lines.join("\n")))
+            output::lines(lines)
         }
         TokenAction::Revoke { id } => {
             let id = id.split('.').next().unwrap_or_default().to_owned();
@@ -209,7 +209,8 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
         }
     };
     if tokio::time::timeout(super::PATIENCE.min(ttl.unsigned_abs()), open).await.is_err() {
-        eprintln!("Port {} is not open yet: look into {}", address.port(), layout.log(supervisor::NAME).display());
+        let log = layout.log(supervisor::NAME);
+        output::warn(format_args!("Port {} is not open yet: look into {}", address.port(), log.display()));
     }
     let secrecy = match role {
         Role::Worker => "",

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::stat::{Mode, umask};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, setsid};
 use tokio::io::Interest;
@@ -32,7 +33,7 @@ impl Child {
         let log = OpenOptions::new()
             .create(true)
             .append(true)
-            .mode(0o640)
+            .mode(0o600)
             .open(&log_path)
             .map_err(|error| Error::file("open", &log_path, error))?;
         let errors = log.try_clone().map_err(|error| Error::file("open", &log_path, error))?;
@@ -45,11 +46,13 @@ impl Child {
         };
         let mut command = Command::new(&spec.program);
         command.args(&spec.arguments).stdin(Stdio::null()).stdout(log).stderr(errors);
-        // SAFETY: between fork and exec the closure makes two system calls and touches no memory that other threads may
+        // SAFETY: between fork and exec the closure makes three system calls and touches no memory that other threads may
         // have left in an odd state.
         unsafe {
             command.pre_exec(move || {
                 setsid()?;
+                // What the components create for containers is read by any user.
+                umask(Mode::from_bits_truncate(0o022));
                 if let Some(namespace) = &namespace {
                     setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET)?;
                 }

@@ -44,8 +44,7 @@ pub async fn trace(layout: &Layout, object: &str, namespace: &str) -> Result<()>
         return Err(Error::new(format!("no process remembers the trace {trace} of {object}"))
             .hint("processes keep their newest spans only; act on the object and look again"));
     }
-    output::show(&timeline::draw(object, trace, &spans))?;
-    Ok(())
+    output::lines(timeline::draw(object, trace, &spans))
 }
 
 async fn traceparent<K: Object>(client: &Client, namespace: &str, name: &str) -> Result<String> {

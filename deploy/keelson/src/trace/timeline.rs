@@ -11,22 +11,20 @@ const WIDTH: u64 = 40;
 const MOST: usize = 400;
 
 /// `spans` are those of one trace, by their start; there is at least one.
-pub fn draw(object: &str, trace: &str, spans: &[SpanRecord]) -> String {
+pub fn draw(object: &str, trace: &str, spans: &[SpanRecord]) -> Vec<String> {
     let begin = spans.iter().map(|span| span.start).min().unwrap_or(0);
     let end = spans.iter().map(|span| span.end).max().unwrap_or(begin);
     let total = (end - begin).max(1);
     let processes: HashSet<&str> = spans.iter().map(|span| span.process.as_str()).collect();
-    let mut text = format!(
-        "{object}   trace {trace}\n{} spans in {} processes, {} from the first to the last\n\n",
-        spans.len(),
-        processes.len(),
-        time(total)
-    );
-    let _ = writeln!(text, "{:>10}  {:<40}  {:>9}  {:<12} WHAT", "AT", "", "TOOK", "WHERE");
+    let mut lines = vec![
+        format!("{object}   trace {trace}"),
+        format!("{} spans in {} processes, {} from the first to the last", spans.len(), processes.len(), time(total)),
+        String::new(),
+        format!("{:>10}  {:<40}  {:>9}  {:<12} WHAT", "AT", "", "TOOK", "WHERE"),
+    ];
     for (depth, span) in ordered(spans).into_iter().take(MOST) {
         let bar = bar(span.start - begin, span.end.saturating_sub(span.start), total);
-        let _ = writeln!(
-            text,
+        lines.push(format!(
             "{:>10}  {bar}  {:>9}  {:<12} {}{}{}",
             time(span.start - begin),
             time(span.end.saturating_sub(span.start)),
@@ -34,12 +32,12 @@ pub fn draw(object: &str, trace: &str, spans: &[SpanRecord]) -> String {
             "  ".repeat(depth),
             span.name,
             details(span)
-        );
+        ));
     }
     if spans.len() > MOST {
-        let _ = writeln!(text, "... and {} more", spans.len() - MOST);
+        lines.push(format!("... and {} more", spans.len() - MOST));
     }
-    text
+    lines
 }
 
 /// Spans in the order of a tree: each below its parent, siblings by their start. One whose parent is unknown is a root.

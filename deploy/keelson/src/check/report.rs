@@ -1,0 +1,101 @@
+//! The result of each control.
+
+use serde::Serialize;
+
+/// Ordered from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Status {
+    NotApplicable,
+    Pass,
+    /// Not met, and a new cluster does not meet it either, or only a person can tell whether it is wanted.
+    Warn,
+    Fail,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Outcome {
+    pub status: Status,
+    /// What was seen.
+    pub reason: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remediation: Option<String>,
+}
+
+pub fn pass(reason: impl Into<String>) -> Outcome {
+    Outcome { status: Status::Pass, reason: reason.into(), remediation: None }
+}
+
+pub fn not_applicable(reason: impl Into<String>) -> Outcome {
+    Outcome { status: Status::NotApplicable, ..pass(reason) }
+}
+
+pub fn warn(reason: impl Into<String>, remediation: impl Into<String>) -> Outcome {
+    Outcome { status: Status::Warn, reason: reason.into(), remediation: Some(remediation.into()) }
+}
+
+pub fn fail(reason: impl Into<String>, remediation: impl Into<String>) -> Outcome {
+    Outcome { status: Status::Fail, ..warn(reason, remediation) }
+}
+
+/// Of several processes of one kind, the first that is worst.
+pub fn worst(outcomes: impl IntoIterator<Item = Outcome>) -> Outcome {
+    let first_worst = outcomes.into_iter().min_by_key(|outcome| std::cmp::Reverse(outcome.status));
+    first_worst.unwrap_or_else(|| not_applicable("no such process runs on this machine"))
+}
+
+/// Passes if nothing was found; else names the first few.
+pub fn unless_found(found: &[String], status: Status, remediation: &str) -> Outcome {
+    const NAMED: usize = 5;
+    if found.is_empty() {
+        return pass("no exception found");
+    }
+    let more = if found.len() > NAMED { format!(" and {} more", found.len() - NAMED) } else { String::new() };
+    Outcome { status, ..warn(format!("found {}{more}", found[..found.len().min(NAMED)].join(", ")), remediation) }
+}
+
+#[derive(Serialize)]
+pub struct Control {
+    pub id: &'static str,
+    pub title: String,
+    #[serde(flatten)]
+    pub outcome: Outcome,
+}
+
+#[derive(Default)]
+pub struct Report {
+    pub controls: Vec<Control>,
+}
+
+impl Report {
+    pub fn add(&mut self, id: &'static str, title: &str, outcome: Outcome) {
+        self.controls.push(Control { id, title: title.to_owned(), outcome });
+    }
+
+    pub fn sort(&mut self) {
+        self.controls.sort_by_cached_key(|control| control.id.split('.').flat_map(str::parse).collect::<Vec<u32>>());
+    }
+
+    pub fn count(&self, status: Status) -> usize {
+        self.controls.iter().filter(|control| control.outcome.status == status).count()
+    }
+
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        self.controls.iter().map(|Control { id, title, outcome }| {
+            let status = match outcome.status {
+                Status::NotApplicable => "N/A",
+                Status::Pass => "PASS",
+                Status::Warn => "WARN",
+                Status::Fail => "FAIL",
+            };
+            let remediation = outcome.remediation.as_ref().map(|text| format!(". To fix: {text}")).unwrap_or_default();
+            format!("{id:<7} {status:<4} {title}: {}{remediation}", outcome.reason)
+        })
+    }
+
+    #[cfg(test)]
+    pub fn unmet(&self) -> Vec<(&'static str, Status)> {
+        let all = self.controls.iter().map(|control| (control.id, control.outcome.status));
+        all.filter(|(_, status)| *status > Status::Pass).collect()
+    }
+}
