@@ -10,6 +10,7 @@
 pub mod admission;
 pub mod aggregation;
 mod amounts;
+mod audit;
 pub mod authentication;
 pub mod authorization;
 mod basics;
@@ -28,6 +29,7 @@ mod expiring;
 pub mod expressions;
 mod fellows;
 pub mod fields;
+mod flow_control;
 pub mod kinds;
 mod measurements;
 pub mod metrics;

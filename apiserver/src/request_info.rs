@@ -1,16 +1,49 @@
 //! What a request asks for, in the terms of authorization, audit and priority and fairness. Upstream calls it RequestInfo.
 //!
-//! For a kind that this server serves it is derived from the [`Request`] that the pipeline then executes, on both ports, so what
-//! is authorized is what is done.
+//! Both listeners derive it, and the [`Request`] that the pipeline then executes, from the same verb, [`Target`] and options, so
+//! what is authorized is what is done.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use keelson_objects::{names, selector};
 
 use crate::authorization::Attributes;
-use crate::registry::Verb;
-use crate::request::Request;
+use crate::query::Options;
+use crate::registry::{Kind, Verb};
+use crate::request::{Body, Request};
 use crate::user::User;
+
+/// The resource that a request names. What it does not name is empty.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub group: &'a str,
+    pub version: &'a str,
+    pub resource: &'a str,
+    pub subresource: &'a str,
+    pub namespace: &'a str,
+    pub name: &'a str,
+}
+
+impl Target<'_> {
+    /// The request about this target, without a body. `kind` is the one that it names.
+    pub fn request(self, user: Arc<User>, verb: Verb, kind: Arc<Kind>, options: Options) -> Request {
+        Request {
+            user,
+            verb,
+            kind,
+            subresource: self.subresource.to_owned(),
+            namespace: self.namespace.to_owned(),
+            name: self.name.to_owned(),
+            rest: String::new(),
+            options,
+            body: Body::default(),
+            guard: None,
+            traceparent: None,
+            user_agent: String::new(),
+        }
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RequestInfo<'a> {
@@ -30,36 +63,51 @@ pub(crate) struct RequestInfo<'a> {
 }
 
 impl<'a> RequestInfo<'a> {
-    pub fn of(request: &'a Request) -> RequestInfo<'a> {
-        let kind = &request.kind;
+    pub fn new(verb: &'a str, target: Target<'a>, options: &'a Options) -> RequestInfo<'a> {
+        let Target { group, version, resource, subresource, mut namespace, name } = target;
         // A namespace is in itself: a Role there may allow it.
-        let is_namespace = kind.group.is_empty() && kind.resource == "namespaces";
-        let info = RequestInfo {
-            verb: request.verb.name(),
-            group: &kind.group,
-            version: &kind.version,
-            resource: &kind.resource,
-            subresource: &request.subresource,
-            namespace: if is_namespace && request.verb != Verb::Create { &request.name } else { &request.namespace },
-            name: Cow::Borrowed(&request.name),
-            ..RequestInfo::default()
+        if group.is_empty() && resource == "namespaces" && verb != "create" {
+            namespace = name;
+        }
+        let mut info = RequestInfo {
+            verb,
+            group,
+            version,
+            resource,
+            subresource,
+            namespace,
+            name: name.into(),
+            ..Self::default()
         };
-        info.selecting(&request.options.field_selector, &request.options.label_selector)
+        match verb {
+            // The name of a new object is in the body, so no rule can allow a create by its name.
+            "create" if subresource.is_empty() => info.name = "".into(),
+            "list" | "watch" | "deletecollection" => {
+                (info.field_selector, info.label_selector) = (&options.field_selector, &options.label_selector);
+                // Who selects one object by its name asks for that object only.
+                if let Some(selected) = selected_name(info.field_selector).filter(|_| name.is_empty()) {
+                    info.name = selected.into();
+                }
+            }
+            _ => {}
+        }
+        info
+    }
+
+    pub fn of(request: &'a Request) -> RequestInfo<'a> {
+        let Request { kind, subresource, namespace, name, .. } = request;
+        let (group, version, resource) = (&kind.group, &kind.version, &kind.resource);
+        let target = Target { group, version, resource, subresource, namespace, name };
+        RequestInfo::new(request.verb.name(), target, &request.options)
     }
 
     pub fn of_path(method: &'a str, path: &'a str) -> RequestInfo<'a> {
         RequestInfo { verb: method, path, ..RequestInfo::default() }
     }
 
-    /// Adds the selectors where the verb heeds them. Who selects one object by its name asks for that object only.
-    pub fn selecting(mut self, field_selector: &'a str, label_selector: &'a str) -> RequestInfo<'a> {
-        if matches!(self.verb, "list" | "watch" | "deletecollection") {
-            (self.field_selector, self.label_selector) = (field_selector, label_selector);
-            if let Some(name) = selected_name(field_selector).filter(|_| self.name.is_empty()) {
-                self.name = Cow::Owned(name);
-            }
-        }
-        self
+    /// It may go on for hours, and so has no timeout.
+    pub fn is_long_running(&self) -> bool {
+        self.verb == "watch" || matches!(self.subresource, "attach" | "exec" | "log" | "portforward" | "proxy")
     }
 
     pub fn attributes<'b>(&'b self, user: &'b User) -> Attributes<'b> {

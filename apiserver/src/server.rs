@@ -129,7 +129,7 @@ pub(crate) async fn serve(
     };
     definitions_check.set_ok();
 
-    let gate = Gate::new(pipeline.clone(), security.gate, &process);
+    let gate = Gate::new(pipeline.clone(), security.gate);
     let files = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
     let tls = files.server_config(ClientAuth::Optional)?;
     let workers = match options.workers {

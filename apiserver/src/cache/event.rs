@@ -36,6 +36,8 @@ pub struct Event {
     deleted: OnceLock<Bytes>,
     chunks: [OnceLock<Bytes>; 3],
     views: Mutex<Vec<View>>,
+    /// The change of a pod as other nodes than its own see it.
+    pub(super) reduced: OnceLock<Arc<Event>>,
 }
 
 #[derive(Debug)]
@@ -54,6 +56,7 @@ impl Event {
             deleted: OnceLock::new(),
             chunks: Default::default(),
             views: Mutex::default(),
+            reduced: OnceLock::new(),
         }
     }
 

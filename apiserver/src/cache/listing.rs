@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
+use bytes::{BufMut, Bytes, BytesMut};
 use keelson_objects::status::StatusError;
 
 use super::{Cache, Entry, Selection, Snapshot, converted, decode::decode, entry::Slot, pages, token, token::Token};
@@ -46,6 +47,28 @@ impl Listing {
         // Upstream's custom objects say it themselves too, and clients rely on that.
         let known = if self.kind.form.is_some() { 1 } else { self.kind.opening.len() };
         &entry.json()[known..]
+    }
+
+    pub(crate) fn json_length(&self) -> usize {
+        let (head, tail) = self.envelope();
+        let items: usize = self.entries.iter().map(|entry| self.item(entry).len() + 2).sum();
+        head.len() + items.saturating_sub(usize::from(!self.entries.is_empty())) + tail.len()
+    }
+
+    /// The list in JSON as one buffer.
+    pub(crate) fn json(&self) -> Bytes {
+        let (head, tail) = self.envelope();
+        let mut whole = BytesMut::with_capacity(self.json_length());
+        whole.put_slice(head.as_bytes());
+        for (index, entry) in self.entries.iter().enumerate() {
+            if index > 0 {
+                whole.put_u8(b',');
+            }
+            whole.put_u8(b'{');
+            whole.put_slice(self.item(entry));
+        }
+        whole.put_slice(tail.as_bytes());
+        whole.freeze()
     }
 }
 

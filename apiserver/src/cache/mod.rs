@@ -23,6 +23,7 @@ mod joining;
 mod kind_cache;
 mod listeners;
 mod listing;
+pub(crate) mod node_view;
 mod outline;
 mod own_write;
 mod pages;

@@ -21,15 +21,21 @@ use super::{
     event::{chunk, frame},
     kind_cache::{KindCache, TooOld},
     listeners::{Listener, Listening},
+    node_view,
 };
 use crate::{query::Options, registry::Kind, storage::Store};
 
 /// Items that travel together at most.
 const BATCH: usize = 256;
+/// The size of the objects that travel together at most. A batch is copied for its watcher, and a slow one holds that copy; a larger
+/// object travels alone, and is shared.
+const BATCH_BYTES: usize = 64 << 10;
 /// Upstream sends a bookmark about every minute.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 /// Upstream's `--min-request-timeout`: a watch without timeoutSeconds lives between this and twice as long.
 const SHORTEST_LIFE: u64 = 1800;
+/// Ten years: a later deadline could not be computed.
+const LONGEST_LIFE: u64 = 10 * 365 * 24 * 3600;
 
 #[derive(Clone)]
 pub enum WatchItem {
@@ -95,6 +101,8 @@ pub struct WatchStream {
     selection: Selection,
     /// Where a webhook converts: what the client selects of the converted objects.
     of_converted: Option<Selection>,
+    /// The node that watches pods, and sees those of other nodes reduced.
+    node: Option<Box<str>>,
     /// Once a task waits for it.
     head: Option<channel::Receiver<u64>>,
     initial: Option<Initial>,
@@ -143,7 +151,7 @@ impl Drop for Place {
 struct Initial {
     snapshot: Arc<Snapshot>,
     revision: i64,
-    /// The last key that was looked at.
+    /// The key with which it goes on.
     at: Option<String>,
     /// Close with a bookmark that carries `k8s.io/initial-events-end`.
     end_bookmark: bool,
@@ -173,12 +181,13 @@ impl Cache {
         let send_initial = options.send_initial_events.unwrap_or(asked == 0);
         let now = Instant::now();
         let life = match u64::try_from(options.timeout_seconds) {
-            Ok(seconds) if seconds > 0 => Duration::from_secs(seconds),
+            Ok(seconds) if seconds > 0 => Duration::from_secs(seconds.min(LONGEST_LIFE)),
             _ => Duration::from_secs(rand::random_range(SHORTEST_LIFE..2 * SHORTEST_LIFE)),
         };
         let mut stream = WatchStream {
             kind: kind.clone(),
             cache: self.clone(),
+            node: None,
             head: None,
             source,
             of_converted: kind.converter().map(|_| selection.widen()),
@@ -275,6 +284,24 @@ impl WatchStream {
 
     /// What has come, without waiting for more.
     pub fn step(&mut self) -> Step {
+        let (items, node) = match (self.translated_step(), &self.node) {
+            (Step::Items(items), Some(node)) => (items, node),
+            (step, _) => return step,
+        };
+        match items.into_iter().map(|item| node_view::of_item(&self.kind, item, node)).collect() {
+            Ok(items) => Step::Items(items),
+            Err(error) => {
+                self.fail(&error);
+                self.stored_step()
+            }
+        }
+    }
+
+    pub(crate) fn show_as_to_node(&mut self, node: &str) {
+        self.node = Some(node.into());
+    }
+
+    fn translated_step(&mut self) -> Step {
         loop {
             let (items, translation) = match (self.stored_step(), &self.kind.translation) {
                 (Step::Items(items), Some(translation)) => (items, translation),
@@ -323,21 +350,15 @@ impl WatchStream {
 
     fn next_initial(&mut self) -> Option<Vec<WatchItem>> {
         let initial = self.initial.as_mut()?;
-        let start = initial.at.as_ref().map(|key| format!("{key}\0"));
-        let mut items = Vec::new();
-        let mut last = None;
-        for entry in initial.snapshot.range(&self.selection.namespace, start.as_deref()) {
-            if self.selection.matches(entry) {
-                items.push(WatchItem::Initial(entry.clone()));
-                if items.len() == BATCH {
-                    last = Some(entry.key().to_owned());
-                    break;
-                }
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        let remaining = initial.snapshot.range(&self.selection.namespace, initial.at.as_deref());
+        for entry in remaining.filter(|entry| self.selection.matches(entry)) {
+            bytes += entry.json().len();
+            if items.len() == BATCH || (bytes > BATCH_BYTES && !items.is_empty()) {
+                initial.at = Some(entry.key().to_owned());
+                return Some(items);
             }
-        }
-        if last.is_some() {
-            initial.at = last;
-            return Some(items);
+            items.push(WatchItem::Initial(entry.clone()));
         }
         let (revision, end_bookmark) = (initial.revision, initial.end_bookmark);
         self.initial = None;
@@ -348,8 +369,7 @@ impl WatchStream {
     }
 
     fn next_changes(&mut self) -> Option<Vec<WatchItem>> {
-        let mut events = Vec::new();
-        let mut items = Vec::new();
+        let (mut events, mut items, mut bytes) = (Vec::new(), Vec::new(), 0);
         loop {
             if let Err(TooOld { floor }) = self.source.read(self.cursor, BATCH, &mut events) {
                 self.fail(&too_old(self.after, floor));
@@ -359,14 +379,18 @@ impl WatchStream {
                 break;
             }
             for event in events.drain(..) {
+                let is_new = event.revision > self.after;
+                let change = is_new.then(|| event.seen_by(|entry| self.selection.covers(entry))).flatten();
+                if let Some(change) = change {
+                    let shown = if change == Change::Deleted { &event.previous } else { &event.current };
+                    bytes += shown.as_ref().map_or(0, |entry| entry.json().len());
+                    if bytes > BATCH_BYTES && !items.is_empty() {
+                        break;
+                    }
+                }
                 self.cursor += 1;
                 self.seen = event.revision;
-                if event.revision <= self.after {
-                    continue;
-                }
-                if let Some(change) = event.seen_by(|entry| self.selection.covers(entry)) {
-                    items.push(WatchItem::Change(event, change));
-                }
+                items.extend(change.map(|change| WatchItem::Change(event, change)));
             }
             if !items.is_empty() {
                 break;

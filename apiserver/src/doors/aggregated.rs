@@ -1,14 +1,10 @@
 //! Requests for versions of groups that extension API servers answer for.
 
-use actix_web::{HttpRequest, HttpResponse, http::Method, http::header, web::Payload};
-use keelson_objects::status::StatusError;
+use actix_web::{HttpRequest, HttpResponse, http::header, web::Payload};
 
-use super::{path, query};
 use crate::{
     aggregation::{self, Remote},
-    authorization::Attributes,
     cluster::Cluster,
-    pipeline::Pipeline,
     proxy::{Target, forward},
     reach::Destination,
     user::User,
@@ -20,46 +16,6 @@ pub(super) fn group_version(path: &str) -> Option<(&str, &str)> {
     let (group, rest) = rest.split_once('/')?;
     let version = rest.split('/').next().filter(|version| !version.is_empty())?;
     Some((group, version))
-}
-
-/// What this server decides itself: whether the user may ask at all.
-pub(super) fn authorize(pipeline: &Pipeline, user: &User, http: &HttpRequest) -> Result<(), StatusError> {
-    let Some(target) = path::parse(http.path()) else {
-        return pipeline.authorize_path(user, &http.method().as_str().to_ascii_lowercase(), http.path());
-    };
-    let asked = query::pairs(http.query_string()).find(|(name, _)| name == "watch");
-    let watches = target.watch || asked.is_some_and(|(_, value)| query::flag(&value));
-    let verb = match (http.method(), target.name.is_empty()) {
-        (&Method::GET | &Method::HEAD, _) if target.watch => "watch",
-        (&Method::GET | &Method::HEAD, false) => "get",
-        (&Method::GET | &Method::HEAD, true) if watches => "watch",
-        (&Method::GET | &Method::HEAD, true) => "list",
-        (&Method::POST, _) => "create",
-        (&Method::PUT, _) => "update",
-        (&Method::PATCH, _) => "patch",
-        (&Method::DELETE, false) => "delete",
-        (&Method::DELETE, true) => "deletecollection",
-        _ => "",
-    };
-    permit(pipeline, user, verb, &target)
-}
-
-pub(super) fn permit(
-    pipeline: &Pipeline,
-    user: &User,
-    verb: &str,
-    target: &path::ResourcePath<'_>,
-) -> Result<(), StatusError> {
-    pipeline.permit(&Attributes {
-        user,
-        verb,
-        group: &target.group,
-        resource: &target.resource,
-        subresource: &target.subresource,
-        namespace: &target.namespace,
-        name: &target.name,
-        path: "",
-    })
 }
 
 /// Hands the request on, with who asks.

@@ -1,6 +1,7 @@
 //! Bodies: reading one within its limit, and writing a list as chunks over shared buffers.
 
 use std::io::Write;
+use std::time::Duration;
 
 use actix_web::web;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -12,20 +13,21 @@ use crate::{cache::Listing, pipeline::BODY_LIMIT};
 
 /// What is read past the limit before the client is cut off.
 const DRAINED: usize = 32 << 20;
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// What a list's chunk holds at least before it is sent.
 const CHUNK: usize = 256 * 1024;
 
 /// The whole body, or 413.
 pub(super) async fn read(payload: &mut web::Payload, announced: Option<usize>) -> Result<Bytes, StatusError> {
     if announced.is_some_and(|length| length > BODY_LIMIT) {
-        return Err(too_large(payload).await);
+        return Err(too_large());
     }
     let mut first = Bytes::new();
     let mut whole = BytesMut::new();
     while let Some(chunk) = payload.next().await {
         let chunk = chunk.map_err(|error| StatusError::bad_request(format!("error reading the body: {error}")))?;
         if first.len() + whole.len() + chunk.len() > BODY_LIMIT {
-            return Err(too_large(payload).await);
+            return Err(too_large());
         }
         // Most bodies arrive in one piece, which needs no copy.
         if first.is_empty() && whole.is_empty() {
@@ -41,44 +43,25 @@ pub(super) async fn read(payload: &mut web::Payload, announced: Option<usize>) -
     Ok(if whole.is_empty() { first } else { whole.freeze() })
 }
 
-async fn too_large(payload: &mut web::Payload) -> StatusError {
-    drain(payload, DRAINED).await;
+pub(super) fn too_large() -> StatusError {
     StatusError::request_entity_too_large(format!("limit is {BODY_LIMIT}"))
 }
 
 /// Reads on for a while without keeping anything: a client that is still sending would take an early answer with
 /// the end of the connection for a network failure, and never see the answer.
-pub(super) async fn drain(payload: &mut web::Payload, limit: usize) {
-    let mut passed = 0;
-    while let Some(Ok(chunk)) = payload.next().await {
-        passed += chunk.len();
-        if passed > limit {
-            return;
+pub(super) async fn drain(payload: &mut web::Payload, failure: &StatusError) {
+    let limit = if failure.code() == 413 { DRAINED } else { BODY_LIMIT };
+    let reading = async {
+        let mut passed = 0;
+        while let Some(Ok(chunk)) = payload.next().await {
+            passed += chunk.len();
+            if passed > limit {
+                return;
+            }
         }
-    }
-}
-
-/// The size of a list in JSON.
-pub(super) fn list_length(listing: &Listing) -> usize {
-    let (head, tail) = listing.envelope();
-    let items: usize = listing.entries.iter().map(|entry| listing.item(entry).len() + 2).sum();
-    head.len() + items.saturating_sub(usize::from(!listing.entries.is_empty())) + tail.len()
-}
-
-/// A list in JSON as one buffer.
-pub(super) fn whole_list(listing: &Listing) -> Bytes {
-    let (head, tail) = listing.envelope();
-    let mut whole = BytesMut::with_capacity(list_length(listing));
-    whole.put_slice(head.as_bytes());
-    for (index, entry) in listing.entries.iter().enumerate() {
-        if index > 0 {
-            whole.put_u8(b',');
-        }
-        whole.put_u8(b'{');
-        whole.put_slice(listing.item(entry));
-    }
-    whole.put_slice(tail.as_bytes());
-    whole.freeze()
+    };
+    // A client that stalls gets its response all the same.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, reading).await;
 }
 
 /// A list in JSON, chunk by chunk: memory for one chunk, whatever the size of the list.

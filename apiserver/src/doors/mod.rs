@@ -1,7 +1,7 @@
-//! The two doors before the one pipeline: REST for kubectl and every client library, gRPC for Keelson's own components.
+//! The two listeners in front of the one pipeline: REST for kubectl and every client library, gRPC for Keelson's own components.
 //!
-//! A door turns its protocol into a `pipeline::Request` and an `Answer` back into its protocol. Encodings, discovery and
-//! published schemas belong to the REST door; nothing here knows a kind.
+//! `rest` and `grpc` accept connections. `routes` and `calls` turn their requests into a `pipeline::Request`, take it through the
+//! `gate`, and encode its response. Encodings, discovery and published schemas belong to the REST listener.
 
 mod accept;
 mod aggregated;
@@ -17,12 +17,15 @@ mod health;
 mod impersonation;
 mod openapi;
 mod openid;
+mod origin;
+mod pages;
 mod path;
 mod query;
 mod relay;
 mod respond;
 pub mod rest;
 mod routes;
+mod sending;
 mod views;
 mod warnings;
 mod watching;

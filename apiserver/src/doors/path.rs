@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::request_info::Target;
+
 /// A path that names a resource, with its segments decoded.
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct ResourcePath<'a> {
@@ -15,6 +17,21 @@ pub(super) struct ResourcePath<'a> {
     pub rest: Cow<'a, str>,
     /// The old `/api/v1/watch/...` form.
     pub watch: bool,
+}
+
+impl ResourcePath<'_> {
+    pub fn target(&self) -> Target<'_> {
+        let ResourcePath { group, version, resource, subresource, namespace, name, .. } = self;
+        Target { group, version, resource, subresource, namespace, name }
+    }
+}
+
+/// Whether another server reads the same segments in the path as this one. Go's decodes `%2F` before it splits a path, and removes
+/// empty and dot segments, so that a request would be authorized for one resource and executed on another.
+pub(super) fn is_unambiguous(path: &str) -> bool {
+    let is_plain = |segment: &str| !matches!(segment, "" | "." | "..") && !segment.contains('/');
+    let path = path.strip_suffix('/').unwrap_or(path);
+    path.split('/').skip(1).all(|segment| is_plain(&decode(segment)))
 }
 
 /// Subresources of a Namespace itself; everything else behind `namespaces/<name>/` is a resource in it.
@@ -98,6 +115,18 @@ fn percent_decoded(text: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn paths_that_another_server_would_read_differently_are_known() {
+        for path in ["/apis/g/v1", "/apis/g/v1/", "/apis/g/v1/namespaces/a/pods/*/x%7Cy", "/apis/g/v1/things/a..b"] {
+            assert!(is_unambiguous(path), "{path}");
+        }
+        for path in
+            ["/apis/g/v1//things", "/apis/g/v1/things/a%2Fstatus", "/apis/g/v1/things/a/%2e%2e/b", "/apis/g/v1/./x"]
+        {
+            assert!(!is_unambiguous(path), "{path}");
+        }
+    }
 
     #[test]
     fn paths_name_resources() {

@@ -1,8 +1,9 @@
 //! Query parameters of the API.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
-use keelson_objects::status::StatusError;
+use keelson_objects::{durations, status::StatusError};
 
 use super::path::decode;
 use crate::pipeline::Options;
@@ -14,10 +15,13 @@ pub(super) struct Query {
     pub watch: bool,
     pub pretty: bool,
     pub include_object: String,
+    pub timeout: Option<Duration>,
+    /// The first parameter that cannot be read.
+    pub problem: Option<StatusError>,
 }
 
 /// The pairs of a query, decoded. Bounded by the server's limit of a request line.
-pub(super) fn pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
+pub(super) fn pairs(query: &str) -> impl DoubleEndedIterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
     let parts = query.split('&').filter(|part| !part.is_empty());
     parts.map(|part| {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -29,11 +33,22 @@ fn form_decode(text: &str) -> Cow<'_, str> {
     if text.contains('+') { Cow::Owned(decode(&text.replace('+', " ")).into_owned()) } else { decode(text) }
 }
 
-pub(super) fn parse(text: &str) -> Result<Query, StatusError> {
+/// What cannot be read is the query's `problem`: a request is authorized before it is told what is wrong with it.
+pub(super) fn parse(text: &str) -> Query {
     let mut query = Query::default();
-    let options = &mut query.options;
-    for (name, value) in pairs(text) {
-        match name.as_ref() {
+    // Of a parameter that is given twice the first counts, as upstream.
+    for (name, value) in pairs(text).rev() {
+        if let Err(problem) = query.set(&name, value) {
+            query.problem = Some(problem);
+        }
+    }
+    query
+}
+
+impl Query {
+    fn set(&mut self, name: &str, value: Cow<'_, str>) -> Result<(), StatusError> {
+        let options = &mut self.options;
+        match name {
             "labelSelector" => options.label_selector = value.into_owned(),
             "fieldSelector" => options.field_selector = value.into_owned(),
             "resourceVersion" => options.resource_version = value.into_owned(),
@@ -43,20 +58,28 @@ pub(super) fn parse(text: &str) -> Result<Query, StatusError> {
             "sendInitialEvents" => options.send_initial_events = Some(flag(&value)),
             "allowWatchBookmarks" => options.allow_watch_bookmarks = flag(&value),
             "timeoutSeconds" => options.timeout_seconds = integer(&value)?,
-            "dryRun" => options.dry_run = dry_run(&value)?,
+            "dryRun" => options.dry_run |= dry_run(&value)?,
             "fieldManager" => options.field_manager = value.into_owned(),
             "force" => options.force = flag(&value),
             "fieldValidation" => options.field_validation = value.into_owned(),
             "gracePeriodSeconds" => options.grace_period_seconds = Some(integer(&value)?),
             "propagationPolicy" => options.propagation_policy = Some(value.into_owned()),
             "orphanDependents" => options.orphan_dependents = Some(flag(&value)),
-            "watch" => query.watch = flag(&value),
-            "pretty" => query.pretty = flag(&value),
-            "includeObject" => query.include_object = value.into_owned(),
+            "watch" => self.watch = flag(&value),
+            "pretty" => self.pretty = flag(&value),
+            "includeObject" => self.include_object = value.into_owned(),
+            "timeout" if !value.is_empty() => self.timeout = timeout(&value)?,
             _ => {}
         }
+        Ok(())
     }
-    Ok(query)
+}
+
+/// None: zero or less, which asks for no timeout of the client's own.
+fn timeout(value: &str) -> Result<Option<Duration>, StatusError> {
+    let magnitude = durations::parse(value.strip_prefix('-').unwrap_or(value))
+        .map_err(|why| StatusError::bad_request(format!("invalid timeout specified in the request URL - {why}")))?;
+    Ok(Some(magnitude).filter(|magnitude| !magnitude.is_zero() && !value.starts_with('-')))
 }
 
 /// As upstream converts: anything but "false" and "0" is true, also nothing.
@@ -88,10 +111,12 @@ mod tests {
 
     #[test]
     fn options_are_read() {
-        let query = parse("labelSelector=a%3Db%2Cc+in+%28d%29&limit=500&watch=1&pretty=false&dryRun=All&x=y").unwrap();
+        let query = parse("labelSelector=a%3Db%2Cc+in+%28d%29&limit=500&watch=1&pretty=false&dryRun=All&x=y");
         assert_eq!(query.options.label_selector, "a=b,c in (d)");
         assert_eq!((query.options.limit, query.watch, query.pretty, query.options.dry_run), (500, true, false, true));
-        assert_eq!(parse("limit=x").unwrap_err().code(), 400);
-        assert_eq!(parse("dryRun=x").unwrap_err().code(), 422);
+        assert_eq!(parse("limit=x").problem.unwrap().code(), 400);
+        assert_eq!(parse("dryRun=x").problem.unwrap().code(), 422);
+        assert_eq!(parse("timeout=soon").problem.unwrap().code(), 400);
+        assert_eq!(parse("timeout=32s&timeout=1s").timeout, Some(Duration::from_secs(32)));
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use super::{
     accept::{Accepted, Encoding, View},
@@ -17,6 +18,7 @@ use super::{
     encode, views, warnings, watching,
 };
 use crate::{
+    cache::Listing,
     pipeline::{Answer, Content},
     presence::Client,
     registry::{IncludeObject, Kind},
@@ -27,6 +29,8 @@ use crate::{
 const GZIP_FROM: usize = 128 * 1024;
 /// Lists up to this size go out in one piece.
 const ONE_PIECE: usize = 256 * 1024;
+/// A list up to this size is converted in about a millisecond.
+const CONVERTED_IN_PLACE: usize = 64 * 1024;
 
 /// What the client asked of the answer's form.
 #[derive(Clone, Copy)]
@@ -48,7 +52,7 @@ impl Form {
 }
 
 /// `request` and the rest of its body are of the client that the answer is for.
-pub(super) fn answer(
+pub(super) async fn answer(
     kind: &Kind,
     answer: Answer,
     mut form: Form,
@@ -70,9 +74,7 @@ pub(super) fn answer(
         Content::List(listing) if form.accepted.view == View::Plain && is_json(form) => {
             Ok(plain_list(&mut builder, listing, form))
         }
-        Content::List(listing) => views::of_list(&listing, form.accepted.view, form.include)
-            .and_then(|list| encode::value_document(&list, form.accepted.encoding, form.pretty))
-            .map(|bytes| send(&mut builder, bytes, form)),
+        Content::List(listing) => converted_list(listing, form).await.map(|bytes| send(&mut builder, bytes, form)),
         Content::Watch(watch) => {
             if let Some(body) = body.take_if(|_| websocket::is_wanted(request)) {
                 let upgraded = watching::over_websocket(watch, form.accepted, form.include, request, body);
@@ -88,6 +90,24 @@ pub(super) fn answer(
         }
     };
     result.unwrap_or_else(|failure| error(&failure, form))
+}
+
+/// A list in another form than the cached JSON. A large one takes several times its size in memory and much CPU time, so few are
+/// converted at once, and not on the thread that serves other requests.
+async fn converted_list(listing: Listing, form: Form) -> Result<Bytes, StatusError> {
+    static CONVERSIONS: Semaphore = Semaphore::const_new(2);
+    let is_small = listing.json_length() <= CONVERTED_IN_PLACE;
+    let convert = move || {
+        let list = views::of_list(&listing, form.accepted.view, form.include)?;
+        encode::value_document(&list, form.accepted.encoding, form.pretty)
+    };
+    if is_small {
+        return convert();
+    }
+    let permit = CONVERSIONS.acquire().await.map_err(StatusError::internal)?;
+    // The permit goes along, since the conversion goes on if the client leaves.
+    let converted = tokio::task::spawn_blocking(move || (convert(), permit).0);
+    converted.await.map_err(StatusError::internal)?
 }
 
 pub(super) fn error(failure: &StatusError, form: Form) -> HttpResponse {
@@ -135,16 +155,16 @@ pub(super) fn send(builder: &mut HttpResponseBuilder, bytes: Bytes, form: Form) 
     builder.streaming(body::gzip(chunks).map(Ok::<Bytes, std::convert::Infallible>))
 }
 
-fn plain_list(builder: &mut HttpResponseBuilder, listing: crate::cache::Listing, form: Form) -> HttpResponse {
+fn plain_list(builder: &mut HttpResponseBuilder, listing: Listing, form: Form) -> HttpResponse {
     builder.insert_header((header::CONTENT_TYPE, "application/json"));
-    let length = body::list_length(&listing);
+    let length = listing.json_length();
     if form.gzip && length >= GZIP_FROM {
         builder.insert_header((header::CONTENT_ENCODING, "gzip")).insert_header((header::VARY, "Accept-Encoding"));
         let chunks = body::gzip(body::list_chunks(listing));
         return builder.streaming(chunks.map(Ok::<Bytes, std::convert::Infallible>));
     }
     if length <= ONE_PIECE {
-        return builder.body(body::whole_list(&listing));
+        return builder.body(listing.json());
     }
     let chunks = body::list_chunks(listing).map(Ok::<Bytes, std::convert::Infallible>);
     // The length is known, so clients can make room at once.

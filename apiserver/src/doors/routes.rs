@@ -1,176 +1,252 @@
-//! The requests of the REST listener.
+//! A request of the REST port, from its head to its response: who sends it, the [`Gate`], and then whoever serves its path.
 
-use std::{pin::pin, sync::Arc};
+use std::{borrow::Cow, pin::pin, sync::Arc};
 
-use actix_web::{
-    HttpRequest, HttpResponse,
-    http::{Method, header},
-    web,
-};
-use keelson_objects::{openapi::Documents, status::StatusError};
+use actix_web::body::{BodySize, MessageBody};
+use actix_web::http::header::{self, HeaderName, HeaderValue};
+use actix_web::{HttpRequest, HttpResponse, http::Method, web};
+use keelson_objects::status::StatusError;
 use keelson_process::Process;
 
 use super::{
     accept, aggregated, body,
     connection::Line,
     credentials,
-    discovery::{Discovery, header_text},
-    gate::Gate,
-    health, impersonation, openapi, openid, path, query,
+    discovery::header_text,
+    gate::{Gate, Load, Passage},
+    impersonation, origin,
+    pages::{Pages, not_found},
+    path::{self, ResourcePath},
+    query::{self, Query},
     respond::{self, Form},
-    views,
+    sending, views,
 };
 use crate::{
     aggregation::{Remote, Remotes},
     authentication::User,
-    cluster::Cluster,
-    pipeline::{Body, Pipeline, Request, refused},
-    registry::{Action, Derived, Verb},
+    pipeline::{BODY_LIMIT, Options, Request, refused},
+    registry::{Action, Connect, Verb},
     request_info::RequestInfo,
     streams,
 };
 
-/// The version of the API that is served.
-const KUBERNETES: &str = "v1.36.0";
-/// What is read of a body that nobody wants, so that the connection can go on.
-const UNREAD: usize = 256 * 1024;
-
-/// The subresource that takes all methods, and answers in any form.
+/// The subresource that takes all methods, and responds in any form.
 const PROXY: &str = "proxy";
+const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
+const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
+/// A read with a larger response gets 429 if its tenant has too much unread already.
+const LARGE_RESPONSE: u64 = 1 << 20;
 
 /// What every worker shares.
 pub(super) struct Door {
-    pipeline: Arc<Pipeline>,
+    gate: Arc<Gate>,
     remotes: Remotes,
-    discovery: Derived<Discovery>,
-    documents: Derived<Documents>,
-    process: Process,
-    version: bytes::Bytes,
+    pages: Pages,
 }
 
 impl Door {
     pub fn new(gate: Arc<Gate>, process: Process) -> Door {
-        let pipeline = gate.pipeline.clone();
-        let settings = &pipeline.settings;
-        let address_of_server = format!("{}:{}", settings.advertise_address, settings.secure_port);
-        let discovery = Derived::new(move |kinds, _| Discovery::new(kinds, &address_of_server));
-        let git_version = format!("{KUBERNETES}+keelson-{}", process.version);
-        let version = version_document(&git_version);
-        let documents = Derived::new(move |kinds, last| openapi::documents(kinds, &git_version, last));
-        Door { pipeline, remotes: Remotes::default(), discovery, documents, process, version }
+        Door { pages: Pages::new(gate.clone(), process), gate, remotes: Remotes::default() }
     }
+}
+
+/// What the head of a request says. Authorization and execution both read it from here.
+struct Route<'a> {
+    http: &'a HttpRequest,
+    /// None: the path is no resource's.
+    path: Option<ResourcePath<'a>>,
+    verb: Cow<'static, str>,
+    query: Query,
+    /// The extension API server that serves the path.
+    remote: Option<Arc<Remote>>,
+}
+
+/// What a request comes to have on its way, and its response needs whether it fails or not.
+struct Exchange {
+    /// Until somebody takes it over.
+    payload: Option<web::Payload>,
+    form: Form,
+    /// What is wrong with its query or its Accept header.
+    problem: Option<StatusError>,
+    /// Of a request that fails.
+    warnings: Vec<String>,
 }
 
 pub(super) async fn handle(http: HttpRequest, payload: web::Payload, door: web::Data<Door>) -> HttpResponse {
-    if let Some((group, version)) = aggregated::group_version(http.path()) {
-        let cluster = door.pipeline.cluster();
-        if let Some(remote) = door.remotes.find(&cluster, group, version) {
-            return elsewhere(&cluster, &remote, &http, payload, &door).await;
+    let (gate, mut passage) = (&door.gate, Passage::begin());
+    let route = Route::of(&http, &door);
+    let (info, audit_id) = (route.info(), origin::audit_id(&http));
+    let (form, problem) = route.form().map_or_else(|problem| (Form::PLAIN, Some(problem)), |form| (form, None));
+    let mut exchange = Exchange { payload: Some(payload), form, problem, warnings: Vec::new() };
+    let user = identify(&http, gate, &mut passage, &info, &audit_id).await;
+    let outcome = match &user {
+        Ok(user) => {
+            gate.pass(&mut passage, (user, &info), route.load(), pin!(serve(&door, &route, user, &mut exchange))).await
         }
-    }
-    match path::parse(http.path()) {
-        Some(_) => resource(http, payload, &door).await,
-        None => other(&http, &door).await,
-    }
-}
-
-/// A request that another API server answers, if this one lets it pass.
-async fn elsewhere(
-    cluster: &Cluster,
-    remote: &Remote,
-    http: &HttpRequest,
-    payload: web::Payload,
-    door: &Door,
-) -> HttpResponse {
-    let user = match authenticate(http, door).await {
-        Ok(user) => user,
-        Err(failure) => return respond::error(&failure, Form::PLAIN),
+        Err(failure) => Err(failure.clone()),
     };
-    match aggregated::authorize(&door.pipeline, &user, http) {
-        Ok(()) => aggregated::pass(cluster, remote, &user, http, payload).await,
-        Err(failure) => respond::error(&failure, Form::PLAIN),
-    }
-}
-
-async fn authenticate(http: &HttpRequest, door: &Door) -> Result<Arc<User>, StatusError> {
-    let sender = credentials::of_request(http, &door.pipeline).await?;
-    let target = path::parse(http.path());
-    let query = query::parse(http.query_string()).unwrap_or_default();
-    let info = match &target {
-        Some(target) => RequestInfo {
-            verb: verb_of(http.method(), target, &query).map_or("", Verb::name),
-            group: &target.group,
-            version: &target.version,
-            resource: &target.resource,
-            subresource: &target.subresource,
-            namespace: &target.namespace,
-            name: target.name.clone(),
-            ..RequestInfo::default()
-        },
-        None => RequestInfo::of_path("get", http.path()),
-    };
-    let impersonated = impersonation::apply(&door.pipeline, &sender, http.headers(), &info).await?;
-    Ok(impersonated.map_or(sender, |impersonated| impersonated.user))
-}
-
-fn form(http: &HttpRequest, query: &query::Query) -> Result<Form, StatusError> {
-    let accepted = accept::negotiate(header_text(http, header::ACCEPT))?;
-    let include = views::include_object(&query.include_object)?;
-    let agent = header_text(http, header::USER_AGENT);
-    let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|browser| agent.starts_with(browser));
-    let gzip = header_text(http, header::ACCEPT_ENCODING).split(',').any(|coding| coding.trim().starts_with("gzip"));
-    let asked = http.query_string().contains("pretty=");
-    Ok(Form { accepted, include, pretty: query.pretty || (by_hand && !asked), gzip })
-}
-
-async fn resource(http: HttpRequest, payload: web::Payload, door: &Door) -> HttpResponse {
-    let mut payload = Some(payload);
-    // What follows a request for another protocol is not its body, and has no end.
-    let has_body = !http.headers().contains_key(header::UPGRADE);
-    let is_proxied = path::parse(http.path()).is_some_and(|target| target.subresource == PROXY);
-    let asked = match is_proxied {
-        // Whatever is asked for is asked of another server.
-        true => Ok((Form::PLAIN, query::Query::default())),
-        false => query::parse(http.query_string()).and_then(|query| Ok((form(&http, &query)?, query))),
-    };
-    let (form, result) = match asked {
-        Ok((form, query)) => (form, try_resource(http, &mut payload, door, query, form).await),
-        Err(failure) => (Form::PLAIN, Err(failure)),
-    };
-    match result {
+    let mut response = match outcome {
         Ok(response) => response,
         Err(failure) => {
-            if let Some(payload) = payload.as_mut().filter(|_| has_body) {
-                body::drain(payload, UNREAD).await;
+            passage.record.iter().for_each(|record| record.failed(&failure));
+            // What follows a request for another protocol is not its body, and has no end.
+            if let Some(payload) = exchange.payload.as_mut().filter(|_| !http.headers().contains_key(header::UPGRADE)) {
+                body::drain(payload, &failure).await;
             }
-            respond::error(&failure, form)
+            respond::refusal(&failure, &exchange.warnings, exchange.form)
         }
+    };
+    let headers = response.headers_mut();
+    headers.insert(origin::AUDIT_ID, audit_id);
+    if let Some(schema) = &passage.schema {
+        headers.insert(FLOW_SCHEMA, schema.uid.clone());
+        headers.insert(PRIORITY_LEVEL, schema.level_uid.clone());
+    }
+    gate.respond(&passage, &info, response.status().as_u16());
+    match user {
+        Ok(user) => sending::paced(response, passage, &gate.tenants, user),
+        Err(_) => response,
     }
 }
 
-async fn try_resource(
-    http: HttpRequest,
-    payload: &mut Option<web::Payload>,
+/// The user that the request is authorized as.
+async fn identify(
+    http: &HttpRequest,
+    gate: &Gate,
+    passage: &mut Passage,
+    info: &RequestInfo<'_>,
+    audit_id: &HeaderValue,
+) -> Result<Arc<User>, StatusError> {
+    let origin = || origin::of(http, audit_id);
+    let sender = credentials::of_request(http, &gate.pipeline).await;
+    let sender = sender.inspect_err(|_| gate.turn_away(info, origin, origin::failed_authentication(http)))?;
+    gate.receive(passage, &sender, info, origin).await?;
+    let Some(impersonated) = impersonation::apply(&gate.pipeline, &sender, http.headers(), info).await? else {
+        return Ok(sender);
+    };
+    passage.record.iter().for_each(|record| record.impersonating(&impersonated.user, impersonated.constraint));
+    Ok(impersonated.user)
+}
+
+impl<'a> Route<'a> {
+    fn of(http: &'a HttpRequest, door: &Door) -> Route<'a> {
+        let remote = aggregated::group_version(http.path())
+            .and_then(|(group, version)| door.remotes.find(&door.gate.pipeline.cluster(), group, version));
+        let path = path::parse(http.path());
+        let query = match &path {
+            Some(path) if path.subresource == PROXY => Query::default(),
+            Some(_) if remote.is_none() => query::parse(http.query_string()),
+            // The options are for somebody else to read, who may read a selector differently: it gives no rights here.
+            _ => Query { options: Options::default(), problem: None, ..query::parse(http.query_string()) },
+        };
+        let verb = match (&path, http.method()) {
+            (Some(path), method) => verb_of(method, path, &query).map_or("", Verb::name).into(),
+            (None, &Method::GET) => "get".into(),
+            (None, method) => method.as_str().to_ascii_lowercase().into(),
+        };
+        Route { http, path, verb, query, remote }
+    }
+
+    fn info(&self) -> RequestInfo<'_> {
+        match &self.path {
+            Some(path) => RequestInfo::new(&self.verb, path.target(), &self.query.options),
+            None => RequestInfo::of_path(&self.verb, self.http.path()),
+        }
+    }
+
+    fn content_length(&self) -> Option<usize> {
+        header_text(self.http, header::CONTENT_LENGTH).parse().ok()
+    }
+
+    fn load(&self) -> Load {
+        // A body of unknown length may be as large as any.
+        let unknown = if matches!(&*self.verb, "create" | "update" | "patch") { BODY_LIMIT } else { 0 };
+        let body_bytes = self.content_length().unwrap_or(unknown).min(BODY_LIMIT);
+        Load { body_bytes, page: self.query.options.limit, timeout: self.query.timeout }
+    }
+
+    fn form(&self) -> Result<Form, StatusError> {
+        let Route { http, query, .. } = self;
+        if self.remote.is_some() || self.path.as_ref().is_none_or(|path| path.subresource == PROXY) {
+            return Ok(Form::PLAIN);
+        }
+        query.problem.clone().map_or(Ok(()), Err)?;
+        let accepted = accept::negotiate(header_text(http, header::ACCEPT))?;
+        let include = views::include_object(&query.include_object)?;
+        let agent = header_text(http, header::USER_AGENT);
+        let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|browser| agent.starts_with(browser));
+        let gzip =
+            header_text(http, header::ACCEPT_ENCODING).split(',').any(|coding| coding.trim().starts_with("gzip"));
+        let asked = http.query_string().contains("pretty=");
+        Ok(Form { accepted, include, pretty: query.pretty || (by_hand && !asked), gzip })
+    }
+}
+
+fn verb_of(method: &Method, path: &ResourcePath<'_>, query: &Query) -> Option<Verb> {
+    let named = !path.name.is_empty();
+    Some(match *method {
+        Method::OPTIONS if path.subresource == PROXY => Verb::Get,
+        Method::GET | Method::HEAD if path.subresource.is_empty() && (path.watch || (query.watch && !named)) => {
+            Verb::Watch
+        }
+        Method::GET | Method::HEAD if named => Verb::Get,
+        Method::GET | Method::HEAD => Verb::List,
+        Method::POST => Verb::Create,
+        Method::PUT => Verb::Update,
+        Method::PATCH => Verb::Patch,
+        Method::DELETE if named => Verb::Delete,
+        Method::DELETE => Verb::DeleteCollection,
+        _ => return None,
+    })
+}
+
+/// A request that is authorized.
+async fn serve(
     door: &Door,
-    query: query::Query,
-    mut form: Form,
+    route: &Route<'_>,
+    user: &Arc<User>,
+    exchange: &mut Exchange,
 ) -> Result<HttpResponse, StatusError> {
-    let user = authenticate(&http, door).await?;
-    let pipeline = &door.pipeline;
-    let Some(target) = path::parse(http.path()) else { return Ok(not_found()) };
-    let Some(kind) = pipeline.find_kind(&target.group, &target.version, &target.resource).await else {
-        aggregated::authorize(pipeline, &user, &http)?;
+    let http = route.http;
+    let response = match (&route.remote, &route.path) {
+        (Some(_), _) if !path::is_unambiguous(http.path()) => return Ok(not_found()),
+        (Some(remote), _) => {
+            let payload = exchange.payload.take().ok_or_else(|| StatusError::internal("the body was taken"))?;
+            return Ok(Box::pin(aggregated::pass(&door.gate.pipeline.cluster(), remote, user, http, payload)).await);
+        }
+        (None, Some(path)) => resource(&door.gate, route, path, user, exchange).await?,
+        (None, None) => return door.pages.respond(http).await,
+    };
+    if http.method() == Method::GET && matches!(response.body().size(), BodySize::Sized(LARGE_RESPONSE..)) {
+        door.gate.tenants.buffer_response(user, 0)?;
+    }
+    Ok(response)
+}
+
+async fn resource(
+    gate: &Gate,
+    route: &Route<'_>,
+    path: &ResourcePath<'_>,
+    user: &Arc<User>,
+    exchange: &mut Exchange,
+) -> Result<HttpResponse, StatusError> {
+    let (pipeline, http) = (&gate.pipeline, route.http);
+    if let Some(problem) = exchange.problem.take() {
+        return Err(problem);
+    }
+    let Some(kind) = pipeline.find_kind(&path.group, &path.version, &path.resource).await else {
         let kinds = pipeline.registry.present();
         let mut built_in = kinds.iter().filter(|kind| kind.form.is_none());
-        let is_served = built_in.any(|kind| kind.group == target.group && kind.version == target.version);
+        let is_served = built_in.any(|kind| kind.group == path.group && kind.version == path.version);
         return if is_served { Err(StatusError::no_such_resource()) } else { Ok(not_found()) };
     };
-    if !kind.namespaced() && !target.namespace.is_empty() {
+    if !kind.namespaced() && !path.namespace.is_empty() {
         return Ok(not_found());
     }
-    let verb = verb_of(http.method(), &target, &query)?;
-    if kind.namespaced() && target.namespace.is_empty() {
-        if !target.name.is_empty() {
+    let verb = Verb::named(&route.verb).filter(|verb| is_routed(*verb, http.method(), path));
+    let verb = verb.ok_or_else(StatusError::method_not_allowed)?;
+    if kind.namespaced() && path.namespace.is_empty() {
+        if !path.name.is_empty() {
             return Err(StatusError::no_such_resource());
         }
         if !matches!(verb, Verb::List | Verb::Watch) {
@@ -178,151 +254,63 @@ async fn try_resource(
         }
     }
     if kind.answered_by.is_some() && verb == Verb::Create {
-        form.accepted = accept::without_tables(header_text(&http, header::ACCEPT))?;
+        exchange.form.accepted = accept::without_tables(header_text(http, header::ACCEPT))?;
     }
-    let connect = match kind.find_subresource(&target.subresource).map(|subresource| &subresource.action) {
-        Some(Action::Connect(connect)) => Some(connect.clone()),
-        _ => None,
-    };
-    let mut request = Request {
-        user,
-        verb,
-        namespace: target.namespace.into_owned(),
-        name: target.name.into_owned(),
-        subresource: target.subresource.into_owned(),
-        rest: target.rest.into_owned(),
-        kind: kind.clone(),
-        options: query.options,
-        body: Body::default(),
-        guard: None,
-        traceparent: http.headers().get("traceparent").and_then(|value| value.to_str().ok()).map(str::to_owned),
-        user_agent: header_text(&http, header::USER_AGENT).to_owned(),
-    };
-    if let Some(connect) = connect
-        && let Some(mut payload) = payload.take()
+    let mut request = path.target().request(user.clone(), verb, kind.clone(), route.query.options.clone());
+    request.rest = path.rest.clone().into_owned();
+    request.traceparent = http.headers().get("traceparent").and_then(|value| value.to_str().ok()).map(str::to_owned);
+    request.user_agent = header_text(http, header::USER_AGENT).to_owned();
+    if let Some(Action::Connect(handler)) =
+        kind.find_subresource(&path.subresource).map(|subresource| &subresource.action)
+        && let Some(payload) = exchange.payload.take()
     {
-        pipeline.authorize_request(&request.user, &RequestInfo::of(&request)).await?;
-        if streams::SESSIONS.contains(&request.subresource.as_str()) {
-            // A WebSocket is opened by a GET, but who may only read may not run commands.
-            pipeline
-                .authorize_request(&request.user, &RequestInfo { verb: "create", ..RequestInfo::of(&request) })
-                .await?;
-            if let Some(line) = Line::of(&http).filter(|_| streams::wants_spdy(&http)) {
-                payload = line.take_input(&http).map_err(StatusError::internal)?;
-            }
-        }
-        return connect.connect(&pipeline.cluster(), request, http, payload).await;
+        return Box::pin(connect(gate, handler.as_ref(), request, http, payload)).await;
     }
     if matches!(http.method(), &Method::POST | &Method::PUT | &Method::PATCH | &Method::DELETE) {
-        let length = header_text(&http, header::CONTENT_LENGTH).parse().ok();
-        if let Some(payload) = payload {
-            request.body.bytes = body::read(payload, length).await?;
+        if let Some(payload) = &mut exchange.payload {
+            request.body.bytes = body::read(payload, route.content_length()).await?;
         }
-        let content_type = header_text(&http, header::CONTENT_TYPE);
+        let content_type = header_text(http, header::CONTENT_TYPE);
         request.body.content_type = content_type.split(';').next().unwrap_or_default().trim().to_owned();
     }
     if http.method() == Method::DELETE && !request.body.bytes.is_empty() {
         request.options.forget_delete_options();
     }
-    let (answer, mut warnings) = refused::gather(pin!(pipeline.handle(request))).await;
-    match answer {
-        Ok(answer) => Ok(respond::answer(&kind, answer, form, &http, payload.take())),
-        Err(failure) if warnings.is_empty() && kind.deprecation.is_none() => Err(failure),
-        Err(failure) => {
-            warnings.extend(kind.deprecation.as_deref().map(str::to_owned));
-            Ok(respond::refusal(&failure, &warnings, form))
+    match refused::gather(pin!(pipeline.serve(&request))).await {
+        (Ok(answer), _) => Ok(respond::answer(&kind, answer, exchange.form, http, exchange.payload.take()).await),
+        (Err(failure), warnings) => {
+            exchange.warnings = warnings.into_iter().chain(kind.deprecation.as_deref().map(str::to_owned)).collect();
+            Err(failure)
         }
     }
 }
 
-fn verb_of(method: &Method, target: &path::ResourcePath<'_>, query: &query::Query) -> Result<Verb, StatusError> {
-    let named = !target.name.is_empty();
-    Ok(match *method {
-        Method::HEAD | Method::OPTIONS if target.subresource == PROXY => Verb::Get,
-        Method::GET if target.subresource.is_empty() && ((query.watch && !named) || target.watch) => Verb::Watch,
-        Method::GET if named => Verb::Get,
-        Method::GET => Verb::List,
-        Method::POST if !named || !target.subresource.is_empty() => Verb::Create,
-        Method::PUT if named => Verb::Update,
-        Method::PATCH if named => Verb::Patch,
-        Method::DELETE if named => Verb::Delete,
-        Method::DELETE => Verb::DeleteCollection,
-        _ => return Err(StatusError::method_not_allowed()),
-    })
+/// Whether the API has this method at such a path.
+fn is_routed(verb: Verb, method: &Method, path: &ResourcePath<'_>) -> bool {
+    match verb {
+        _ if method == Method::HEAD => path.subresource == PROXY,
+        Verb::Create => path.name.is_empty() || !path.subresource.is_empty(),
+        Verb::Update | Verb::Patch => !path.name.is_empty(),
+        _ => true,
+    }
 }
 
-fn not_found() -> HttpResponse {
-    HttpResponse::NotFound()
-        .insert_header((header::CONTENT_TYPE, "text/plain; charset=utf-8"))
-        .body("404 page not found\n")
-}
-
-/// Paths that are no resources: health, version, discovery, schemas, metrics.
-async fn other(http: &HttpRequest, door: &Door) -> HttpResponse {
-    let path = http.path();
-    let user = match authenticate(http, door).await {
-        Ok(user) => user,
-        Err(failure) => return respond::error(&failure, Form::PLAIN),
-    };
-    let method = http.method().as_str().to_ascii_lowercase();
-    if let Err(failure) = door.pipeline.authorize_path(&user, &method, path) {
-        return respond::error(&failure, Form::PLAIN);
-    }
-    if !matches!(http.method(), &Method::GET | &Method::HEAD) {
-        return respond::error(&StatusError::method_not_allowed(), Form::PLAIN);
-    }
-    match path.trim_end_matches('/') {
-        "" => paths(door),
-        "/version" => HttpResponse::Ok().content_type("application/json").body(door.version.clone()),
-        "/metrics" => HttpResponse::Ok()
-            .content_type("application/openmetrics-text; version=1.0.0; charset=utf-8")
-            .body(door.process.metrics.text()),
-        _ if let Some(response) = health::respond(http, &door.process.health) => response,
-        path if let Some(response) = openid::respond(path, &door.pipeline) => response,
-        _ => {
-            door.pipeline.kinds_settled().await;
-            match door.discovery.of(&door.pipeline.registry).respond(http) {
-                Some(response) => response,
-                None => {
-                    let documents = door.documents.of(&door.pipeline.registry);
-                    openapi::respond(http, &documents).await.unwrap_or_else(not_found)
-                }
-            }
+async fn connect(
+    gate: &Gate,
+    handler: &dyn Connect,
+    request: Request,
+    http: &HttpRequest,
+    mut payload: web::Payload,
+) -> Result<HttpResponse, StatusError> {
+    if streams::SESSIONS.contains(&request.subresource.as_str()) {
+        // A WebSocket is opened by a GET, but who may only read may not run commands.
+        if request.verb != Verb::Create {
+            let create = RequestInfo { verb: "create", ..RequestInfo::of(&request) };
+            gate.pipeline.authorize_request(&request.user, &create).await?;
+        }
+        if let Some(line) = Line::of(http).filter(|_| streams::wants_spdy(http)) {
+            payload = line.take_input(http).map_err(StatusError::internal)?;
         }
     }
-}
-
-fn paths(door: &Door) -> HttpResponse {
-    let mut paths: Vec<String> =
-        ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"]
-            .iter()
-            .chain(&[openid::CONFIGURATION, openid::KEYS])
-            .map(|path| (*path).to_owned())
-            .collect();
-    for kind in door.pipeline.registry.present().iter() {
-        let root = if kind.group.is_empty() { "/api" } else { "/apis" };
-        paths.push(format!("{root}/{}", kind.api_version()));
-    }
-    paths.sort();
-    paths.dedup();
-    HttpResponse::Ok().json(serde_json::json!({ "paths": paths }))
-}
-
-fn version_document(git_version: &str) -> bytes::Bytes {
-    let document = serde_json::json!({
-        "major": "1",
-        "minor": "36",
-        "emulationMajor": "1",
-        "emulationMinor": "36",
-        "minCompatibilityMajor": "1",
-        "minCompatibilityMinor": "35",
-        "gitVersion": git_version,
-        "gitCommit": "",
-        "gitTreeState": "clean",
-        "buildDate": "1970-01-01T00:00:00Z",
-        "goVersion": "none",
-        "compiler": "rustc",
-        "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }),
-    });
-    serde_json::to_vec_pretty(&document).expect("a JSON value always serializes").into()
+    handler.connect(&gate.pipeline.cluster(), request, http.clone(), payload).await
 }

@@ -34,10 +34,14 @@ pub(super) fn frames(
         let quiet = Rc::new(Quiet { line, watch: RefCell::default(), taken_back: Notify::new() });
         if let Some(listening) = watch.listen(quiet.clone()) {
             let told = Told { quiet, _listening: listening, watch: Some(watch), timer: Timer::default() };
-            return Either::Left(stream::unfold(told, Told::next));
+            return Either::Left(stream::unfold(told, Told::next).flat_map(stream::iter));
         }
     }
-    Either::Right(woken(watch, accepted, include).map(|frames| joined(&frames, Bytes::clone)))
+    if is_plain(accepted) {
+        let batches = stream::unfold(watch, |mut watch| async move { Some((pieces(&watch.next().await?), watch)) });
+        return Either::Right(Either::Left(batches.flat_map(stream::iter)));
+    }
+    Either::Right(Either::Right(woken(watch, accepted, include).map(|frames| joined(&frames, Bytes::clone))))
 }
 
 /// The same watch as the messages of a WebSocket, one an event: text for JSON, binary for protobuf.
@@ -97,6 +101,17 @@ fn joined<Item>(items: &[Item], bytes: impl Fn(&Item) -> Bytes) -> Bytes {
     all.freeze()
 }
 
+/// The frames of a batch in plain JSON. An object of the initial state that travels alone may be large, and is not copied.
+fn pieces(items: &[WatchItem]) -> impl Iterator<Item = Bytes> + use<> {
+    let pieces = match items {
+        [WatchItem::Initial(entry)] => {
+            [Bytes::from_static(br#"{"type":"ADDED","object":"#), entry.json().clone(), Bytes::from_static(b"}\n")]
+        }
+        _ => [joined(items, WatchItem::frame), Bytes::new(), Bytes::new()],
+    };
+    pieces.into_iter().filter(|piece| !piece.is_empty())
+}
+
 /// A watch that has nothing to say. It is told of what comes, and writes that itself.
 struct Quiet {
     line: Line,
@@ -135,11 +150,11 @@ struct Told {
 }
 
 impl Told {
-    async fn next(mut self) -> Option<(Bytes, Told)> {
+    async fn next(mut self) -> Option<(impl Iterator<Item = Bytes>, Told)> {
         loop {
             let watch = self.watch.as_mut()?;
             let until = match watch.step() {
-                Step::Items(items) => return Some((joined(&items, WatchItem::frame), self)),
+                Step::Items(items) => return Some((pieces(&items), self)),
                 Step::Over => return None,
                 Step::Wait(until) => until,
             };

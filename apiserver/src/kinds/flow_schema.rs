@@ -1,9 +1,10 @@
-//! FlowSchema (flowcontrol.apiserver.k8s.io/v1). Stored for the charts that bring one: requests are not sorted by it.
+//! FlowSchema (flowcontrol.apiserver.k8s.io/v1): which requests belong to a priority level.
 
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use crate::fields::{Fields, FieldsMut};
+use crate::fields::{Fields, FieldsMut, same};
+use crate::flow_control::defaults;
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::lists::{self, ANY};
@@ -77,6 +78,7 @@ impl Strategy for SchemaStrategy {
             level => errors.messages(&place, level, names::dns1123_subdomain(level)),
         }
         lists::each(spec, "rules", ANY, &path, &mut errors, &rule);
+        fixed_spec(schema, &defaults::SCHEMAS, &mut errors);
         errors.into_vec()
     }
 
@@ -84,6 +86,14 @@ impl Strategy for SchemaStrategy {
         let mut errors = Errors::new();
         lists::keyed(schema.sub("status"), "conditions", "type", &Path::root("status"), &mut errors);
         errors.into_vec()
+    }
+}
+
+/// The mandatory objects of API Priority and Fairness cannot be changed.
+pub(super) fn fixed_spec(object: &Value, defaults: &[Value], errors: &mut Errors) {
+    let (name, spec) = (object.sub("metadata").text("name"), object.sub("spec"));
+    if defaults::fixed_spec(defaults, name).is_some_and(|fixed| !same(fixed, spec)) {
+        errors.invalid(&Path::root("spec"), spec.clone(), format!("spec of '{name}' must equal the fixed value"));
     }
 }
 

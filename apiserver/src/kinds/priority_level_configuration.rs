@@ -1,9 +1,11 @@
-//! PriorityLevelConfiguration (flowcontrol.apiserver.k8s.io/v1). Stored for the charts that bring one: no request waits by it.
+//! PriorityLevelConfiguration (flowcontrol.apiserver.k8s.io/v1): a share of the server, and its queues.
 
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
+use super::flow_schema::fixed_spec;
 use crate::fields::{Fields, FieldsMut};
+use crate::flow_control::defaults;
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, lists};
@@ -80,6 +82,7 @@ impl Strategy for LevelStrategy {
             }
             _ => errors.not_supported(&path.child("type"), of_type, &["Exempt", "Limited"]),
         }
+        fixed_spec(level, &defaults::LEVELS, &mut errors);
         errors.into_vec()
     }
 

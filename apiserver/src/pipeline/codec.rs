@@ -55,6 +55,17 @@ pub(super) fn syntax(body: &Body, expected: &str) -> Result<Syntax, StatusError>
     }
 }
 
+/// A body as it was sent, for the audit log. A patch of any type is JSON or YAML.
+pub(super) fn for_audit(body: &Body) -> Option<Value> {
+    let content_type = match body.content_type.as_str() {
+        patch if patch.ends_with("+json") => "application/json",
+        patch if patch.ends_with("+yaml") => "application/yaml",
+        other => other,
+    };
+    let body = Body { bytes: body.bytes.clone(), content_type: content_type.to_owned() };
+    syntax(&body, "").ok().map(|syntax| syntax.value)
+}
+
 fn summary(body: &[u8]) -> String {
     const SHOWN: usize = 30;
     let more = if body.len() > SHOWN { " ..." } else { "" };
@@ -265,6 +276,7 @@ impl Pipeline {
 
 pub(super) fn decode_as(request: &Request, expected: Expected<'_>) -> Result<(Value, Vec<String>), StatusError> {
     let Syntax { mut value, duplicates } = syntax(&request.body, expected.kind)?;
+    crate::audit::identify(&value);
     let warnings = check(&mut value, duplicates, expected, &request.options.field_validation)?;
     Ok((value, warnings))
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 
-use super::{Answer, Content, Pipeline, Request, delete_options::delete_options};
-use crate::cache::Selection;
+use super::{Answer, Content, Pipeline, Request, delete_options::delete_options, read::selection};
 
 /// Deletes that are under way at once for one request.
 const CONCURRENT: usize = 32;
@@ -14,10 +13,7 @@ const CONCURRENT: usize = 32;
 impl Pipeline {
     pub(super) async fn delete_collection(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let delete = delete_options(request)?;
-        let options = &request.options;
-        let selection =
-            Selection::parse(&request.kind, &request.namespace, &options.label_selector, &options.field_selector)?;
-        let listing = self.cache.list(&self.store, &request.kind, &selection, options).await?;
+        let listing = self.cache.list(&self.store, &request.kind, &selection(request)?, &request.options).await?;
         let deletes = stream::iter(listing.entries.clone()).map(|entry| {
             let delete = &delete;
             async move {

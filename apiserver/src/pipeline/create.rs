@@ -130,7 +130,11 @@ impl Pipeline {
             }
             let place = (request.namespace.as_str(), name.as_str());
             match self.commit(request, kind, place, None, Some(&object), companions).await? {
-                Written::Done { json } => return Ok(json),
+                Written::Done { json } => {
+                    // A generated name is known only now.
+                    crate::audit::identify(&object);
+                    return Ok(json);
+                }
                 Written::Changed(Some(_)) => {
                     names -= 1;
                     if names == 0 {

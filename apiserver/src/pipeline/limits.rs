@@ -1,4 +1,5 @@
-//! How much is under way at once. Requests beyond it wait in a bounded queue, and beyond that are refused (429).
+//! The in-flight limits, for the server's own requests and where API Priority and Fairness is off. Requests beyond them wait in a
+//! bounded queue, and beyond that are rejected (429).
 
 use std::sync::{
     Arc,
@@ -22,13 +23,20 @@ struct Class {
 pub struct Limits {
     reading: Class,
     mutating: Class,
+    seats: u32,
 }
 
 impl Limits {
     pub fn new(reading: usize, mutating: usize) -> Limits {
         let class =
             |places: usize| Class { places: Arc::new(Semaphore::new(places.max(1))), waiting: AtomicUsize::new(0) };
-        Limits { reading: class(reading), mutating: class(mutating) }
+        let seats = u32::try_from(reading.saturating_add(mutating)).unwrap_or(u32::MAX).clamp(1, 1 << 20);
+        Limits { reading: class(reading), mutating: class(mutating), seats }
+    }
+
+    /// What API Priority and Fairness divides, where it takes the place of these limits.
+    pub(crate) fn seats(&self) -> u32 {
+        self.seats
     }
 
     /// A place for the request, held until it is dropped. A watch takes none here: it lives on after its answer began.

@@ -1,7 +1,7 @@
-//! The one request pipeline: authorize, limit, decode, admit, default, validate, store, answer.
+//! The one request pipeline: decode, admit, default, validate, store, respond. It is the same for REST and gRPC.
 //!
-//! Authentication needs what only a door knows (certificates, headers), so a door asks the authenticator and puts the
-//! user into the [`Request`]; everything after that happens in [`Pipeline::handle`], the same for REST and gRPC.
+//! The listeners authenticate and authorize a request before they read its body (`doors/gate.rs`), and then call
+//! `Pipeline::serve`. Requests from within the server go through [`Pipeline::handle`], which authorizes them itself.
 
 pub mod admission;
 mod apply;
@@ -39,6 +39,7 @@ pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, place_of};
 pub use limits::Limits;
 
 use crate::{
+    audit,
     cluster::{Cluster, Ground},
     metrics::Metrics,
     registry::{Action, Kind, Verb},
@@ -81,8 +82,28 @@ impl Pipeline {
 
     async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         self.authorize_request(&request.user, &RequestInfo::of(request)).await?;
-        ownership::check_options(request)?;
         let _slot = self.limits.enter(request.verb).await?;
+        self.execute(request).await
+    }
+
+    /// A request that a listener has authorized and given its seats.
+    pub(crate) async fn serve(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        if !request.body.bytes.is_empty() {
+            audit::request_object(|| codec::for_audit(&request.body));
+        }
+        let answer = self.execute(request).await?;
+        match &answer.content {
+            Content::Object(json) => audit::response_object(|| json.len(), || serde_json::from_slice(json).ok()),
+            Content::List(listing) => {
+                audit::response_object(|| listing.json_length(), || serde_json::from_slice(&listing.json()).ok())
+            }
+            Content::Watch(_) => {}
+        }
+        Ok(answer)
+    }
+
+    async fn execute(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        ownership::check_options(request)?;
         let mut answer = match trace::span(request) {
             Some(span) => tracing::Instrument::instrument(self.dispatch(request), span).await,
             None => self.dispatch(request).await,
@@ -144,7 +165,7 @@ impl Pipeline {
                 exchange.exchange(&self.cluster(), request, body).await
             }
             (Action::Connect(_), _) => Err(StatusError::bad_request(format!(
-                "{} of {} is served by the REST door only",
+                "{} of {} is served on the REST port only",
                 subresource.name, kind.resource
             ))),
             (Action::Status | Action::Variant(_), _) => Err(not_supported(kind, request.verb)),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use keelson_objects::status::StatusError;
 
 use super::{Answer, Content, Pipeline, Request};
-use crate::cache::{Selection, converted};
+use crate::cache::{Selection, converted, node_view};
 
 impl Pipeline {
     pub(super) async fn get(&self, request: &Request) -> Result<Answer, StatusError> {
@@ -19,7 +19,11 @@ impl Pipeline {
                 self.cache.reached(revision).await?;
             }
         }
-        match self.cache.get(&request.kind, &request.namespace, &request.name) {
+        let mut entry = self.cache.get(&request.kind, &request.namespace, &request.name);
+        if let (Some(entry), Some(node)) = (&mut entry, node_reading_pods(request)) {
+            *entry = node_view::of_entry(&request.kind, entry, node)?;
+        }
+        match entry {
             Some(entry) if request.kind.traced && request.options.with_trace => {
                 Ok(Answer::bytes(200, entry.traced_json()))
             }
@@ -31,26 +35,39 @@ impl Pipeline {
     pub(super) async fn list(&self, request: &Request) -> Result<Answer, StatusError> {
         let options = &request.options;
         validate_versions(options, false)?;
-        let selection =
-            Selection::parse(&request.kind, &request.namespace, &options.label_selector, &options.field_selector)?;
-        let listing = self.cache.list(&self.store, &request.kind, &selection, options).await?;
+        let mut listing = self.cache.list(&self.store, &request.kind, &selection(request)?, options).await?;
+        if let Some(node) = node_reading_pods(request) {
+            for entry in &mut listing.entries {
+                *entry = node_view::of_entry(&request.kind, entry, node)?;
+            }
+        }
         Ok(Answer { code: 200, content: Content::List(listing), warnings: Vec::new() })
     }
 
     pub(super) async fn watch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let options = &request.options;
         validate_versions(options, true)?;
-        let mut selection =
-            Selection::parse(&request.kind, &request.namespace, &options.label_selector, &options.field_selector)?;
-        if !request.name.is_empty() {
-            selection = selection.named(&request.name);
+        let mut stream = self.cache.watch(&self.store, &request.kind, selection(request)?, options).await?;
+        if let Some(node) = node_reading_pods(request) {
+            stream.show_as_to_node(node);
         }
-        let stream = self.cache.watch(&self.store, &request.kind, selection, options).await?;
         Ok(Answer { code: 200, content: Content::Watch(Box::new(stream)), warnings: Vec::new() })
     }
 }
 
-/// Upstream's ValidateListOptions, for what both doors can ask.
+/// The objects that a list, a watch or a deletecollection is about. One that carries a name was authorized for that name, and is
+/// about no other object.
+pub(super) fn selection(request: &Request) -> Result<Selection, StatusError> {
+    let Request { kind, namespace, name, options, .. } = request;
+    let selection = Selection::parse(kind, namespace, &options.label_selector, &options.field_selector)?;
+    Ok(if name.is_empty() { selection } else { selection.named(name) })
+}
+
+fn node_reading_pods(request: &Request) -> Option<&str> {
+    request.user.node().filter(|_| request.kind.group.is_empty() && request.kind.resource == "pods")
+}
+
+/// Upstream's ValidateListOptions, for what both ports can ask.
 fn validate_versions(options: &super::Options, watch: bool) -> Result<(), StatusError> {
     let refuse = |field: &str, kind: &str, detail: &str| {
         let message = format!("{field}: {kind}: {detail}");

@@ -27,6 +27,10 @@ impl Verb {
         Verb::Watch,
     ];
 
+    pub(crate) fn named(name: &str) -> Option<Verb> {
+        Verb::ALL.iter().copied().find(|verb| verb.name() == name)
+    }
+
     /// Everything but `deletecollection`: namespaces and services.
     pub const NO_COLLECTION_DELETE: &'static [Verb] =
         &[Verb::Create, Verb::Delete, Verb::Get, Verb::List, Verb::Patch, Verb::Update, Verb::Watch];

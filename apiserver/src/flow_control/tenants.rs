@@ -1,0 +1,85 @@
+//! What one tenant may keep open in this server beyond the time in which its requests execute: watches and other streams, and
+//! responses that it has not read yet.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use keelson_objects::status::StatusError;
+
+use crate::user::User;
+
+/// A fifth of the watches that a server allows.
+const STREAM_LIMIT: usize = 10_000;
+const UNSENT_LIMIT: usize = 64 << 20;
+/// Tenants are counted in so many buckets, by a hash with a secret key.
+const BUCKETS: usize = 4096;
+
+/// A user, or all service accounts of a namespace together: who may write to a namespace can make as many as they like.
+pub(super) fn tenant_of(user: &User) -> &str {
+    let namespace = user.name.strip_prefix(User::SERVICE_ACCOUNT).and_then(|rest| rest.find(':'));
+    namespace.map_or(&user.name, |length| &user.name[..User::SERVICE_ACCOUNT.len() + length])
+}
+
+pub(crate) struct Tenants {
+    hasher: RandomState,
+    streams: Arc<[AtomicUsize]>,
+    unsent_bytes: Arc<[AtomicUsize]>,
+}
+
+/// Counts against a tenant until it is dropped.
+pub(crate) struct Held {
+    counts: Arc<[AtomicUsize]>,
+    bucket: usize,
+    amount: usize,
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.counts[self.bucket].fetch_sub(self.amount, Ordering::Relaxed);
+    }
+}
+
+impl Default for Tenants {
+    fn default() -> Tenants {
+        let counts = || (0..BUCKETS).map(|_| AtomicUsize::new(0)).collect();
+        Tenants { hasher: RandomState::new(), streams: counts(), unsent_bytes: counts() }
+    }
+}
+
+impl Tenants {
+    pub fn open_stream(&self, user: &User) -> Result<Held, StatusError> {
+        let why = || format!("{} has {STREAM_LIMIT} watches and other streams open: close some", tenant_of(user));
+        self.hold(&self.streams, user, 1, STREAM_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 5))
+    }
+
+    /// One response may be of any size.
+    pub fn buffer_response(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
+        let why = || format!("{} has not read {} MiB of earlier responses yet", tenant_of(user), UNSENT_LIMIT >> 20);
+        self.hold(&self.unsent_bytes, user, bytes, UNSENT_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+    }
+
+    fn hold(&self, counts: &Arc<[AtomicUsize]>, user: &User, amount: usize, limit: usize) -> Option<Held> {
+        let bucket = (self.hasher.hash_one(tenant_of(user)) % BUCKETS as u64) as usize;
+        let before = counts[bucket].fetch_add(amount, Ordering::Relaxed);
+        let held = Held { counts: counts.clone(), bucket, amount };
+        (before < limit || user.in_group(User::MASTERS)).then_some(held)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_accounts_of_a_namespace_share_their_streams() {
+        let tenants = Tenants::default();
+        let [one, other] = ["web:a", "web:b"].map(|name| User::new(format!("{}{name}", User::SERVICE_ACCOUNT), &[]));
+        let mut held: Vec<Held> =
+            (0..STREAM_LIMIT).map(|_| tenants.open_stream(&one).expect("within the limit")).collect();
+        assert_eq!(tenants.open_stream(&other).err().map(|error| error.code()), Some(429));
+        held.pop();
+        assert!(tenants.open_stream(&other).is_ok());
+        assert_eq!(tenant_of(&User::new("oidc:ada", &[])), "oidc:ada");
+    }
+}
