@@ -2,9 +2,8 @@
 //!
 //!     bench [--secs 6] [--only GROUP]... [--root DIR]
 //!
-//! Makes a cluster of one node and one store member in a directory of its own, measures, and purges it. The reference
-//! column holds what upstream 1.36 (etcd 3.6, kube-apiserver, controller-manager, scheduler, kubelet) reached on a quiet
-//! two-core host.
+//! Makes a cluster of one node and one store member in a directory of its own, measures, and purges it. Every figure is
+//! measured in the run that prints it; `--only upstream` adds rows for upstream's API server on the same machine.
 
 mod bare;
 mod connection;

@@ -1,10 +1,10 @@
-//! What the cluster's processes take. Memory is resident set size, as upstream's numbers are.
+//! What the cluster's processes take. Memory is resident set size.
 
 use std::time::Duration;
 
 use keelson_tests::harness::{Cluster, Result};
 
-/// The sum over the processes whose names start with a prefix, in MB as upstream's numbers are given.
+/// The sum over the processes whose names start with a prefix, in MB of 2^20 bytes.
 pub fn megabytes(cluster: &Cluster, prefixes: &[&str]) -> Result<f64> {
     let mut kilobytes = 0;
     for process in cluster.processes()? {

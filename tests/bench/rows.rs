@@ -42,10 +42,10 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     let mut table = Table::default();
     let server = Server::new(&cluster.configuration(), api_port(cluster)?)?;
     if wanted("start") {
-        start::cold_start(cluster, &server, &mut table).await?;
+        start::restart(cluster, &server, &mut table).await?;
     }
     if wanted("memory") {
-        table.add("control plane, idle", format!("{:.0} MB", megabytes(cluster, &CONTROL_PLANE)?), "501 MB");
+        table.add("memory of the control plane, idle", format!("{:.0} MB", megabytes(cluster, &CONTROL_PLANE)?));
     }
     if only.iter().any(|name| name == "upgrade") {
         upgrade::measure(&mut table)?;
@@ -68,7 +68,8 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
         let created = api::create_and_get(&server, seconds, &mut table).await?;
         if wanted("memory") {
             let memory = megabytes(cluster, &CONTROL_PLANE)?;
-            table.add("control plane, after the load", format!("{memory:.0} MB with {created} ConfigMaps"), "2070 MB");
+            table
+                .add("memory of the control plane after the load", format!("{memory:.0} MB with {created} ConfigMaps"));
         }
         api::clear(&server).await?;
     }

@@ -1,9 +1,8 @@
-//! The result: a table in Markdown, ready for the README.
+//! The result: a table in Markdown, ready for `docs/benchmarks.md`.
 
-pub struct Row {
-    pub what: String,
-    pub here: String,
-    pub upstream: &'static str,
+struct Row {
+    what: String,
+    result: String,
 }
 
 #[derive(Default)]
@@ -15,16 +14,16 @@ pub struct Table {
 
 impl Table {
     /// Adds a row, and prints it at once so that long runs show progress.
-    pub fn add(&mut self, what: impl Into<String>, here: impl Into<String>, upstream: &'static str) {
-        let row = Row { what: format!("{}{}", self.about, what.into()), here: here.into(), upstream };
-        println!("{}: {} (upstream {})", row.what, row.here, row.upstream);
+    pub fn add(&mut self, what: impl Into<String>, result: impl Into<String>) {
+        let row = Row { what: format!("{}{}", self.about, what.into()), result: result.into() };
+        println!("{}: {}", row.what, row.result);
         self.rows.push(row);
     }
 
     pub fn render(&self) -> String {
-        let mut text = String::from("| measured | Keelson | upstream 1.36 |\n|---|---|---|\n");
+        let mut text = String::from("| measured | result |\n|---|---|\n");
         for row in &self.rows {
-            text.push_str(&format!("| {} | {} | {} |\n", row.what, row.here, row.upstream));
+            text.push_str(&format!("| {} | {} |\n", row.what, row.result));
         }
         text
     }

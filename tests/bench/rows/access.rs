@@ -41,7 +41,7 @@ pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
         bind(&mut connection, number).await?;
         times.push(decide(&mut connection).await?);
     }
-    table.add("the first one after a binding has changed", median(&mut times), "-");
+    table.add("the first one after a binding has changed", median(&mut times));
     connection.call(Method::DELETE, &format!("/api/v1/namespaces/{HOME}"), "").await.map(drop)
 }
 
@@ -56,8 +56,8 @@ async fn changes(connection: &mut Connection, table: &mut Table) -> Result<()> {
         let patch = json!({ "metadata": { "labels": { "round": round.to_string() } } });
         patched.push(timed(connection, Method::PATCH, &path("patched"), merge, patch).await?);
     }
-    table.add("server-side apply of a Deployment", median(&mut applied), "-");
-    table.add("the same change as a merge patch", median(&mut patched), "-");
+    table.add("server-side apply of a Deployment", median(&mut applied));
+    table.add("the same change as a merge patch", median(&mut patched));
     Ok(())
 }
 
@@ -82,7 +82,7 @@ async fn decisions(connection: &mut Connection, among: &str, table: &mut Table) 
     for _ in 0..ROUNDS {
         times.push(decide(connection).await?);
     }
-    table.add(format!("a SubjectAccessReview, {among}"), median(&mut times), "-");
+    table.add(format!("a SubjectAccessReview, {among}"), median(&mut times));
     Ok(())
 }
 

@@ -40,16 +40,16 @@ pub async fn create_and_get(server: &Server, seconds: u64, table: &mut Table) ->
     let mut connection = namespace(server, "bench-api").await?;
     let mut created = 0;
     connection.call(Method::POST, PATH, config_map("one")).await?;
-    for (clients, upstream) in [(1, "540 µs p50"), (64, "6700/s, p99 27 ms")] {
+    for clients in [1, 64] {
         let load =
             closed_loop(server, clients, seconds, |_, _| (Method::GET, format!("{PATH}/one"), Bytes::new())).await?;
-        table.add(format!("GET a ConfigMap, {clients} client(s)"), load.text(), upstream);
+        table.add(format!("GET a ConfigMap, {clients} client(s)"), load.text());
     }
-    for (clients, upstream) in [(1, "770/s, p50 1.2 ms"), (64, "2760/s, p99 60 ms")] {
+    for clients in [1, 64] {
         let create =
             move |client, count| (Method::POST, PATH.to_owned(), config_map(&format!("c{clients}-{client}-{count}")));
         let load = closed_loop(server, clients, seconds, create).await?;
-        table.add(format!("create ConfigMaps, {clients} client(s)"), load.text(), upstream);
+        table.add(format!("create ConfigMaps, {clients} client(s)"), load.text());
         created += load.requests;
     }
     Ok(created)
@@ -90,7 +90,7 @@ pub async fn list(server: &Server, table: &mut Table) -> Result<()> {
         times.push(start.elapsed());
     }
     let median = milliseconds(percentile(&mut times, 50));
-    table.add("LIST of 5,000 pods", format!("{median:.1} ms ({:.1} MB)", bytes as f64 / 1e6), "88 ms");
+    table.add("LIST of 5,000 pods", format!("{median:.1} ms ({:.1} MB)", bytes as f64 / 1e6));
     connection.call(Method::DELETE, "/api/v1/namespaces/bench-list", Bytes::new()).await?;
     Ok(())
 }
@@ -156,7 +156,7 @@ pub async fn watch(server: &Server, directory: &Path, table: &mut Table) -> Resu
         milliseconds(late),
         milliseconds(percentile(&mut bare, 50))
     );
-    table.add("create to delivery, 100 watchers", text, "median 5.8 ms");
+    table.add("create to delivery, 100 watchers", text);
     connection.call(Method::DELETE, "/api/v1/namespaces/bench-watch", Bytes::new()).await?;
     Ok(())
 }

@@ -68,9 +68,11 @@ pub async fn definitions(cluster: &Cluster, server: &Server, seconds: u64, table
     }
     let text = format!("{}, at most {:.0} ms", median(&mut times), milliseconds(percentile(&mut times, 100)));
     table.add(
-        format!("{count} definitions of {} kB, each from POST to discovery", spec.to_string().len() / 1000),
+        format!(
+            "{count} CustomResourceDefinitions of {} kB, each from POST to discovery",
+            spec.to_string().len() / 1000
+        ),
         text,
-        "-",
     );
     let (kubectl, cache) = (cluster.kubectl()?, tempfile::tempdir()?);
     for state in ["empty", "filled"] {
@@ -79,10 +81,9 @@ pub async fn definitions(cluster: &Cluster, server: &Server, seconds: u64, table
         table.add(
             format!("kubectl get among them, its cache {state}"),
             format!("{:.0} ms", milliseconds(start.elapsed())),
-            "-",
         );
     }
-    table.add("memory with them", memory(cluster)?, "-");
+    table.add("memory with them", memory(cluster)?);
     Ok(())
 }
 
@@ -112,8 +113,8 @@ pub async fn objects(cluster: &Cluster, server: &Server, seconds: u64, table: &m
         filler.await??;
     }
     let rate = count as f64 / start.elapsed().as_secs_f64();
-    table.add(format!("create {count} custom objects, {CLIENTS} clients"), format!("{rate:.0}/s"), "-");
-    table.add("memory with them", memory(cluster)?, "-");
+    table.add(format!("create {count} custom objects, {CLIENTS} clients"), format!("{rate:.0}/s"));
+    table.add("memory with them", memory(cluster)?);
 
     let (mut times, mut bytes) = (Vec::new(), 0);
     for _ in 0..5 {
@@ -121,11 +122,10 @@ pub async fn objects(cluster: &Cluster, server: &Server, seconds: u64, table: &m
         bytes = connection.call(Method::GET, &path, "").await?.len();
         times.push(start.elapsed());
     }
-    table.add("LIST of them", format!("{} ({:.1} MB)", median(&mut times), bytes as f64 / 1e6), "-");
+    table.add("LIST of them", format!("{} ({:.1} MB)", median(&mut times), bytes as f64 / 1e6));
     table.add(
         "a watch, until it has sent them all",
         format!("{:.0} ms", milliseconds(initial(server, &path, count).await?)),
-        "-",
     );
 
     let (mut watch, mut times) = (Watch::from_now(server, &path).await?, Vec::new());
@@ -135,7 +135,7 @@ pub async fn objects(cluster: &Cluster, server: &Server, seconds: u64, table: &m
         watch.next().await?;
         times.push(start.elapsed());
     }
-    table.add("one more, from POST to its watcher", median(&mut times), "-");
+    table.add("one more, from POST to its watcher", median(&mut times));
     Ok(())
 }
 
@@ -160,7 +160,7 @@ pub async fn rules(server: &Server, seconds: u64, table: &mut Table) -> Result<(
         let path = define(&mut connection, GROUP, &format!("Ruled{count}"), &spec).await?;
         let create = move |client, index| (Method::POST, path.clone(), object(&format!("o{client}-{index}")));
         let load = closed_loop(server, 64, seconds, create).await?;
-        table.add(format!("create custom objects with {count} CEL rule(s), 64 clients"), load.text(), "-");
+        table.add(format!("create custom objects with {count} CEL rule(s), 64 clients"), load.text());
     }
     Ok(())
 }

@@ -34,17 +34,17 @@ pub async fn measure(cluster: &Cluster, server: &Server, world: &World, table: &
         starts.push(bench.start(&name, 1).await?);
         ends.push(bench.delete(&name, 1).await?);
     }
-    table.add("one pod, POST to Running", format!("{:.2} s", median(&mut starts)), "0.55 s");
-    table.add("delete a pod that ignores SIGTERM, grace 1 s", format!("{:.2} s", median(&mut ends)), "3.8 s");
+    table.add("one pod, POST to Running", format!("{:.2} s", median(&mut starts)));
+    table.add("delete a pod that ignores SIGTERM, grace 1 s", format!("{:.2} s", median(&mut ends)));
     let mut deployments = Vec::new();
     for round in 0..3 {
         deployments.push(bench.deployment(&format!("three{round}")).await?);
     }
-    table.add("a Deployment of 3, all Ready", format!("{:.2} s", median(&mut deployments)), "0.90 s");
+    table.add("a Deployment of 3, all Ready", format!("{:.2} s", median(&mut deployments)));
     let thirty = bench.start("many", 30).await?;
-    table.add("30 pods at once, all Running", format!("{thirty:.2} s"), "5.2 s");
+    table.add("30 pods at once, all Running", format!("{thirty:.2} s"));
     let agent = megabytes(cluster, &["nodeagent"])?;
-    table.add("node agent with 30 pods", format!("{agent:.1} MB"), "105 MB + 59 MB (kube-proxy)");
+    table.add("memory of the node agent with 30 pods", format!("{agent:.1} MB"));
     bench.delete("many", 30).await?;
     bench.connection.call(Method::DELETE, "/api/v1/namespaces/bench-pods", Bytes::new()).await?;
     Ok(())

@@ -43,7 +43,7 @@ pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
         }
     }
     let text = format!("{:.2} s (all exist after {:.2} s)", start.elapsed().as_secs_f64(), exist.as_secs_f64());
-    table.add("a Deployment of 500, all bound", text, "23.9 s (1.2 s without client limits)");
+    table.add("a Deployment of 500, all bound", text);
     clean_up(&mut connection).await
 }
 

@@ -29,7 +29,7 @@ pub fn join(table: &mut Table) -> Result<()> {
             times.push(started.elapsed());
             machines.push(machine);
         }
-        table.add(format!("`join` to a Ready node, a {role}"), summary(times), "-");
+        table.add(format!("`join` to a Ready node, a {role}"), summary(times));
     }
     Ok(())
 }
@@ -53,7 +53,6 @@ pub fn failover(cluster: &Cluster, fate: &str, signal: Signal, seconds: u64, tab
         table.add(
             format!("leader {fate} to the next write through the API, on {name}"),
             summary(times.try_iter().collect()),
-            "-",
         );
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Cold start: from the exec of the processes to /readyz.
+//! The restart of a stopped cluster: from `keelson up` to /readyz, and to a Ready node.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use keelson_tests::harness::{Cluster, Result, run};
 use crate::connection::Server;
 use crate::table::Table;
 
-pub async fn cold_start(cluster: &Cluster, server: &Server, table: &mut Table) -> Result<()> {
+pub async fn restart(cluster: &Cluster, server: &Server, table: &mut Table) -> Result<()> {
     cluster.keelson("down", &[])?;
     let root = cluster.root().display().to_string();
     let keelson = std::env::current_exe()?.with_file_name("keelson");
@@ -27,10 +27,10 @@ pub async fn cold_start(cluster: &Cluster, server: &Server, table: &mut Table) -
         }
     };
     let ready = tokio::time::timeout(Duration::from_secs(60), ready).await?;
-    table.add("cold start to /readyz", format!("{:.2} s", ready.as_secs_f64()), "2.4 s");
+    table.add("restart of a stopped cluster, to /readyz", format!("{:.2} s", ready.as_secs_f64()));
     let output = up.join().map_err(|_| "the thread that runs up panicked")??;
     if output.succeeded() {
-        table.add("cold start to a Ready node", format!("{:.2} s", start.elapsed().as_secs_f64()), "-");
+        table.add("restart of a stopped cluster, to a Ready node", format!("{:.2} s", start.elapsed().as_secs_f64()));
         return Ok(());
     }
     Err(format!("keelson up failed: {}", output.stderr).into())

@@ -68,6 +68,6 @@ pub fn measure(table: &mut Table) -> Result<()> {
     let seen = format!(
         "{seconds:.1} s; of {all} writes {failed} failed, {lost} acknowledged ones were lost, the slowest took {slowest:.2} s"
     );
-    table.add("rolling upgrade of three servers", seen, "-");
+    table.add("rolling upgrade of three servers", seen);
     Ok(())
 }

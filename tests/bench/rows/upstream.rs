@@ -51,7 +51,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, table: &mut Table) -> Resu
     api::watch(&server, cluster.root(), table).await?;
     let created = api::create_and_get(&server, seconds, table).await?;
     let kilobytes = resident(store.pid().try_into()?)? + resident(api_server.pid().try_into()?)?;
-    table.add("after the load", format!("{} MB with {created} ConfigMaps", kilobytes / 1024), "-");
+    table.add("after the load", format!("{} MB with {created} ConfigMaps", kilobytes / 1024));
     api::list(&server, table).await?;
     table.about = "";
     Ok(())

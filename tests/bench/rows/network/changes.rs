@@ -71,7 +71,7 @@ pub async fn measure(server: &Server, node: &Path, services: usize, table: &mut 
     for (what, times) in [("its Service leads to it", &mut reached), ("its name does", &mut named)] {
         let (median, late) = (percentile(times, 50), percentile(times, 99));
         let text = format!("median {:.1} ms, p99 {:.1} ms", milliseconds(median), milliseconds(late));
-        table.add(format!("a pod becomes Ready until {what}, {services} Services"), text, "-");
+        table.add(format!("a pod becomes Ready until {what}, {services} Services"), text);
     }
     let pod = format!("/api/v1/namespaces/{NAMESPACE}/pods/{name}?gracePeriodSeconds=0");
     for path in [pod, format!("/api/v1/nodes/{name}")] {

@@ -38,7 +38,7 @@ pub fn measure(pair: &Pair, services: usize, table: &mut Table) -> Result<()> {
     })?;
     let [straight, through] = [0, 1].map(|index| percentile(&mut times[index], 50).as_secs_f64() * 1e6);
     let text = format!("median {through:.0} µs ({straight:.0} µs straight to the pod)");
-    table.add(format!("a new connection through a Service, {services} Services"), text, "-");
+    table.add(format!("a new connection through a Service, {services} Services"), text);
     Ok(())
 }
 
@@ -85,7 +85,6 @@ pub fn throughput(pair: &Pair, far: &Path, seconds: u64, table: &mut Table) -> R
     table.add(
         "throughput pod to pod",
         format!("{pods:.1} Gbit/s on a node, {across:.1} across two (a bare veth pair {bare:.1})"),
-        "-",
     );
     Ok(())
 }

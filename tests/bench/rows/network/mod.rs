@@ -37,7 +37,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, world: &World, seconds:
         connections::measure(&pair, services, table)?;
     }
     let (agent, proxy) = (megabytes(cluster, &["nodeagent"])?, megabytes(cluster, &["nodeproxy"])?);
-    table.add(format!("node agent with {MANY} Services"), format!("{agent:.0} MB, its proxy {proxy:.0} MB"), "-");
+    table.add(format!("node agent with {MANY} Services"), format!("{agent:.0} MB, its proxy {proxy:.0} MB"));
     watchers::measure(cluster, server, table).await?;
     names::measure(cluster, &node, seconds, table)?;
     // Only now, since its proxy would have shared the processors with the first one's.

@@ -56,9 +56,9 @@ pub fn measure(cluster: &Cluster, node: &Path, seconds: u64, table: &mut Table) 
     let unbound = place.unbound(&gateway)?;
     let unbounds = place.rate(UNBOUND, &outside)?;
     drop(unbound);
-    table.add("questions about Services, one processor", format!("{:.0}/s (Knot {knots:.0}/s)", ours_inside?), "-");
+    table.add("DNS queries for Services, one CPU", format!("{:.0}/s (Knot {knots:.0}/s)", ours_inside?));
     let text = format!("{:.0}/s (Unbound {unbounds:.0}/s)", ours_outside?);
-    table.add("questions about kept outside names, one processor", text, "-");
+    table.add("DNS queries for cached external names, one CPU", text);
     Ok(())
 }
 

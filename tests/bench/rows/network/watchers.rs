@@ -59,7 +59,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
     }
     let each = (processor_time(cluster, "apiserver")? - before) / CHANGES as u32;
     let text = format!("{:.2} ms", milliseconds(each));
-    table.add(format!("API server's processor time for one endpoint's change, {WATCHERS} watchers"), text, "-");
+    table.add(format!("API server's CPU time for one endpoint's change, {WATCHERS} watchers"), text);
     Ok(())
 }
 

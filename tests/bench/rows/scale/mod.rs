@@ -47,15 +47,15 @@ pub async fn at_rest(cluster: &Cluster, server: &Server, count: usize, table: &m
     })
     .await?;
     let what = format!("{pods} pods on {count} nodes");
-    table.add(format!("{what}, made and reported running"), format!("{:.0} s", begin.elapsed().as_secs_f64()), "-");
+    table.add(format!("{what}, made and reported running"), format!("{:.0} s", begin.elapsed().as_secs_f64()));
     // Who follows the pods catches up first.
     tokio::time::sleep(AT_REST).await;
     let before = CONTROL_PLANE.map(|process| processor_time(cluster, process));
     tokio::time::sleep(AT_REST).await;
     for (process, before) in CONTROL_PLANE.into_iter().zip(before) {
         let share = processor_time(cluster, process)?.saturating_sub(before?).div_duration_f64(AT_REST) * 100.0;
-        let text = format!("{:.0} MB, {share:.0} % of a processor", megabytes(cluster, &[process])?);
-        table.add(format!("{what}, at rest: {process}"), text, "-");
+        let text = format!("{:.0} MB, {share:.0} % of a CPU", megabytes(cluster, &[process])?);
+        table.add(format!("{what}, at rest: {process}"), text);
     }
     Ok(())
 }

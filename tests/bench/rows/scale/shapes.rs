@@ -104,9 +104,9 @@ pub async fn measure(
     ];
     let [own, whole, deciding] = times.map(|time| pods as f64 / time.as_secs_f64());
     let text = format!(
-        "{deciding:.0} in a second of deciding, {own:.0} in one of the scheduler's processor time, {whole:.0} in one of the clock"
+        "{deciding:.0} per second of choosing nodes, {own:.0} per second of the scheduler's CPU time, {whole:.0} per second of wall time"
     );
-    table.add(format!("pods bound, {}, {nodes} nodes", shape.name), text, "-");
+    table.add(format!("pods bound, {}, {nodes} nodes", shape.name), text);
     Ok(())
 }
 

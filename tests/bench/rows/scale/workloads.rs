@@ -22,12 +22,12 @@ pub async fn measure(server: &Server, completions: usize, table: &mut Table) -> 
     let time =
         run(server, ("apps/v1", "StatefulSet"), spec, "Running", |set| set["status"]["readyReplicas"] == REPLICAS)
             .await?;
-    table.add(format!("a StatefulSet of {REPLICAS}, one after another"), time, "-");
+    table.add(format!("a StatefulSet of {REPLICAS}, one after another"), time);
     template["spec"]["restartPolicy"] = "Never".into();
     let spec = json!({ "completions": completions, "parallelism": PARALLEL, "template": template });
     let time =
         run(server, ("batch/v1", "Job"), spec, "Succeeded", |job| job["status"]["completionTime"].is_string()).await?;
-    table.add(format!("a Job of {completions} pods, {PARALLEL} at a time"), time, "-");
+    table.add(format!("a Job of {completions} pods, {PARALLEL} at a time"), time);
     Ok(())
 }
 
