@@ -24,8 +24,21 @@ use std::process::ExitCode;
 /// A configuration past this size is refused before it is parsed.
 const CONFIGURATION_LIMIT: u64 = 1 << 20;
 
-/// Reads the request from the environment and standard input, answers on standard output.
+const USAGE: &str = "\
+The CNI plugins bridge, host-local, loopback and portmap in one binary
+
+Usage: CNI_COMMAND=<COMMAND> cni-bridge < CONFIGURATION
+
+The node agent runs this binary for every pod; it has no flags. As the CNI specification (0.3.0 to 1.1.0) prescribes, it
+reads the CNI_* environment variables and a network configuration on standard input, and writes JSON to standard output.
+It acts as the plugin under whose name it is called, or else as the one that the configuration's `type` names.
+";
+
+/// Reads the request from the environment and standard input, and writes the result to standard output.
 pub fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|flag| flag == "--help" || flag == "-h") {
+        return std::io::stdout().write_all(USAGE.as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     let name = std::env::args().next().unwrap_or_default();
     let environment = protocol::Environment::from_process();
     let mut input = Vec::new();

@@ -1,36 +1,16 @@
-//! The rules of the house: who may depend on whom, and what stands at the top.
+//! Which crate may depend on which, and which folders hold the code.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
 
+use crate::{top, tracked_files};
+
 const COMPONENTS: [&str; 8] =
     ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge", "keelson"];
-const TOP: [&str; 17] = [
-    ".cargo",
-    ".ci",
-    ".git",
-    ".gitignore",
-    "ARCHITECTURE.md",
-    "CHANGELOG.md",
-    "Cargo.lock",
-    "Cargo.toml",
-    "LICENSE",
-    "README.md",
-    "rustfmt.toml",
-    "target",
-    "tests",
-    "proto",
-    "deploy",
-    "clippy.toml",
-    ".config",
-];
-
-fn top() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the project")
-}
+const CODE_FOLDERS: [&str; 9] =
+    ["apiserver", "cni-bridge", "controllers", "deploy", "nodeagent", "proto", "raftstore", "scheduler", "tests"];
 
 fn metadata() -> Value {
     let output = Command::new(env!("CARGO"))
@@ -78,7 +58,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 }
 
 #[test]
-fn the_common_ground_is_layered() {
+fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
     let allowed: [(&str, &[&str]); 6] = [
         ("keelson-cel", &[]),
@@ -96,14 +76,12 @@ fn the_common_ground_is_layered() {
 }
 
 #[test]
-fn nothing_else_stands_at_the_top() {
-    let components: BTreeSet<&str> =
-        COMPONENTS.into_iter().filter(|name| !["keelson", "nodeproxy"].contains(name)).collect();
-    for entry in std::fs::read_dir(top()).expect("the project is readable") {
-        let name = entry.expect("an entry").file_name();
-        let name = name.to_str().expect("names are text");
-        assert!(TOP.contains(&name) || components.contains(name), "{name} has no place at the top");
-    }
+fn the_code_is_in_nine_folders() {
+    let files = tracked_files();
+    let folders = files.iter().filter_map(|file| Some(file.split_once('/')?.0));
+    // Hidden folders configure tools.
+    let code: BTreeSet<&str> = folders.filter(|folder| !folder.starts_with('.') && *folder != "docs").collect();
+    assert_eq!(code, BTreeSet::from(CODE_FOLDERS));
 }
 
 #[test]

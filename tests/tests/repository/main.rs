@@ -1,0 +1,22 @@
+//! Checks of the repository itself: its layout, and that its documentation is current.
+
+mod commands;
+mod layout;
+mod links;
+
+use std::path::Path;
+use std::process::Command;
+
+fn top() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the repository")
+}
+
+/// The files that git tracks, relative to the top. An editor's folder or a scratch file is not among them.
+fn tracked_files() -> Vec<String> {
+    // The tests run as root, in a checkout that may belong to somebody else.
+    let git = Command::new("git").args(["-c", "safe.directory=*", "ls-files", "-z"]).current_dir(top()).output();
+    let output = git.expect("git is installed");
+    assert!(output.status.success(), "these tests need a git checkout: {}", String::from_utf8_lossy(&output.stderr));
+    let names = String::from_utf8(output.stdout).expect("file names are UTF-8");
+    names.split_terminator('\0').filter(|name| top().join(name).exists()).map(str::to_owned).collect()
+}
