@@ -28,6 +28,9 @@ pub use options::{CompactionMode, InitialState, Options};
 
 /// The process: what its flags say, until it is asked to end.
 pub fn process() -> std::process::ExitCode {
+    // The data holds every Secret of a cluster: as with etcd, directories are 0700 and files 0600.
+    // SAFETY: umask takes an integer and cannot fail.
+    unsafe { libc::umask(0o077) };
     if let Some(command) = offline::Command::given() {
         return offline::run(command);
     }

@@ -10,6 +10,7 @@
 
 use std::fs::File;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -58,6 +59,16 @@ pub struct DataDirectory {
     newest: u64,
 }
 
+/// Creates the directory, or closes one that an earlier release or an administrator created, to all other users.
+fn make_private(root: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(root)?;
+    if let Err(error) = std::fs::set_permissions(root, std::fs::Permissions::from_mode(0o700)) {
+        // A volume may belong to another user, and be writable through its group.
+        tracing::warn!(directory = %root.display(), %error, "cannot set the data directory's mode to 0700");
+    }
+    Ok(())
+}
+
 impl DataDirectory {
     /// Whose directory it is; nobody's if it is new.
     pub fn identity(root: &Path) -> Result<Option<Identity>> {
@@ -67,7 +78,7 @@ impl DataDirectory {
     /// Opens the directory, or makes it for `identity` when it is new. A directory that belongs to another member, or
     /// that is not ours, is refused.
     pub fn open(root: &Path, identity: &Identity) -> Result<Self> {
-        std::fs::create_dir_all(root).map_err(|source| Error::File { what: "make", path: root.to_owned(), source })?;
+        make_private(root).map_err(|source| Error::File { what: "make", path: root.to_owned(), source })?;
         let Some(description) = Self::read(root)? else { return Self::found(root, identity) };
         if description.identity != *identity {
             let theirs = description.identity;
@@ -108,7 +119,7 @@ impl DataDirectory {
     /// restore that was cut short left is removed, anything else is refused.
     pub fn begin_restore(root: &Path, identity: &Identity) -> Result<Self> {
         let failed = |what| move |source| Error::File { what, path: root.to_owned(), source };
-        std::fs::create_dir_all(root).map_err(failed("make"))?;
+        make_private(root).map_err(failed("make"))?;
         let is_unfinished = root.join(UNFINISHED).exists() && !root.join(FILE).exists();
         for entry in std::fs::read_dir(root).map_err(failed("read"))? {
             let entry = entry.map_err(failed("read"))?;
