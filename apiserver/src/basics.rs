@@ -17,7 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 pub async fn keep(cluster: &Cluster) {
     loop {
         if let Err(error) = ensure(cluster).await {
-            tracing::warn!(%error, "an object that every cluster has cannot be made yet");
+            tracing::warn!(%error, "cannot create a default object yet");
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -156,7 +156,7 @@ async fn persist(
                 return;
             }
             Err(error) => {
-                tracing::warn!(%error, resource, name, "an initial object cannot be made yet");
+                tracing::warn!(%error, resource, name, "cannot create an initial object yet");
                 tokio::time::sleep(PAUSE).await;
             }
         }

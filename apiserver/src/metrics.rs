@@ -26,7 +26,7 @@ struct ByVerb {
 pub struct Metrics {
     requests: Family<Outcome, Counter>,
     seconds: Arc<[Histogram]>,
-    /// Watches that are open.
+    /// Number of open watches.
     pub watches: Gauge,
     /// The revision of the watch cache.
     pub cache_revision: Gauge,
@@ -41,11 +41,11 @@ impl Metrics {
             Family::new_with_constructor(|| Histogram::new(SECONDS));
         let by_verb = |verb: &Verb| seconds.get_or_create(&ByVerb { verb: verb.name() }).clone();
         let histograms = VERBS.iter().map(by_verb).collect();
-        registry.register("request_seconds", "Time to the answer (of a watch: to its start)", seconds);
+        registry.register("request_seconds", "Request latency in seconds; for a watch, until it starts", seconds);
         Metrics {
-            requests: registry.register("requests", "Requests answered", Family::default()),
+            requests: registry.register("requests", "Number of completed requests", Family::default()),
             seconds: histograms,
-            watches: registry.register("watches", "Watches that are open", Gauge::default()),
+            watches: registry.register("watches", "Number of open watches", Gauge::default()),
             cache_revision: registry.register("cache_revision", "Revision of the watch cache", Gauge::default()),
         }
     }

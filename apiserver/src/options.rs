@@ -15,16 +15,16 @@ use keelson_process::TelemetryOptions;
 #[command(name = "apiserver", version)]
 #[group(id = "apiserver-options")]
 pub struct Options {
-    /// YAML file that says the same things as these flags; flags win
+    /// YAML file that maps flag names to values; the command line takes precedence
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Store endpoints (scheme://ip:port or unix:///path), comma separated; the first that works is used. With TLS, the
-    /// store's other members are found and used too
+    /// Comma-separated endpoints of the store (scheme://ip:port or unix:///path). The first that works is used. With TLS, the
+    /// store's other members are discovered and used too
     #[arg(long, value_delimiter = ',', required = true)]
     pub etcd_servers: Vec<String>,
 
-    /// CA that the store's certificate is verified by
+    /// CA that verifies the store's certificate
     #[arg(long, value_name = "FILE")]
     pub etcd_cafile: Option<PathBuf>,
 
@@ -36,51 +36,51 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub etcd_keyfile: Option<PathBuf>,
 
-    /// Seconds of history that the store keeps, by compacting it; 0 leaves that to the store
+    /// Seconds of history to keep when compacting the store; 0 disables compaction by the API server
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     pub etcd_compaction_interval: u64,
 
-    /// Address that both doors listen at
+    /// IP address on which the REST and gRPC APIs listen
     #[arg(long, default_value = "0.0.0.0")]
     pub bind_address: IpAddr,
 
-    /// Port of the REST door (HTTPS); 0 chooses a free one
+    /// Port of the REST API (HTTPS); 0 chooses a free port
     #[arg(long, default_value_t = 6443)]
     pub secure_port: u16,
 
-    /// Port of the gRPC door (mutual TLS); 0 chooses a free one
+    /// Port of the gRPC API that Keelson's components use (mutual TLS); 0 chooses a free port
     #[arg(long, default_value_t = 6444)]
     pub grpc_port: u16,
 
-    /// Address under which the cluster reaches this server; by default the bind address, or the host's own
+    /// IP address at which nodes and pods reach this server [default: the bind address, or that of the default route]
     #[arg(long)]
     pub advertise_address: Option<IpAddr>,
 
-    /// Server certificate (chain)
+    /// Serving certificate, followed by any intermediate certificates
     #[arg(long, value_name = "FILE")]
     pub tls_cert_file: PathBuf,
 
-    /// Server key
+    /// Private key of the serving certificate
     #[arg(long, value_name = "FILE")]
     pub tls_private_key_file: PathBuf,
 
-    /// CA of client certificates; the gRPC door requires one, the REST door accepts one
+    /// CA that verifies client certificates, which are required on the gRPC port and optional on the REST port
     #[arg(long, value_name = "FILE")]
     pub client_ca_file: PathBuf,
 
-    /// Keys that service-account tokens are verified by; may be given several times
+    /// Keys that verify service account tokens; may be repeated
     #[arg(long, value_name = "FILE", action = ArgAction::Append)]
     pub service_account_key_file: Vec<PathBuf>,
 
-    /// Private key that service-account tokens are signed with
+    /// Private key that signs service account tokens
     #[arg(long, value_name = "FILE")]
     pub service_account_signing_key_file: Option<PathBuf>,
 
-    /// Issuer of service-account tokens
+    /// Issuer (the `iss` claim) of service account tokens
     #[arg(long, default_value = "https://kubernetes.default.svc")]
     pub service_account_issuer: String,
 
-    /// Audiences of tokens for this API; by default the issuer
+    /// Audiences for which a token is accepted by this API [default: the issuer]
     #[arg(long, value_delimiter = ',')]
     pub api_audiences: Vec<String>,
 
@@ -88,63 +88,63 @@ pub struct Options {
     #[arg(long, value_name = "FILE", requires = "cluster_signing_key_file")]
     pub cluster_signing_cert_file: Option<PathBuf>,
 
-    /// Key of that CA
+    /// Private key of --cluster-signing-cert-file
     #[arg(long, value_name = "FILE", requires = "cluster_signing_cert_file")]
     pub cluster_signing_key_file: Option<PathBuf>,
 
-    /// The longest time for which such a certificate holds
+    /// Maximum validity of a certificate that is issued for a CertificateSigningRequest
     #[arg(long, default_value = "8760h", value_parser = keelson_objects::durations::parse)]
     pub cluster_signing_duration: Duration,
 
-    /// Range of Service cluster IPs
+    /// CIDR range from which Services get their cluster IPs
     #[arg(long, default_value = "10.96.0.0/16")]
     pub service_cluster_ip_range: IpNet,
 
-    /// Where the cluster's DNS answers, in the range of Service cluster IPs: it gets a Service, by which clients find it
+    /// IP address of the cluster DNS, within the Service range. The Service kube-system/kube-dns is created with it
     #[arg(long, value_name = "ADDRESS")]
     pub cluster_dns: Option<IpAddr>,
 
-    /// Static bearer tokens: lines of token,user,uid,"group1,group2"
+    /// CSV file of static bearer tokens, with lines of token,user,uid,"group1,group2"
     #[arg(long, value_name = "FILE")]
     pub token_auth_file: Option<PathBuf>,
 
-    /// Certificate that this server shows to node agents
+    /// Client certificate for connections to node agents
     #[arg(long, value_name = "FILE")]
     pub kubelet_client_certificate: Option<PathBuf>,
 
-    /// Key of that certificate
+    /// Private key of --kubelet-client-certificate
     #[arg(long, value_name = "FILE")]
     pub kubelet_client_key: Option<PathBuf>,
 
-    /// CA of the node agents' certificates
+    /// CA that verifies the node agents' serving certificates
     #[arg(long, value_name = "FILE")]
     pub kubelet_certificate_authority: Option<PathBuf>,
 
-    /// Certificate that this server shows to extension API servers
+    /// Client certificate for requests that are proxied to extension API servers
     #[arg(long, value_name = "FILE")]
     pub proxy_client_cert_file: Option<PathBuf>,
 
-    /// Key of that certificate
+    /// Private key of --proxy-client-cert-file
     #[arg(long, value_name = "FILE")]
     pub proxy_client_key_file: Option<PathBuf>,
 
-    /// CA of the certificates by which extension API servers know this one; they learn it from a ConfigMap
+    /// CA with which extension API servers verify the proxy client certificate; it is published to them in a ConfigMap
     #[arg(long, value_name = "FILE")]
     pub requestheader_client_ca_file: Option<PathBuf>,
 
-    /// Common names that such a certificate may have
+    /// Common names that the proxy client certificate may have
     #[arg(long, value_delimiter = ',', default_value = "front-proxy-client")]
     pub requestheader_allowed_names: Vec<String>,
 
-    /// Reads at once; more wait
+    /// Concurrency limit for read-only requests; further requests are queued
     #[arg(long, default_value_t = 400)]
     pub max_requests_inflight: usize,
 
-    /// Writes at once; more wait
+    /// Concurrency limit for mutating requests; further requests are queued
     #[arg(long, default_value_t = 200)]
     pub max_mutating_requests_inflight: usize,
 
-    /// Threads of the REST door; 0 means one a core
+    /// Number of threads that serve the REST API; 0 means one for each CPU
     #[arg(long, default_value_t = 0)]
     pub workers: usize,
 

@@ -102,7 +102,7 @@ pub async fn begin(options: &Options, data_dir: &std::path::Path, tls: Option<Pe
         return Ok(Beginning { identity, founders, is_without_data: false });
     }
     let own = initial.iter().find(|peer| peer.name == options.name).ok_or_else(|| {
-        Error::Options(format!("--initial-cluster has no member {:?}, which --name says this is", options.name))
+        Error::Options(format!("--initial-cluster has no member {:?}, the value of --name", options.name))
     })?;
     if options.initial_cluster_state == InitialState::Existing {
         let others: Vec<Peer> = initial.iter().filter(|peer| peer.name != options.name).cloned().collect();

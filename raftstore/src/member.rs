@@ -180,7 +180,9 @@ fn retention(options: &Options) -> Result<Retention, Error> {
     match retention {
         Some(Retention::Revisions(0) | Retention::Time(Duration::ZERO)) => Ok(Retention::Everything),
         Some(retention) => Ok(retention),
-        None => Err(Error::Options(format!("--auto-compaction-retention: {text:?} is no time and no number"))),
+        None => Err(Error::Options(format!(
+            "--auto-compaction-retention: invalid value {text:?}: expected a duration such as 30m, or a number"
+        ))),
     }
 }
 
@@ -195,7 +197,7 @@ async fn introduce(consensus: Arc<Consensus>, name: String, client_urls: Vec<Str
         }
         let command = wire::Command { change: Some(Change::Member(attributes.clone())) };
         if let Err(refusal) = consensus.propose(command).await {
-            tracing::debug!(%refusal, "cannot introduce this member yet");
+            tracing::debug!(%refusal, "cannot publish this member's name and client URLs yet");
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }
@@ -219,20 +221,18 @@ fn file(url: &str) -> Option<&Path> {
 fn place(url: &str) -> Result<(bool, Place), Error> {
     match file(url) {
         Some(path) if path.is_absolute() => Ok((false, Place::File(path.to_owned()))),
-        Some(_) => {
-            Err(Error::Options(format!("{url:?} is no URL to listen on: a path must follow, as in unix:///run/x")))
-        }
+        Some(_) => Err(Error::Options(format!("cannot listen on {url:?}: a path must follow, as in unix:///run/x"))),
         None => address(url).map(|(secure, address)| (secure, Place::Address(address))),
     }
 }
 
 /// A URL of the flags that is no file: whether it is https, and the address to bind.
 fn address(url: &str) -> Result<(bool, SocketAddr), Error> {
-    let invalid = |why: &str| Error::Options(format!("{url:?} is no URL to listen on: {why}"));
+    let invalid = |why: &str| Error::Options(format!("cannot listen on {url:?}: {why}"));
     let (secure, rest) = match (url.strip_prefix("https://"), url.strip_prefix("http://")) {
         (Some(rest), _) => (true, rest),
         (_, Some(rest)) => (false, rest),
-        _ => return Err(invalid("it must begin with http:// or https:// (of a client door also unix://)")),
+        _ => return Err(invalid("it must begin with http:// or https:// (or unix://, for clients)")),
     };
     let rest = rest.trim_end_matches('/');
     let resolved = std::net::ToSocketAddrs::to_socket_addrs(rest).map_err(|error| invalid(&error.to_string()))?;
@@ -252,7 +252,7 @@ fn files(
         (None, None, None) => Ok(None),
         (Some(ca), Some(certificate), Some(key)) => Ok(Some(TlsFiles::new(ca, certificate, key))),
         _ => Err(Error::Options(format!(
-            "--{which}cert-file, --{which}key-file and --{which}trusted-ca-file belong together"
+            "--{which}cert-file, --{which}key-file and --{which}trusted-ca-file must be given together"
         ))),
     }
 }
@@ -325,7 +325,9 @@ async fn open_client_doors(
     let tls = door_tls(files, &options.client_cert_allowed_cn)?;
     let time = |flag: &str, text: &String| {
         let time = duration(text).filter(|time| !time.is_zero());
-        time.ok_or_else(|| Error::Options(format!("--{flag}: {text:?} is no time")))
+        time.ok_or_else(|| {
+            Error::Options(format!("--{flag}: invalid value {text:?}: expected a duration such as 90s or 1h30m"))
+        })
     };
     let header = requests.clone();
     let settings = watch::Settings {
@@ -361,9 +363,13 @@ async fn serve_metrics(options: &Options, process: &Process) -> Result<(), Error
 fn register_metrics(process: &Process, consensus: &Arc<Consensus>) {
     let metrics = &process.metrics;
     let progress = consensus.log().progress();
-    metrics.register("log_syncs", "Durability barriers of the log", progress.syncs.clone());
-    metrics.register("log_entries", "Entries made durable", progress.entries.clone());
-    metrics.register("log_purged", "The last entry that is gone from the log", progress.purged.clone());
+    metrics.register("log_syncs", "Number of fdatasync calls on the Raft log", progress.syncs.clone());
+    metrics.register("log_entries", "Number of Raft log entries synced to disk", progress.entries.clone());
+    metrics.register(
+        "log_purged",
+        "Index of the last entry that was purged from the Raft log",
+        progress.purged.clone(),
+    );
     let hub = consensus.machine().hub();
     metrics.register("watch_streams", "Open watch streams", hub.streams.clone());
     metrics.register("watches", "Open watches", hub.watches.clone());

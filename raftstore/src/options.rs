@@ -5,45 +5,49 @@ use std::path::PathBuf;
 use clap::{ArgAction, Parser, ValueEnum};
 use keelson_process::TelemetryOptions;
 
-/// A replicated key-value store that speaks etcd's v3 API.
+/// Keelson's store: a replicated key-value store that serves etcd's v3 API.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "raftstore", version)]
+#[command(
+    name = "raftstore",
+    version,
+    after_help = "See also `raftstore snapshot --help` and `raftstore recover --help`."
+)]
 #[group(skip)]
 pub struct Options {
-    /// A YAML file that says the same things as these flags.
+    /// YAML file that maps flag names to values. The command line takes precedence.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// This member's name, as --initial-cluster has it.
+    /// Name of this member in --initial-cluster.
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Where this member keeps its data; without it, NAME.raftstore in the working directory.
+    /// Directory for this member's data [default: NAME.raftstore in the working directory].
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
 
     /// URLs to listen on for clients; unix:///PATH is a socket that only its owner may connect to.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set, default_value = "http://localhost:2379")]
     pub listen_client_urls: Vec<String>,
-    /// URLs that clients are told to use.
+    /// Client URLs of this member to advertise in the member list.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub advertise_client_urls: Vec<String>,
     /// URLs to listen on for the other members.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set, default_value = "http://localhost:2380")]
     pub listen_peer_urls: Vec<String>,
-    /// URLs that the other members reach this one at.
+    /// URLs at which the other members reach this one.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set, default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Vec<String>,
     /// URLs (http or https) to serve /healthz, /livez, /readyz and /metrics on.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub listen_metrics_urls: Vec<String>,
 
-    /// The members that found the cluster: NAME=PEER_URL,...; without it, this member alone.
+    /// Initial members of the cluster, as NAME=PEER_URL,... [default: only this member].
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// `new` to found the cluster; `existing` to join one that has been told of this member (member add).
+    /// `new` bootstraps a cluster; `existing` joins one to which this member has been added (member add).
     #[arg(long, value_enum, default_value_t = InitialState::New)]
     pub initial_cluster_state: InitialState,
-    /// Sets clusters apart that have the same URLs.
+    /// Token that distinguishes clusters with the same URLs.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
 
@@ -54,72 +58,72 @@ pub struct Options {
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(50..=50_000))]
     pub election_timeout: u64,
 
-    /// Live bytes above which nothing may grow and the NOSPACE alarm is raised; 0 is the default of 2 GiB.
+    /// Size of the data in bytes above which the NOSPACE alarm is raised and writes that add data fail; 0 means 2 GiB.
     #[arg(long, default_value_t = 0)]
     pub quota_backend_bytes: u64,
-    /// Bytes of free disk space below which nothing may grow and the NOSPACE alarm is raised.
+    /// Free disk space in bytes below which the NOSPACE alarm is raised and writes that add data fail.
     #[arg(long, default_value_t = 64 << 20)]
     pub disk_reserve_bytes: u64,
-    /// Bytes of records of the state that are cached.
+    /// Size in bytes of the cache for stored records.
     #[arg(long, default_value_t = 24 << 20)]
     pub state_cache_bytes: u64,
-    /// Entries of the log that are applied between two checkpoints; after a crash as many are applied again.
+    /// Number of log entries between two checkpoints. After a crash, up to this many are applied again.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub snapshot_count: u64,
-    /// Entries of the log that stay behind a checkpoint, so that a member that was away shortly needs no snapshot.
+    /// Number of log entries to keep before a checkpoint, so that a slightly lagging member needs no snapshot.
     #[arg(long, default_value_t = 2_000, alias = "experimental-snapshot-catchup-entries")]
     pub snapshot_catchup_entries: u64,
-    /// Connections of clients, at most; and no more than half of the files that the process may have open.
+    /// Maximum number of client connections. It is capped at half of the process's limit on open files.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub max_connections: u32,
-    /// Operations in a transaction, at most.
+    /// Maximum number of operations in a transaction.
     #[arg(long, default_value_t = 128)]
     pub max_txn_ops: usize,
-    /// Bytes of a request, at most.
+    /// Maximum size of a request in bytes.
     #[arg(long, default_value_t = 1_572_864, value_parser = clap::value_parser!(u32).range(1..=4_194_304))]
     pub max_request_bytes: u32,
-    /// What --auto-compaction-retention counts.
+    /// Whether --auto-compaction-retention is a duration or a number of revisions.
     #[arg(long, value_enum, default_value_t = CompactionMode::Periodic)]
     pub auto_compaction_mode: CompactionMode,
-    /// History to keep: a time (5m, 1h; a plain number is hours) or a number of revisions. 0: compact nothing unasked.
+    /// History to keep: a duration (5m, 1h; a plain number is hours) or a number of revisions. 0 disables automatic compaction.
     #[arg(long, default_value = "0")]
     pub auto_compaction_retention: String,
-    /// How often a quiet watch that wants it is told how far it is.
+    /// Interval between progress notifications on an idle watch that has requested them.
     #[arg(long, default_value = "10m", alias = "experimental-watch-progress-notify-interval")]
     pub watch_progress_notify_interval: String,
-    /// A client that takes no answer of its watches for this time, though there are some, is told so and must watch again.
+    /// Close a watch stream whose client has not read its pending responses for this long. The client must watch again.
     #[arg(long, default_value = "1m")]
     pub watch_stall_timeout: String,
 
-    /// The client door's certificate.
+    /// Serving certificate for the client URLs.
     #[arg(long)]
     pub cert_file: Option<PathBuf>,
-    /// The client door's key.
+    /// Private key of --cert-file.
     #[arg(long)]
     pub key_file: Option<PathBuf>,
-    /// The CA of the clients' certificates.
+    /// CA that verifies client certificates.
     #[arg(long)]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Let in only clients with a certificate of --trusted-ca-file. Always on where that file is given.
+    /// Require client certificates signed by --trusted-ca-file. This is always on if that file is given.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
     pub client_cert_auth: bool,
-    /// Common names of the clients that are let in; without it, all that the CA has signed.
+    /// Common names of the allowed client certificates [default: all that the CA has signed].
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub client_cert_allowed_cn: Vec<String>,
 
-    /// The peer door's certificate, and this member's own towards the others.
+    /// Certificate for connections from and to the other members.
     #[arg(long)]
     pub peer_cert_file: Option<PathBuf>,
-    /// Its key.
+    /// Private key of --peer-cert-file.
     #[arg(long)]
     pub peer_key_file: Option<PathBuf>,
-    /// The CA of the members' certificates.
+    /// CA that verifies the other members' certificates.
     #[arg(long)]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// Let in only members with a certificate of --peer-trusted-ca-file. Always on where that file is given.
+    /// Require peer certificates signed by --peer-trusted-ca-file. This is always on if that file is given.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
     pub peer_client_cert_auth: bool,
-    /// Common names of the members that are let in; without it, all that the CA has signed.
+    /// Common names of the allowed peer certificates [default: all that the CA has signed].
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub peer_cert_allowed_cn: Vec<String>,
 

@@ -18,7 +18,7 @@ use plugins::switch;
 pub enum Error {
     #[error("cannot read the configuration file {path}: {source}")]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("the configuration file {path} is not what it should be: {reason}")]
+    #[error("the configuration file {path} is invalid: {reason}")]
     Form { path: PathBuf, reason: String },
 }
 
@@ -315,7 +315,7 @@ profiles:
             ("profiles: [{plugins: {filter: {enabled: [{name: Mine}]}}}]", "\"Mine\" does not exist"),
             (
                 "profiles: [{pluginConfig: [{name: NodeResourcesFit, args: {scoringStrategy: {type: Any}}}]}]",
-                "is no strategy",
+                "unknown scoring strategy",
             ),
             ("profiles: 5", "invalid type"),
             ("extenders: [{prioritizeVerb: p}]", "must have a positive weight"),

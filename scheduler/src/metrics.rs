@@ -32,10 +32,18 @@ impl Counts {
     pub(crate) fn new(metrics: &Metrics) -> Counts {
         let seconds = || Histogram::new(exponential_buckets(0.000_1, 2.0, 16));
         Counts {
-            attempts: metrics.register("schedule_attempts", "Attempts to schedule a pod by result", Family::default()),
-            pending: metrics.register("pending_pods", "Pods that wait by queue", Family::default()),
-            deciding: metrics.register("deciding_seconds", "Time to choose a node, or victims, for a pod", seconds()),
-            binding: metrics.register("binding_seconds", "Time to bind a pod to its node", seconds()),
+            attempts: metrics.register(
+                "schedule_attempts",
+                "Number of attempts to schedule a pod, by result",
+                Family::default(),
+            ),
+            pending: metrics.register("pending_pods", "Number of pending pods, by queue", Family::default()),
+            deciding: metrics.register(
+                "deciding_seconds",
+                "Seconds taken to choose a node or preemption victims for a pod",
+                seconds(),
+            ),
+            binding: metrics.register("binding_seconds", "Seconds taken to bind a pod to its node", seconds()),
         }
     }
 

@@ -9,60 +9,60 @@ use keelson_process::TelemetryOptions;
 
 use crate::configuration::Configuration;
 
-/// Assigns pods to nodes.
+/// Keelson's scheduler: assigns pods to nodes.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "scheduler", version, about)]
 #[group(skip)]
 pub struct Options {
-    /// A YAML file that says the same as the flags: a mapping of flag names to values. Flags win.
+    /// A KubeSchedulerConfiguration, or a YAML file that maps flag names to values. The command line takes precedence.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// The kubeconfig whose server is the API server's gRPC door.
+    /// Kubeconfig for the API server. Its server URL must name the gRPC port.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: PathBuf,
 
-    /// The address at which /healthz, /livez, /readyz and /metrics are served.
+    /// IP address on which /healthz, /livez, /readyz and /metrics are served.
     #[arg(long, default_value = "127.0.0.1")]
     pub bind_address: IpAddr,
 
-    /// The port at which they are served; 0 serves them nowhere.
+    /// Port for health checks and metrics; 0 disables them.
     #[arg(long, default_value_t = 10259)]
     pub secure_port: u16,
 
-    /// The certificate to serve them with; without one they are served in plain text.
+    /// Serving certificate for health checks and metrics. Without it they are served over plain HTTP.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
     pub tls_cert_file: Option<PathBuf>,
 
-    /// The key of the certificate.
+    /// Private key of the serving certificate.
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     pub tls_private_key_file: Option<PathBuf>,
 
-    /// Only one of several schedulers works at a time.
+    /// Schedule only while holding the Lease, so that one of several schedulers is active at a time.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub leader_elect: bool,
 
-    /// How long a leader that is not heard of keeps the others waiting.
+    /// How long other schedulers wait after the Lease's last renewal before they take it over.
     #[arg(long, default_value = "15s", value_parser = duration)]
     pub leader_elect_lease_duration: Duration,
 
-    /// How long the leader tries to renew before it gives up.
+    /// How long the leader tries to renew the Lease before it stops leading.
     #[arg(long, default_value = "10s", value_parser = duration)]
     pub leader_elect_renew_deadline: Duration,
 
-    /// The time between attempts to acquire or renew.
+    /// Interval between attempts to acquire or renew the Lease.
     #[arg(long, default_value = "2s", value_parser = duration)]
     pub leader_elect_retry_period: Duration,
 
-    /// The name of the Lease.
+    /// Name of the Lease for leader election.
     #[arg(long, default_value = "kube-scheduler")]
     pub leader_elect_resource_name: String,
 
-    /// The namespace of the Lease.
+    /// Namespace of the Lease for leader election.
     #[arg(long, default_value = "kube-system")]
     pub leader_elect_resource_namespace: String,
 
-    /// The pods that are this scheduler's: those with this spec.schedulerName. Profiles of a configuration file come instead.
+    /// Schedule the pods with this spec.schedulerName. Profiles in a configuration file replace it.
     #[arg(long, default_value = "default-scheduler")]
     pub scheduler_name: String,
 
@@ -79,7 +79,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let mut rest = text;
     let mut total = Duration::ZERO;
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or("a duration has units, as in 15s")?;
+        let digits =
+            rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or("a duration needs a unit, as in 15s")?;
         let (number, tail) = rest.split_at(digits);
         let number: f64 = number.parse().map_err(|_| format!("{text:?} is not a duration such as 15s"))?;
         let units = [("ms", 0.001), ("h", 3600.0), ("m", 60.0), ("s", 1.0)];

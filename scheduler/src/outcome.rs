@@ -207,7 +207,9 @@ impl Outcomes {
             match api.patch_status(&pod.key.name, &Patch::Strategic(patch)).await {
                 Ok(_) => {}
                 Err(error) if error.is_not_found() => {}
-                Err(error) => tracing::warn!(pod = %pod.key, %error, "cannot say on the pod why it is unschedulable"),
+                Err(error) => {
+                    tracing::warn!(pod = %pod.key, %error, "cannot set the PodScheduled condition of an unschedulable pod")
+                }
             }
         });
     }
@@ -221,7 +223,7 @@ impl Outcomes {
             let api = outcomes.client.namespaced::<Pod>(&pod.key.namespace);
             match api.patch_status(&pod.key.name, &Patch::Strategic(patch)).await {
                 Err(error) if !error.is_not_found() => {
-                    tracing::warn!(pod = %pod.key, %error, "cannot take back the promise of a node");
+                    tracing::warn!(pod = %pod.key, %error, "cannot clear a pod's nominatedNodeName");
                 }
                 _ => {}
             }

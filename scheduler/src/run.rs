@@ -28,7 +28,7 @@ pub enum Error {
     Certificate { path: String, source: std::io::Error },
     #[error("cannot serve health and metrics: {0}")]
     Identity(#[from] identity::Error),
-    #[error("cannot listen at {address}: {source}")]
+    #[error("cannot listen on {address}: {source}")]
     Listen { address: SocketAddr, source: std::io::Error },
     #[error("cannot reach the cluster: {0}")]
     Client(#[from] keelson_client::Error),

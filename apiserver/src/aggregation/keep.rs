@@ -98,7 +98,7 @@ async fn keep_others(cluster: &Cluster) {
         // First, so that who has waited for the condition finds the kinds.
         publish(cluster, &others);
         if let Err(error) = tell(cluster, &name, &verdict).await {
-            tracing::warn!(%error, name, "whether an extension API server answers is not told");
+            tracing::warn!(%error, name, "cannot update the Available condition of an APIService");
         }
     }
 }

@@ -26,7 +26,9 @@ pub fn kind() -> Kind {
                     false => format!("{}/{}", service.text("namespace"), service.text("name")).into(),
                 }
             }),
-            column("Available", "Whether the server answers.", |object, _| availability(object).into()),
+            column("Available", "Whether the extension API server is available.", |object, _| {
+                availability(object).into()
+            }),
             cells::age_column(),
         ])
         .subresource(Subresource::status())

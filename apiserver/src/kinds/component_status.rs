@@ -54,7 +54,7 @@ impl Exchange for Look {
         let answers = matches!(tokio::time::timeout(PATIENCE, cluster.caught_up()).await, Ok(Ok(())));
         let components = [
             ("controller-manager", is_led(cluster, "kube-controller-manager"), "nobody renews its Lease"),
-            ("etcd-0", answers, "the store does not answer"),
+            ("etcd-0", answers, "the store does not respond"),
             ("scheduler", is_led(cluster, "kube-scheduler"), "nobody renews its Lease"),
         ];
         let (revision, mut entries) = (cluster.cache().revision(), Vec::new());

@@ -24,14 +24,14 @@ pub fn kind() -> Kind {
         .with_generation()
         .columns(vec![
             cells::name_column(),
-            column("Schedule", "When Jobs are made, in cron's form.", |job, _| job.sub("spec").text("schedule").into()),
+            column("Schedule", "The schedule, in cron format.", |job, _| job.sub("spec").text("schedule").into()),
             column("Timezone", "The time zone that the schedule is read in.", |job, _| {
                 cells::or_none(job.sub("spec").text("timeZone"))
             }),
             Column::new(
                 "Suspend",
                 "boolean",
-                "Whether no more Jobs are made.",
+                "Whether the creation of Jobs is suspended.",
                 Cell::Read(|job, _| match job.sub("spec").flag("suspend") {
                     Some(true) => "True".into(),
                     Some(false) => "False".into(),
@@ -44,7 +44,7 @@ pub fn kind() -> Kind {
                 "Jobs that run.",
                 Cell::Read(|job, _| job.sub("status").items("active").len().into()),
             ),
-            column("Last Schedule", "The time since a Job was made last.", |job, now| {
+            column("Last Schedule", "The time since a Job was last scheduled.", |job, now| {
                 match job.sub("status").sub("lastScheduleTime") {
                     Value::Null => cells::NONE.into(),
                     time => cells::since(time, now).into(),

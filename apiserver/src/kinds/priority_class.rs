@@ -47,7 +47,7 @@ pub fn kind() -> Kind {
             Column::new(
                 "PreemptionPolicy",
                 "string",
-                "Whether its pods may take the place of others.",
+                "Whether its pods may preempt pods of lower priority.",
                 Cell::Path(&["preemptionPolicy"]),
             )
             .wide(),

@@ -20,7 +20,7 @@ pub fn kind() -> Kind {
             Column::new(
                 "Type",
                 "string",
-                "What programs may expect in the data.",
+                "The type, which determines the keys that the data must have.",
                 Cell::Read(|secret, _| secret.text("type").into()),
             ),
             Column::new(

@@ -30,7 +30,9 @@ pub fn kind() -> Kind {
             column("ReclaimPolicy", "What becomes of volumes whose claim is gone.", |class, _| {
                 class.text("reclaimPolicy").into()
             }),
-            column("VolumeBindingMode", "When volumes are made.", |class, _| class.text("volumeBindingMode").into()),
+            column("VolumeBindingMode", "When volumes are provisioned and bound.", |class, _| {
+                class.text("volumeBindingMode").into()
+            }),
             Column::new(
                 "AllowVolumeExpansion",
                 "string",

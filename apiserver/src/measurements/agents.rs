@@ -46,7 +46,7 @@ impl Agents {
     pub async fn ask(self: &Arc<Agents>, cluster: &Cluster, nodes: Vec<String>) -> HashMap<String, Arc<Reading>> {
         let asked = stream::iter(nodes).map(|node| async move {
             let answer = tokio::time::timeout(PATIENCE, self.ask_one(cluster, &node)).await;
-            match answer.unwrap_or_else(|_| Err(StatusError::timeout("the node's agent does not answer", 0))) {
+            match answer.unwrap_or_else(|_| Err(StatusError::timeout("the node agent does not respond", 0))) {
                 Ok(reading) => Some((node, reading)),
                 Err(error) => {
                     tracing::debug!(node, %error, "what a node uses is not known");

@@ -115,7 +115,7 @@ async fn put_right<T: Things>(
             continue;
         }
         let Some((reason, message)) = T::words(&mistake) else {
-            tracing::info!(?mistake, "a claim that nobody needs is given up");
+            tracing::info!(?mistake, "releasing an allocation that no Service uses");
             continue;
         };
         tracing::warn!(reason, message);

@@ -51,7 +51,7 @@ async fn ensure(cluster: &Cluster, resource: &'static str, namespace: &'static s
             }
             // Its namespace may not be there yet, for example.
             Err(error) => {
-                tracing::debug!(%error, resource, name, "a role of the system cannot be made yet");
+                tracing::debug!(%error, resource, name, "cannot create a default RBAC role yet");
                 tokio::time::sleep(PAUSE).await;
             }
         }

@@ -70,7 +70,7 @@ fn key_of(kind: u8, name: &[u8]) -> Vec<u8> {
 }
 
 fn damaged() -> Error {
-    Error::Damaged { path: "state".into(), what: "a bundle of records ends within one" }
+    Error::Damaged { path: "state".into(), what: "a bundle ends in the middle of a record" }
 }
 
 /// A record within its bundle.

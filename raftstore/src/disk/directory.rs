@@ -21,7 +21,7 @@ use super::{Buffered, Bundled, Error, NextState, Result, SledStorage, States, St
 /// The layout of everything below the data directory. 1 had the log in a database of sled's; 2 knew one name for the log;
 /// 3 had each record of the history by itself, and other segments.
 const FORMAT: u32 = 4;
-const ADVICE: &str = "use the version that wrote it, or bring a backup by it (snapshot save) into an empty directory \
+const ADVICE: &str = "use the version that wrote it, or save a backup with it (snapshot save) and restore that into an empty directory \
                       (snapshot restore)";
 const FILE: &str = "member.json";
 const UNFINISHED: &str = "restore-unfinished";
@@ -212,7 +212,7 @@ impl DataDirectory {
             return Err(Error::Foreign {
                 path: root.to_owned(),
                 found: "a restore that was cut short".to_owned(),
-                advice: "run the restore again: it begins anew",
+                advice: "run the restore again: it starts over",
             });
         }
         let mut entries =

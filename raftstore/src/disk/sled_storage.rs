@@ -66,7 +66,7 @@ impl Reader {
         match head {
             [WHOLE, ..] => Ok(0),
             [IS_HEAD, high, low, ..] => Ok(usize::from(u16::from_be_bytes([*high, *low]))),
-            _ => Err(self.damaged("a value that begins with nothing known")),
+            _ => Err(self.damaged("a value has an unknown prefix")),
         }
     }
 

@@ -93,7 +93,7 @@ impl http_body::Body for Incoming {
 /// A message as it goes out.
 pub fn framed(message: &impl Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let told = u32::try_from(length).map_err(|_| Status::resource_exhausted("the answer is larger than 4 GiB"))?;
+    let told = u32::try_from(length).map_err(|_| Status::resource_exhausted("the response is larger than 4 GiB"))?;
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + length);
     framed.put_u8(0);
     framed.put_u32(told);
@@ -104,7 +104,7 @@ pub fn framed(message: &impl Message) -> Result<Bytes, Status> {
 /// Sends what a method of one message came to.
 pub async fn answer_message(answer: MessageAnswer, respond: SendResponse<Bytes>) {
     if let Err(error) = send_message(respond, answer.await) {
-        tracing::debug!(%error, "an answer had nowhere to go");
+        tracing::debug!(%error, "cannot send a response because the stream is closed");
     }
 }
 
@@ -133,7 +133,7 @@ pub async fn answer<Door: Answers>(door: Door, request: Request<Incoming>, mut r
     });
     let Some(Ok(response)) = answered.await else { return };
     if let Err(error) = send(respond, response).await {
-        tracing::debug!(%error, "an answer had nowhere to go");
+        tracing::debug!(%error, "cannot send a response because the stream is closed");
     }
 }
 
@@ -152,7 +152,7 @@ async fn send(mut respond: SendResponse<Bytes>, response: Response<Body>) -> Res
         match next.await? {
             None => return stream.send_data(Bytes::new(), true),
             Some(Err(status)) => {
-                tracing::debug!(%status, "an answer broke off");
+                tracing::debug!(%status, "a streaming response failed");
                 stream.send_reset(Reason::INTERNAL_ERROR);
                 return Ok(());
             }

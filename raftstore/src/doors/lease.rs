@@ -39,7 +39,7 @@ impl lease_server::Lease for Lease {
             request.id = random_id();
         }
         let Outcome::LeaseGrant(mut response) = self.0.propose(Change::LeaseGrant(request)).await? else {
-            return Err(Status::internal("a grant was answered with something else"));
+            return Err(Status::internal("unexpected result for a lease grant"));
         };
         self.0.complete(&mut response.header);
         Ok(Response::new(response))
@@ -51,7 +51,7 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let outcome = self.0.propose(Change::LeaseRevoke(request.into_inner())).await?;
         let Outcome::LeaseRevoke(mut response) = outcome else {
-            return Err(Status::internal("a revocation was answered with something else"));
+            return Err(Status::internal("unexpected result for a lease revocation"));
         };
         self.0.complete(&mut response.header);
         Ok(Response::new(response))

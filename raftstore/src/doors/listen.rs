@@ -131,19 +131,23 @@ async fn accept<Doorstep, Welcome>(
             if complained.is_none_or(|when| when.elapsed() >= COMPLAINT) {
                 complained = Some(Instant::now());
                 let peer = stream.peer();
-                tracing::warn!(door, ?peer, "turned away: there are too many connections (--max-connections)");
+                tracing::warn!(
+                    door,
+                    ?peer,
+                    "rejected a connection: there are too many connections (--max-connections)"
+                );
             }
             continue;
         };
         if let Err(error) = stream.without_delay() {
-            tracing::debug!(%error, "a connection was gone before it was served");
+            tracing::debug!(%error, "a connection was closed before it was served");
             continue;
         }
         let (lane, welcome) = (seat.handle().clone(), welcome.clone());
         lane.spawn(async move {
             match seat.take(stream) {
                 Ok(stream) => welcome(stream, seat, slot).await,
-                Err(error) => tracing::warn!(%error, door, "a connection could not change its thread"),
+                Err(error) => tracing::warn!(%error, door, "cannot move a connection to another thread"),
             }
         });
     }
@@ -178,7 +182,7 @@ async fn handshake(
         Some(identity) if allowed.contains(&identity.common_name) => Some(stream),
         identity => {
             let name = identity.map(|identity| identity.common_name);
-            tracing::warn!(?peer, ?name, door, "a client that may not come in");
+            tracing::warn!(?peer, ?name, door, "rejected a client whose certificate is not allowed");
             None
         }
     }

@@ -145,7 +145,7 @@ pub async fn serve_line(
     };
     let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting).await;
     if let Err(error) = greeted.unwrap_or_else(|late| Err(late.into())) {
-        tracing::info!(%error, "a client that is not understood");
+        tracing::info!(%error, "a client speaks an unknown protocol");
         return;
     }
     let (outgoing, incoming) = Framed::new(stream, line::Messages::up_to(largest)).split();

@@ -30,7 +30,7 @@ pub struct Requests {
 }
 
 fn unexpected() -> Status {
-    Status::internal("a command was answered with another command's outcome")
+    Status::internal("a command got the result of another command")
 }
 
 fn read_failed(error: mvcc::Error) -> Status {

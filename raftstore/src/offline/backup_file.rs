@@ -54,7 +54,7 @@ impl Backup {
         let mut sum = [0; SUM as usize];
         reader.read_exact(&mut sum).map_err(failed)?;
         if sum != <[u8; 32]>::from(hash.finalize()) {
-            return Err(refuse("is damaged or was cut short: its checksum does not fit. Use another backup"));
+            return Err(refuse("is damaged or was cut short: its checksum does not match. Use another backup"));
         }
         let mut reader = BufReader::with_capacity(1 << 20, File::open(path).map_err(failed)?);
         reader.read_exact(&mut head).map_err(failed)?;

@@ -25,20 +25,20 @@ pub struct Command {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Backups: look at one, restore one into a new cluster
+    /// Inspect a snapshot file, or restore it into a new cluster
     Snapshot {
         #[command(subcommand)]
         action: Snapshot,
     },
-    /// Make a cluster of one of the member that is left after the quorum was lost
+    /// Turn the member that survived a lost quorum into a cluster of one
     Recover(recover::Options),
 }
 
 #[derive(Subcommand)]
 enum Snapshot {
-    /// Check a backup and say what is in it
+    /// Verify a snapshot file, and show its revision and size
     Status { file: std::path::PathBuf },
-    /// Make the data directory of one member of a new cluster
+    /// Create the data directory of one member of a new cluster from a snapshot file
     Restore(restore::Options),
 }
 

@@ -35,25 +35,25 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub struct Options {
-    /// The survivor's data directory
+    /// Data directory of the surviving member
     #[arg(long)]
     data_dir: PathBuf,
-    /// The members that cannot be reached are gone for good, and not alive behind a cut network
+    /// Confirm that the unreachable members are gone for good, and not alive behind a network partition
     #[arg(long)]
     others_are_gone: bool,
-    /// The name under which the survivor goes on [default: its own]
+    /// New name of the surviving member [default: its current one]
     #[arg(long)]
     name: Option<String>,
-    /// Its peer URLs from now on [default: its own]
+    /// New peer URLs of the surviving member [default: its current ones]
     #[arg(long, value_delimiter = ',')]
     initial_advertise_peer_urls: Vec<String>,
-    /// The members' certificate, to ask the others
+    /// Peer certificate with which to check whether the other members are alive
     #[arg(long)]
     peer_cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key of the peer certificate
     #[arg(long)]
     peer_key_file: Option<PathBuf>,
-    /// The CA of the members' certificates
+    /// CA that verifies the other members' certificates
     #[arg(long)]
     peer_trusted_ca_file: Option<PathBuf>,
 }
@@ -78,7 +78,7 @@ fn judge(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String
     let quorum = members / 2 + 1;
     if answering > 0 && answering + 1 >= quorum {
         return Err(format!(
-            "{} answer(s), and with this member that is a quorum: nothing is lost. Start this member as before",
+            "{} respond(s), and with this member that is a quorum: nothing is lost. Start this member as before",
             named(Other::Answers)
         ));
     }
@@ -91,7 +91,7 @@ fn judge(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String
     let unknown = named(Other::Unknown);
     if !unknown.is_empty() && !others_are_gone {
         return Err(format!(
-            "{unknown} cannot be asked and may be alive behind a cut network; then there would be two clusters. If \
+            "{unknown} cannot be reached and may be alive behind a network partition; then there would be two clusters. If \
              they are gone for good, say so with --others-are-gone"
         ));
     }

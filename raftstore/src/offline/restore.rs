@@ -26,24 +26,24 @@ const TOGETHER: usize = 256;
 
 #[derive(Args)]
 pub struct Options {
-    /// The backup
+    /// Snapshot file to restore
     file: PathBuf,
-    /// The member's name, as --initial-cluster has it
+    /// Name of this member in --initial-cluster
     #[arg(long, default_value = "default")]
     name: String,
-    /// The member's data directory: empty, or not there
+    /// Data directory of this member, which must be empty or absent
     #[arg(long)]
     data_dir: PathBuf,
     /// All members of the new cluster: NAME=PEER_URL,...
     #[arg(long)]
     initial_cluster: String,
-    /// Sets this cluster apart from others with the same URLs and from the same backup
+    /// Token that distinguishes this cluster from others with the same URLs and snapshot
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// Go on from a revision that is higher than the backup's by this much
+    /// Raise the snapshot's revision by this amount
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..=1 << 60))]
     bump_revision: i64,
-    /// Refuse reads and watches of all earlier revisions, so that whoever had seen a later state lists anew
+    /// Treat all earlier revisions as compacted, so that clients that have seen a later state list again
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
 }
@@ -84,7 +84,7 @@ pub fn restore(options: &Options) -> Result<String, Error> {
     nodes.sort_by_key(|node| node.id);
     let ids: Vec<u64> = nodes.iter().map(|node| node.id).collect();
     let own = nodes.iter().find(|node| node.name == options.name).map(|node| node.id).ok_or_else(|| {
-        Error::Options(format!("--initial-cluster has no member {:?}, which --name says this is", options.name))
+        Error::Options(format!("--initial-cluster has no member {:?}, the value of --name", options.name))
     })?;
     let all: Vec<[u8; 8]> = ids.iter().map(|id| id.to_be_bytes()).collect();
     let cluster_id = super::hash_id(all.iter().map(<[u8; 8]>::as_slice));
@@ -107,7 +107,7 @@ pub fn restore(options: &Options) -> Result<String, Error> {
             state.write(std::mem::take(&mut batch))?;
         }
     }
-    let mut head = head.ok_or_else(|| Error::Options(format!("{} has no head", options.file.display())))?;
+    let mut head = head.ok_or_else(|| Error::Options(format!("{} has no header", options.file.display())))?;
     head.applied = Some(begun);
     head.revision += options.bump_revision;
     if options.mark_compacted {

@@ -284,7 +284,7 @@ impl Consensus {
             Ok(response) => Ok((response.data.0, response.log_id.index)),
             Err(ClientWriteError::ForwardToLeader(forward)) => Err(NotTaken::Elsewhere(self.other_leader(forward))),
             Err(error) => {
-                tracing::debug!(%error, "a command's fate is unknown");
+                tracing::debug!(%error, "it is unknown whether a command was committed");
                 Err(NotTaken::Refused(Refusal::LeaderChanged))
             }
         }
@@ -528,14 +528,14 @@ impl Consensus {
             let voters = self.members().into_iter().filter(|(id, _, learner)| *id != self.settings.id && !learner);
             for (successor, ..) in voters {
                 let handed = tokio::time::timeout(HAND_ON, self.move_leader(successor)).await;
-                tracing::info!(to = format!("{successor:x}"), ?handed, "leadership handed on");
+                tracing::info!(to = format!("{successor:x}"), ?handed, "leadership transferred");
                 if !self.leadership().is_leader {
                     break;
                 }
             }
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not stop in order");
+            tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }
 

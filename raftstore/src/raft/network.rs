@@ -115,7 +115,8 @@ struct Network {
 
 impl Network {
     fn dial(&self, url: &str) -> Result<Channel, Status> {
-        let uri: Uri = url.parse().map_err(|error| Status::unavailable(format!("{url} is no peer URL: {error}")))?;
+        let uri: Uri =
+            url.parse().map_err(|error| Status::unavailable(format!("{url} is not a valid peer URL: {error}")))?;
         let tls = match uri.scheme_str() {
             Some("https") => Some(self.tls.clone().ok_or_else(|| {
                 Status::unavailable(format!("{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"))
@@ -125,7 +126,7 @@ impl Network {
         // The connector below speaks TLS itself; to tonic the stream is a plain one, and it refuses an https URI then.
         let plain = url.replacen("https://", "http://", 1);
         let endpoint = Endpoint::from_shared(plain)
-            .map_err(|error| Status::unavailable(format!("{url} is no peer URL: {error}")))?
+            .map_err(|error| Status::unavailable(format!("{url} is not a valid peer URL: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE)
@@ -198,9 +199,9 @@ impl PeerNetwork {
         let (name, member) = (self.peer.name.as_str(), format_args!("{:x}", self.target));
         match refusal {
             Some(refusal) if away.insert(self.target) => {
-                tracing::warn!(name, %member, %refusal, "a member is out of reach");
+                tracing::warn!(name, %member, %refusal, "a member is unreachable");
             }
-            None if away.remove(&self.target) => tracing::info!(name, %member, "a member is in reach again"),
+            None if away.remove(&self.target) => tracing::info!(name, %member, "a member is reachable again"),
             _ => {}
         }
     }
@@ -256,7 +257,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let mut responses = self.stream_append(futures::stream::iter([rpc]), option).await?;
         match responses.next().await {
             Some(result) => Ok(result?.into()),
-            None => Err(RPCError::Network(NetworkError::from_string("the peer ended the stream without an answer"))),
+            None => Err(RPCError::Network(NetworkError::from_string("the peer ended the stream without a response"))),
         }
     }
 

@@ -65,7 +65,7 @@ impl PeerDoor {
         mut chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<(wire::Vote, SnapshotHeadAndData), Status> {
         let mut chunk = chunks.message().await?.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
-        let head = chunk.head.take().ok_or_else(|| Status::invalid_argument("a snapshot without a head"))?;
+        let head = chunk.head.take().ok_or_else(|| Status::invalid_argument("a snapshot has no header"))?;
         self.check(head.cluster_id, Some(head.target))?;
         if head.format != snapshot::FORMAT {
             return Err(Status::failed_precondition(format!("snapshot format {} is not known here", head.format)));

@@ -28,7 +28,7 @@ pub enum SnapshotData {
 impl std::fmt::Debug for SnapshotData {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Picture { state, .. } => write!(formatter, "picture at revision {}", state.revision),
+            Self::Picture { state, .. } => write!(formatter, "snapshot at revision {}", state.revision),
             Self::Received(_) => formatter.write_str("received"),
         }
     }

@@ -97,7 +97,7 @@ impl SnapshotReceiver {
         let proven = off_thread::run(move || {
             let Some(next) = machine.take_kept_state()? else { return Ok(None) };
             let Some(receipt) = proven_receipt(next.storage.as_ref())? else {
-                tracing::warn!("a part of a snapshot is thrown away: it is not what was received");
+                tracing::warn!("discarding a partial snapshot: it is not what was received");
                 return Ok(None);
             };
             machine.keep_state(&next)?;
@@ -106,8 +106,8 @@ impl SnapshotReceiver {
         match proven.await {
             Ok(Ok(None)) => return,
             Ok(Ok(parts)) => incoming.parts = parts,
-            Ok(Err(error)) => tracing::warn!(%error, "a part of a snapshot is thrown away"),
-            Err(error) => tracing::warn!(%error, "a part of a snapshot is thrown away"),
+            Ok(Err(error)) => tracing::warn!(%error, "discarding a partial snapshot"),
+            Err(error) => tracing::warn!(%error, "discarding a partial snapshot"),
         }
         self.watch_over(incoming.ticket);
     }
@@ -122,7 +122,7 @@ impl SnapshotReceiver {
         }
         let records = match &incoming.parts {
             Some(parts) => {
-                tracing::info!(records = parts.receipt.records, "a snapshot goes on where it was broken off");
+                tracing::info!(records = parts.receipt.records, "resuming an interrupted snapshot transfer");
                 parts.receipt.records
             }
             None => {
@@ -183,7 +183,7 @@ impl SnapshotReceiver {
             (Ok(()), Some(true)) => Ok(Some(parts.next)),
             // What is here now nobody knows.
             (Err(failure), _) => Err(failure),
-            (Ok(()), _) => Err(Status::data_loss("the snapshot's checksum does not fit its records")),
+            (Ok(()), _) => Err(Status::data_loss("the snapshot's checksum does not match its records")),
         }
     }
 

@@ -63,7 +63,7 @@ impl Answers {
         match tokio::time::timeout(self.patience, self.queue.send(answer)).await {
             Ok(sent) => sent.map_err(|_| Closed::Gone),
             Err(_) => {
-                let reason = format!("etcdserver: the client took no answer for {:?}; watch again", self.patience);
+                let reason = format!("etcdserver: the client read no response for {:?}; watch again", self.patience);
                 *self.taken.lock() = Taken::GivenUp(Some(Status::resource_exhausted(reason)));
                 Err(Closed::Stalled)
             }

@@ -44,7 +44,7 @@ pub struct Settings {
 /// Why a stream ended.
 #[derive(Debug, thiserror::Error)]
 enum Ended {
-    #[error("the client takes no answers")]
+    #[error("the client reads no responses")]
     Closed(Closed),
     #[error(transparent)]
     Disk(#[from] crate::disk::Error),
@@ -128,7 +128,7 @@ impl WatchStream {
                 Err(Ended::Closed(Closed::Gone)) => return,
                 Err(Ended::Closed(Closed::Stalled)) => {
                     let watches = stream.watchers.len();
-                    tracing::warn!(watches, "a client takes no answers of its watches: its stream is given up");
+                    tracing::warn!(watches, "closing a watch stream whose client reads no responses");
                     return;
                 }
                 Err(Ended::Disk(error)) => {

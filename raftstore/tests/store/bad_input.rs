@@ -181,6 +181,6 @@ async fn a_flood_of_connections_is_turned_away_and_costs_the_store_no_file() {
     })
     .await;
     let log = std::fs::read_to_string(member.data_dir.with_extension("log")).expect("its log");
-    assert!(log.contains("turned away: there are too many connections"), "{log}");
+    assert!(log.contains("rejected a connection: there are too many connections"), "{log}");
     assert!(member.stop(), "it ends in order");
 }

@@ -325,7 +325,7 @@ async fn a_snapshot_goes_on_where_its_connection_broke() {
     let through = async |joiner: &Member| Some(proxy_that_cuts(joiner.peer_address(), 3 << 20).await);
     let (_cluster, joiner, _) = one_that_needs_a_snapshot(30_000, through).await;
     let log = log_of(&joiner);
-    assert!(log.contains("a snapshot goes on where it was broken off"), "{log}");
+    assert!(log.contains("resuming an interrupted snapshot transfer"), "{log}");
     assert_eq!(log.matches("snapshot installed").count(), 1, "{log}");
 }
 
@@ -360,7 +360,7 @@ async fn a_snapshot_goes_on_where_its_receiver_was_killed() {
     has_all(&joiner, 30_000).await;
     let after = gate.carried.load(Ordering::Acquire) - before;
     let log = log_of(&joiner);
-    assert!(log.contains("a snapshot goes on where it was broken off"), "{log}");
+    assert!(log.contains("resuming an interrupted snapshot transfer"), "{log}");
     assert_eq!(log.matches("snapshot installed").count(), 1, "{log}");
     assert!(after < BYTES - (1 << 20), "{after} bytes came after the restart, of {BYTES}");
     // What it has is what the sender has.

@@ -222,7 +222,7 @@ async fn who_takes_no_answers_is_given_up_with_a_reason_and_can_go_on_behind_the
         }
     }
     let log = member.data_dir.with_extension("log");
-    let given_up = || async { std::fs::read_to_string(&log).is_ok_and(|log| log.contains("takes no answers")) };
+    let given_up = || async { std::fs::read_to_string(&log).is_ok_and(|log| log.contains("reads no responses")) };
     crate::harness_wait(given_up).await;
     // It reads on: what was on its way, then the reason.
     let mut last = 1;

@@ -75,7 +75,7 @@ fn pack(profile: &mut Profile, strategy: Strategy) -> Result<(), BoxError> {
             let scaled = |point: &Point| (i64::from(point.utilization), i64::from(point.score) * 10);
             Packing::RequestedToCapacityRatio(shape.iter().map(scaled).collect())
         }
-        other => return Err(format!("{other:?} is no strategy").into()),
+        other => return Err(format!("unknown scoring strategy {other:?}").into()),
     };
     profile.packed = strategy.resources.into_iter().map(|one| (one.name, i64::from(one.weight.max(1)))).collect();
     Ok(())

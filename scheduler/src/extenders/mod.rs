@@ -115,7 +115,7 @@ impl Extender {
         if !self.ignorable {
             return Err(error);
         }
-        tracing::warn!(pod = %pod.key, error, "an extender that may be passed over failed");
+        tracing::warn!(pod = %pod.key, error, "skipping an ignorable extender that failed");
         Ok(())
     }
 
@@ -123,7 +123,8 @@ impl Extender {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
         let patience = crate::options::duration(&self.http_timeout).unwrap_or(PATIENCE);
         let asking = wire::post(&url, &self.tls_config, self.enable_https, arguments);
-        let answer = tokio::time::timeout(patience, asking).await.unwrap_or_else(|_| Err("it does not answer".into()));
+        let answer =
+            tokio::time::timeout(patience, asking).await.unwrap_or_else(|_| Err("the request timed out".into()));
         match answer.map_err(|error| format!("Post {url:?}: {error}"))? {
             (200, body) => serde_json::from_slice(&body).map_err(|error| format!("Post {url:?}: {error}")),
             (code, _) => Err(format!("failed {verb} with extender at URL {url}, code {code}")),
@@ -171,7 +172,7 @@ pub async fn advise(
         if choices.len() > 1
             && let Err(error) = extender.prioritize(object, &mut choices).await
         {
-            tracing::warn!(pod = %pod.key, error, "an extender gives no scores");
+            tracing::warn!(pod = %pod.key, error, "an extender returned no scores");
         }
     }
     advice.choices = choices.into_iter().map(|(node, score)| (name(&node).to_owned(), score)).collect();
