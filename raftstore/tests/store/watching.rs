@@ -240,7 +240,7 @@ async fn who_takes_no_answers_is_given_up_with_a_reason_and_can_go_on_behind_the
         }
     };
     assert_eq!(reason.code(), tonic::Code::ResourceExhausted, "{reason}");
-    assert!(reason.message().contains("the client took no answer for 100ms"), "{reason}");
+    assert!(reason.message().contains("the client read no response for 100ms"), "{reason}");
     assert!(last < 1 + PUTS);
     let mut again = Watching::open(member).await;
     again.ask(RequestUnion::CreateRequest(all(last + 1))).await;

@@ -50,7 +50,7 @@ mod tests {
         let log = "\
 19:12:25.002221Z  INFO raftstore::raft::consensus: leadership term=2
 19:12:25.007347Z  INFO raftstore::raft::consensus: leadership leader=\"f1002ac8e9d8aa56\" term=2
-19:12:30.780753Z  INFO raftstore::raft::consensus: leadership handed on to=\"1\"
+19:12:30.780753Z  INFO raftstore::raft::consensus: leadership transferred to=\"1\"
 19:12:35.096882Z  INFO raftstore::raft::consensus: leadership leader=\"2a\" term=13
 19:12:35.096882Z  INFO raftstore::raft::consensus: leadership leader=\"2a\" ter";
         let leaders = vec![(2, 0xf100_2ac8_e9d8_aa56), (13, 0x2a)];
