@@ -59,6 +59,14 @@ pub struct Object {
     pub fields: HashMap<Box<str>, Field>,
 }
 
+impl Object {
+    /// Since Kubernetes 1.31, a field with a reserved name is also found without its escape: `request.namespace`.
+    pub(crate) fn field(&self, name: &str) -> Option<&Field> {
+        let escaped = || RESERVED.contains(&name).then(|| format!("__{name}__"));
+        self.fields.get(name).or_else(|| self.fields.get(escaped()?.as_str()))
+    }
+}
+
 #[derive(Debug, PartialEq)]
 pub struct Field {
     /// The field's name in JSON.

@@ -198,7 +198,7 @@ impl Checker<'_> {
         let operand = self.unifier.resolve(&operand, false);
         let (within, was_optional) = operand.unwrap_optional();
         let found = match within {
-            Type::Object(object) => match object.fields.get(field) {
+            Type::Object(object) => match object.field(field) {
                 Some(field) => field.schema.value_type(),
                 None => {
                     self.wrong(expression.id, format!("undefined field '{field}'"));

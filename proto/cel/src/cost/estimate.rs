@@ -293,7 +293,7 @@ impl Estimator<'_> {
                 (Shape::Map(value), VALUES) => value,
                 // Keys are text of any length: nothing is said of them.
                 (Shape::Map(_), "@keys") => return Some(NONE),
-                (Shape::Object(object), name) => &object.fields.get(name)?.schema,
+                (Shape::Object(object), name) => &object.field(name)?.schema,
                 _ => return None,
             };
         }

@@ -95,7 +95,7 @@ impl<'a> Map<'a> {
         match self {
             Self::Json(entries, schema) => entries.get(name).map(|json| Value::read(json, schema)).transpose(),
             Self::Object(entries, object) => {
-                let Some(field) = object.fields.get(name) else { return Ok(None) };
+                let Some(field) = object.field(name) else { return Ok(None) };
                 match entries.get(&*field.key) {
                     None | Some(serde_json::Value::Null) => Ok(None),
                     Some(json) => Value::read(json, &field.schema).map(Some),
