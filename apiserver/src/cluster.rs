@@ -12,11 +12,12 @@ use serde_json::Value;
 
 use crate::{
     authentication::{Authenticator, Issuer},
-    authorization::{Attributes, Authorizer, Decision, Rights},
+    authorization::{self, Attributes, Authorizer, Decision, Outcome, Rights},
     cache::{Cache, Entry, Snapshot},
     reach::Reach,
     registry::{Kind, Registry},
     request::{Answer, Request},
+    request_info::RequestInfo,
     settings::Settings,
     storage::Store,
     user::User,
@@ -114,8 +115,30 @@ impl Cluster {
         &self.0.ground().reach
     }
 
+    /// Cannot wait, so a request that reaches an authorization webhook is denied.
     pub fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         self.0.ground().authorizer.authorize(attributes)
+    }
+
+    /// Asks all authorizers, webhooks included.
+    pub(crate) async fn evaluate(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
+        authorization::evaluate(self.0.ground().authorizer.as_ref(), user, info).await
+    }
+
+    /// None: a webhook would have to be asked.
+    pub(crate) fn evaluate_locally(&self, user: &User, info: &RequestInfo<'_>) -> Option<Outcome> {
+        match self.0.ground().authorizer.as_modes() {
+            Some(modes) => modes.evaluate_locally(user, info),
+            None => Some(self.authorize(&info.attributes(user)).into()),
+        }
+    }
+
+    /// What the user may pass on to others in a role or a binding.
+    pub(crate) fn grantable(&self, user: &User, namespace: &str) -> Rights {
+        match self.0.ground().authorizer.as_modes() {
+            Some(modes) => modes.grantable(user, namespace),
+            None => self.rights(user, namespace),
+        }
     }
 
     /// What the user may do in the namespace, or with the empty one at the scope of the cluster.

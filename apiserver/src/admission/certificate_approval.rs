@@ -22,6 +22,6 @@ impl Plugin for CertificateApproval {
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         let Some(old) = attributes.old_object else { return Ok(()) };
-        permit(attributes.cluster, attributes.user, "approve", old).map_err(|why| forbidden(attributes, why))
+        permit(attributes.cluster, attributes.user, "approve", old).await.map_err(|why| forbidden(attributes, why))
     }
 }

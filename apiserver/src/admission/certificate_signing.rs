@@ -24,6 +24,6 @@ impl Plugin for CertificateSigning {
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         let changed = attributes.old_object.filter(|old| !same(old.sub("status"), attributes.object.sub("status")));
         let Some(old) = changed else { return Ok(()) };
-        permit(attributes.cluster, attributes.user, "sign", old).map_err(|why| forbidden(attributes, why))
+        permit(attributes.cluster, attributes.user, "sign", old).await.map_err(|why| forbidden(attributes, why))
     }
 }

@@ -1,26 +1,40 @@
-//! The admission plugins, under upstream's names and in upstream's order.
+//! The admission plugins, one module each. `registration.rs` lists them, and `flags.rs` makes the chain from that list.
 //!
-//! Each is a small rule about one thing; what they share of the cluster they read from the watch cache.
+//! Each is a small rule about one thing; what they need of the cluster they read from the watch cache.
 
+mod always_deny;
+mod always_pull_images;
 mod asked;
 mod certificate_approval;
 mod certificate_signing;
 mod certificate_subject_restriction;
+mod configuration;
 mod default_ingress_class;
 mod default_storage_class;
 mod default_toleration_seconds;
+mod deny_service_external_ips;
+mod event_rate_limit;
+mod extended_resource_toleration;
 pub(crate) mod flags;
+mod hard_anti_affinity;
+mod image_policy_webhook;
 mod limit_ranger;
 pub mod matching;
 mod mutating_admission_policy;
 mod mutating_admission_webhook;
+mod namespace_auto_provision;
+mod namespace_exists;
 mod namespace_lifecycle;
 mod node_restriction;
+mod owner_references;
 mod persistent_volume_claim_resize;
+mod pod_node_selector;
 mod pod_security;
+mod pod_toleration_restriction;
 mod pod_topology_labels;
 mod policies;
 mod priority;
+mod registration;
 mod resource_quota;
 mod role_escalation;
 mod runtime_class;
@@ -28,6 +42,7 @@ mod seen;
 mod service_account;
 mod storage_object_in_use_protection;
 mod taint_nodes_by_condition;
+mod tolerations;
 mod validating_admission_policy;
 mod validating_admission_webhook;
 mod webhooks;
@@ -40,60 +55,19 @@ use keelson_objects::{
 };
 use serde_json::Value;
 
-use crate::pipeline::{Attributes, Chain, Plugin};
+use crate::cache::Entry;
+use crate::pipeline::{Attributes, Chain, Operation};
 use crate::settings::Settings;
 
-/// Upstream's order, with those that this server lacks: one more finds its place by its name.
-const ORDER: &[&str] = &[
-    "AlwaysAdmit",
-    "NamespaceAutoProvision",
-    "NamespaceLifecycle",
-    "NamespaceExists",
-    "LimitPodHardAntiAffinityTopology",
-    "LimitRanger",
-    "ServiceAccount",
-    "NodeRestriction",
-    "TaintNodesByCondition",
-    "AlwaysPullImages",
-    "ImagePolicyWebhook",
-    "PodSecurity",
-    "PodNodeSelector",
-    "Priority",
-    "DefaultTolerationSeconds",
-    "PodTolerationRestriction",
-    "EventRateLimit",
-    "ExtendedResourceToleration",
-    "DefaultStorageClass",
-    "StorageObjectInUseProtection",
-    "OwnerReferencesPermissionEnforcement",
-    "PersistentVolumeClaimResize",
-    "RuntimeClass",
-    "CertificateApproval",
-    "CertificateSigning",
-    "ClusterTrustBundleAttest",
-    "CertificateSubjectRestriction",
-    "DefaultIngressClass",
-    "DenyServiceExternalIPs",
-    "PodTopologyLabels",
-    "MutatingAdmissionPolicy",
-    "MutatingAdmissionWebhook",
-    "ValidatingAdmissionPolicy",
-    "ValidatingAdmissionWebhook",
-    "ResourceQuota",
-    // Upstream judges this where roles are stored.
-    "RoleEscalation",
-    "AlwaysDeny",
-];
+const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";
 
-/// The plugin of each module above, in the order in which they run; the build script lists them.
+/// The plugins that run by default, in their order.
 pub fn chain() -> Chain {
-    let mut plugins: Vec<Arc<dyn Plugin>> = include!(concat!(env!("OUT_DIR"), "/plugins.rs"));
-    plugins.sort_by_key(|plugin| ORDER.iter().position(|name| *name == plugin.name()));
-    Chain::new(plugins)
+    configured_chain(flags::Config::default())
 }
 
-pub(crate) fn configured_chain(_config: flags::Config) -> Chain {
-    chain()
+pub(crate) fn configured_chain(config: flags::Config) -> Chain {
+    config.chain
 }
 
 /// The [`chain`]: no setting changes it.
@@ -109,6 +83,17 @@ fn forbidden(attributes: &Attributes<'_>, why: impl std::fmt::Display) -> Status
     StatusError::forbidden(&resource, name, why)
 }
 
+/// Adds `PREFIX/KEY` to the request's audit event, if one is being made.
+fn annotate(prefix: &str, key: &str, value: impl FnOnce() -> String) {
+    crate::audit::annotate(&format!("{prefix}/{key}"), value);
+}
+
+/// The namespace of the object, or NotFound.
+async fn namespace_of(attributes: &Attributes<'_>) -> Result<Arc<Entry>, StatusError> {
+    let found = attributes.cluster.find("", "namespaces", "", attributes.namespace).await?;
+    found.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), attributes.namespace))
+}
+
 /// The name of the one that counts where several classes are marked as the default.
 fn youngest<'a>(classes: impl Iterator<Item = &'a Value>) -> Option<&'a str> {
     classes.map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class))).min().map(|(_, name)| name)
@@ -122,20 +107,10 @@ fn is_pod(kind: &crate::registry::Kind) -> bool {
     kind.group.is_empty() && kind.resource == "pods"
 }
 
-fn is_claim(kind: &crate::registry::Kind) -> bool {
-    kind.group.is_empty() && kind.resource == "persistentvolumeclaims"
+fn is_pod_write(operation: Operation, kind: &crate::registry::Kind) -> bool {
+    is_pod(kind) && matches!(operation, Operation::Create | Operation::Update)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_plugin_has_a_place_in_the_order() {
-        let plugins: Vec<Arc<dyn Plugin>> = include!(concat!(env!("OUT_DIR"), "/plugins.rs"));
-        assert!(plugins.len() >= 7);
-        for plugin in plugins {
-            assert!(ORDER.contains(&plugin.name()), "{}", plugin.name());
-        }
-    }
+fn is_claim(kind: &crate::registry::Kind) -> bool {
+    kind.group.is_empty() && kind.resource == "persistentvolumeclaims"
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use keelson_objects::{managed_fields::Entries, patch, status::StatusError};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::asked::converted;
 use super::matching::is_configuration;
@@ -42,7 +42,7 @@ impl Plugin for MutatingAdmissionWebhook {
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
         let since = Instant::now();
         attributes.rounds.begin(NAME, attributes.object);
-        for hook in self.hooks.of(attributes.cluster, CONFIGURATIONS).iter() {
+        for (index, hook) in self.hooks.of(attributes.cluster, CONFIGURATIONS).iter().enumerate() {
             if !attributes.rounds.wants(NAME, &hook.id) {
                 continue;
             }
@@ -53,8 +53,14 @@ impl Plugin for MutatingAdmissionWebhook {
             let Some(left) = PATIENCE.checked_sub(since.elapsed()) else {
                 return Err(StatusError::timeout("request did not complete within requested timeout", 0));
             };
-            let has_changed = ask(hook, attributes, &kind, left).await?;
-            attributes.rounds.called(NAME, &hook.id, has_changed, hook.is_repeatable);
+            let round = u8::from(attributes.rounds.is_second());
+            let audit_key = format!("mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
+            let has_changed = ask(hook, attributes, &kind, left, &audit_key).await;
+            crate::audit::annotate(&audit_key, || {
+                let mutated = matches!(has_changed, Ok(true));
+                json!({ "configuration": hook.configuration, "webhook": hook.name, "mutated": mutated }).to_string()
+            });
+            attributes.rounds.called(NAME, &hook.id, has_changed?, hook.is_repeatable);
         }
         attributes.rounds.end(NAME, attributes.object);
         Ok(())
@@ -62,28 +68,42 @@ impl Plugin for MutatingAdmissionWebhook {
 }
 
 /// Whether the webhook has changed the object.
-async fn ask(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, left: Duration) -> Result<bool, StatusError> {
+async fn ask(
+    hook: &Hook,
+    attributes: &mut Attributes<'_>,
+    kind: &Kind,
+    left: Duration,
+    audit_key: &str,
+) -> Result<bool, StatusError> {
     match call(hook, attributes, kind, true, left).await {
         Ok(answer) => match answer.verdict {
             Verdict::Allowed => Ok(false),
             Verdict::Denied(error) => Err(error),
-            Verdict::Changed(patch) => change(hook, attributes, kind, &patch).await,
+            Verdict::Changed(patch) => change(hook, attributes, kind, &patch, audit_key).await,
         },
         Err(Failure::Refused(error)) => Err(error),
-        Err(Failure::Unanswered(why)) => hook.unanswered(&why).map(|()| false),
+        Err(Failure::Unanswered(why)) => hook.unanswered(&why, audit_key).map(|()| false),
     }
 }
 
-async fn change(hook: &Hook, attributes: &mut Attributes<'_>, kind: &Kind, patch: &[u8]) -> Result<bool, StatusError> {
+async fn change(
+    hook: &Hook,
+    attributes: &mut Attributes<'_>,
+    kind: &Kind,
+    patch: &[u8],
+    audit_key: &str,
+) -> Result<bool, StatusError> {
     let operations: Value = match serde_json::from_slice(patch) {
         Ok(operations @ Value::Array(_)) => operations,
         Ok(Value::Null) => return Ok(false),
         Ok(_) => {
-            return hook.unanswered("received undecodable patch in webhook response: it is no list").map(|()| false);
+            return hook
+                .unanswered("received undecodable patch in webhook response: it is no list", audit_key)
+                .map(|()| false);
         }
         Err(error) => {
             let why = format!("received undecodable patch in webhook response: {error}");
-            return hook.unanswered(&why).map(|()| false);
+            return hook.unanswered(&why, audit_key).map(|()| false);
         }
     };
     if operations.as_array().is_some_and(Vec::is_empty) {

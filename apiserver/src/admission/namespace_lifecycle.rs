@@ -2,9 +2,9 @@
 //! namespaces stay.
 
 use async_trait::async_trait;
-use keelson_objects::status::{GroupResource, StatusError};
+use keelson_objects::status::StatusError;
 
-use super::{forbidden, is_namespace};
+use super::{forbidden, is_namespace, namespace_of};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 
@@ -33,8 +33,7 @@ impl Plugin for NamespaceLifecycle {
             };
         }
         let name = attributes.namespace;
-        let entry = attributes.cluster.find("", "namespaces", "", name).await?;
-        let entry = entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), name))?;
+        let entry = namespace_of(attributes).await?;
         // every create passes here: the phase is at hand, the object would have to be parsed
         let kind = attributes.cluster.registry().served_resource("", "namespaces");
         let phase = kind.and_then(|kind| entry.field(&kind, "status.phase"));

@@ -8,10 +8,11 @@ use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use super::forbidden;
-use crate::authorization::{self, GROUP, Rule, coverage, quoted};
+use crate::authorization::{GROUP, Rule, coverage, quoted};
 use crate::fields::{Fields, same};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
+use crate::request_info::RequestInfo;
 use crate::user::User;
 
 pub struct RoleEscalation;
@@ -33,7 +34,7 @@ impl Plugin for RoleEscalation {
             return Ok(());
         }
         match attributes.kind.resource.as_ref() {
-            "roles" | "clusterroles" => judge_role(attributes),
+            "roles" | "clusterroles" => judge_role(attributes).await,
             _ => judge_binding(attributes).await,
         }
     }
@@ -53,9 +54,9 @@ fn only_housekeeping(object: &Value, old: &Value) -> bool {
     same(&rest(object), &rest(old))
 }
 
-fn judge_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
+async fn judge_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     // A POST names no role, so a right to escalate certain roles covers making them only by PUT or apply.
-    if may(attributes, "escalate", &attributes.kind.resource, &attributes.request.name) {
+    if may(attributes, "escalate", &attributes.kind.resource, &attributes.request.name).await {
         return Ok(());
     }
     confirm(attributes, &Rule::of_role(attributes.object))?;
@@ -78,7 +79,7 @@ async fn judge_binding(attributes: &Attributes<'_>) -> Result<(), StatusError> {
         // Validation has a word for it.
         _ => return Ok(()),
     };
-    if may(attributes, "bind", resource, name) {
+    if may(attributes, "bind", resource, name).await {
         return Ok(());
     }
     let found = attributes.cluster.current(GROUP, resource, namespace, name).await?;
@@ -86,24 +87,16 @@ async fn judge_binding(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     confirm(attributes, &Rule::of_role(&found.value()?))
 }
 
-fn may(attributes: &Attributes<'_>, verb: &str, resource: &str, name: &str) -> bool {
-    let asked = authorization::Attributes {
-        user: attributes.user,
-        verb,
-        group: GROUP,
-        resource,
-        subresource: "",
-        namespace: attributes.namespace,
-        name,
-        path: "",
-    };
-    attributes.cluster.authorize(&asked).is_allowed()
+async fn may(attributes: &Attributes<'_>, verb: &str, resource: &str, name: &str) -> bool {
+    let (namespace, name) = (attributes.namespace, name.into());
+    let info = RequestInfo { verb, group: GROUP, version: "*", resource, namespace, name, ..RequestInfo::default() };
+    attributes.cluster.evaluate(attributes.user, &info).await.is_allowed()
 }
 
 /// The user has all of these rights himself.
 fn confirm(attributes: &Attributes<'_>, rules: &[Rule]) -> Result<(), StatusError> {
     let user = attributes.user;
-    let rights = attributes.cluster.rights(user, attributes.namespace);
+    let rights = attributes.cluster.grantable(user, attributes.namespace);
     let missing = coverage::missing(&rights.rules, rules)
         .map_err(|coverage::TooMany| forbidden(attributes, "the rules are too many to be compared"))?;
     if missing.is_empty() {

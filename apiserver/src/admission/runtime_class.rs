@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{forbidden, is_pod};
+use super::{forbidden, is_pod, tolerations::merged};
 use crate::amounts;
-use crate::fields::{Fields, FieldsMut, same};
+use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 
@@ -84,42 +84,6 @@ fn apply(spec: &mut Value, class: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Without those that say no more than another does. Of equal ones the first stays.
-fn merged(tolerations: &[Value]) -> Vec<Value> {
-    let mut kept: Vec<Value> = Vec::new();
-    for (index, toleration) in tolerations.iter().enumerate() {
-        let before = kept.iter().any(|other| covers(other, toleration));
-        let later = &tolerations[index + 1..];
-        if !before && !later.iter().any(|other| !same(other, toleration) && covers(other, toleration)) {
-            kept.push(toleration.clone());
-        }
-    }
-    kept
-}
-
-/// Whether whatever `less` tolerates, `more` tolerates as well, for as long.
-fn covers(more: &Value, less: &Value) -> bool {
-    if same(more, less) {
-        return true;
-    }
-    let any_key = more.text("key").is_empty() && more.text("operator") == "Exists";
-    if (more.text("key") != less.text("key") && !any_key)
-        || !(more.text("effect").is_empty() || more.text("effect") == less.text("effect"))
-    {
-        return false;
-    }
-    if more.text("effect") == "NoExecute"
-        && let Some(seconds) = more.int("tolerationSeconds")
-        && less.int("tolerationSeconds").is_none_or(|wanted| wanted > seconds)
-    {
-        return false;
-    }
-    match more.text("operator") {
-        "Exists" => true,
-        _ => matches!(less.text("operator"), "" | "Equal") && less.text("value") == more.text("value"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -159,17 +123,5 @@ mod tests {
             refused(json!({"nodeSelector": {"runtime": "runc"}})),
             "conflict: runtimeClass.scheduling.nodeSelector[runtime] = gvisor; pod.spec.nodeSelector[runtime] = runc"
         );
-    }
-
-    #[test]
-    fn a_toleration_within_another_goes() {
-        let all = json!({"operator": "Exists"});
-        let one = json!({"key": "a", "operator": "Equal", "value": "b", "effect": "NoSchedule"});
-        let short = json!({"key": "a", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
-        let long = json!({"key": "a", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 9});
-        assert_eq!(merged(&[one.clone(), all.clone()]), std::slice::from_ref(&all));
-        assert_eq!(merged(&[all.clone(), one.clone()]), [all]);
-        assert_eq!(merged(&[short, long.clone()]), std::slice::from_ref(&long));
-        assert_eq!(merged(&[one.clone(), long.clone(), one.clone()]), [one, long]);
     }
 }

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use keelson_objects::status::{GroupResource, StatusError};
+use keelson_objects::status::StatusError;
 use serde_json::Value;
 
 use super::asked::{admission_request, converted};
-use super::forbidden;
+use super::{forbidden, namespace_of};
 
 use crate::expressions::{Asker, Input, MatchConditions};
 use crate::pipeline::Attributes;
@@ -22,7 +22,7 @@ pub async fn holds(
         return Ok(true);
     }
     let asked = Asked::new(attributes, kind).await?;
-    conditions.match_input(&asked.input(&Value::Null)).map_err(|why| forbidden(attributes, why))
+    asked.evaluate(&Value::Null, |input| conditions.match_input(input)).await.map_err(|why| forbidden(attributes, why))
 }
 
 /// What is worked out once for all expressions that see the object as one kind.
@@ -38,10 +38,7 @@ impl<'a> Asked<'a> {
     pub async fn new(attributes: &'a Attributes<'_>, kind: &Kind) -> Result<Asked<'a>, StatusError> {
         let namespace = match attributes.namespace {
             "" => Value::Null,
-            name => {
-                let found = attributes.cluster.find("", "namespaces", "", name).await?;
-                found.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), name))?.value()?
-            }
+            _ => namespace_of(attributes).await?.value()?,
         };
         let resource = keelson_cel::Resource {
             group: (&*attributes.kind.group).into(),
@@ -60,15 +57,17 @@ impl<'a> Asked<'a> {
         })
     }
 
-    pub fn input<'i>(&'i self, params: &'i Value) -> Input<'i> {
-        Input {
+    /// Runs expressions on the request. `run` is called again after each check that had to wait for an authorization webhook.
+    pub async fn evaluate<T>(&self, params: &Value, run: impl Fn(&Input<'_>) -> T) -> T {
+        let input = Input {
             object: &self.object,
             old_object: &self.old_object,
             request: &self.request,
             namespace: &self.namespace,
             params,
             authorizer: Some(&self.asker),
-        }
+        };
+        self.asker.settle(|| run(&input)).await
     }
 }
 

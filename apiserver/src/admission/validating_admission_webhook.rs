@@ -41,20 +41,23 @@ impl Plugin for ValidatingAdmissionWebhook {
             if let Some(kind) = hook.matcher.matches(attributes).await?
                 && holds(&hook.conditions, attributes, &kind).await?
             {
-                asked.push(async move { ask(hook, attributes, &kind).await });
+                let index = asked.len();
+                asked.push(async move { ask(hook, index, attributes, &kind).await });
             }
         }
         join_all(asked).await.into_iter().collect()
     }
 }
 
-async fn ask(hook: &Hook, attributes: &Attributes<'_>, kind: &Kind) -> Result<(), StatusError> {
+async fn ask(hook: &Hook, index: usize, attributes: &Attributes<'_>, kind: &Kind) -> Result<(), StatusError> {
     match call(hook, attributes, kind, false, Duration::MAX).await {
         Ok(answer) => match answer.verdict {
             Verdict::Denied(error) => Err(error),
             Verdict::Allowed | Verdict::Changed(_) => Ok(()),
         },
         Err(Failure::Refused(error)) => Err(error),
-        Err(Failure::Unanswered(why)) => hook.unanswered(&why),
+        Err(Failure::Unanswered(why)) => {
+            hook.unanswered(&why, &format!("validating.webhook.admission.k8s.io/round_0_index_{index}"))
+        }
     }
 }

@@ -13,8 +13,14 @@ impl Components {
     pub fn new() -> Components {
         let roles = policy::cluster_roles().filter(|role| policy::COMPONENTS.contains(&role.name));
         // A component's role is called as its user is.
-        Components(roles.map(|role| (role.name, role.rules())).collect())
+        Components(roles.map(|role| (role.name, with_discovery(role.rules()))).collect())
     }
+}
+
+/// Everybody else has discovery through a ClusterRoleBinding, which counts only in the RBAC mode.
+pub(super) fn with_discovery(mut rules: Vec<Rule>) -> Vec<Rule> {
+    rules.extend(policy::cluster_roles().filter(|role| role.name == "system:discovery").flat_map(|role| role.rules()));
+    rules
 }
 
 impl Authorizer for Components {

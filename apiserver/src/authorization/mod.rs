@@ -1,31 +1,39 @@
-//! May they? What is asked, what is answered, and the modes that answer.
+//! Authorization: what is asked, what is decided, and the modes that decide.
 //!
-//! [`Modes`] asks one after the other, as upstream's `--authorization-mode=Node,RBAC`: the rules of the cluster's own
-//! components (`components.rs`), of nodes (`node/`), and roles and bindings (`rbac/`). Whoever is in `system:masters` may do all.
-//! Everything is judged in memory, from the watch cache.
+//! [`Modes`] is the chain that `--authorization-mode` or `--authorization-config` describes: Node (`node/`), RBAC (`rbac/`), ABAC
+//! (`abac.rs`) and webhooks (`webhook/`), after `system:masters` and the cluster's own components (`components.rs`). All but
+//! webhooks decide in memory. Code in this crate asks through `Cluster::evaluate`, which can wait for a webhook.
 
+mod abac;
 mod components;
+mod configuration;
 pub mod coverage;
 pub(crate) mod flags;
+pub(crate) mod impersonation;
 mod modes;
 mod node;
+mod outcome;
 pub mod policy;
 mod rbac;
 mod rule;
 mod system_rules;
+mod webhook;
 
 use std::sync::Arc;
 
+use keelson_objects::status::{GroupResource, StatusError};
+
 pub use modes::Modes;
+pub(crate) use outcome::{Outcome, Verdict, aggregate};
 pub use rule::{Rule, quoted};
 pub use system_rules::SystemRules;
 
-use crate::user::User;
+use crate::{request_info::RequestInfo, user::User};
 
 /// The API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// What is to be judged.
+/// What is to be authorized.
 #[derive(Debug, Clone, Copy)]
 pub struct Attributes<'a> {
     pub user: &'a User,
@@ -72,6 +80,24 @@ pub trait Authorizer: Send + Sync + 'static {
     fn rights(&self, _user: &User, _namespace: &str) -> Rights {
         Rights { is_incomplete: true, ..Rights::default() }
     }
+
+    /// The server's own chain, if this is it. The server asks it asynchronously, so that webhooks can take part.
+    fn as_modes(&self) -> Option<&Modes> {
+        None
+    }
+}
+
+/// Asks any authorizer, and waits for webhooks where it is the server's own chain.
+pub(crate) async fn evaluate(authorizer: &dyn Authorizer, user: &User, info: &RequestInfo<'_>) -> Outcome {
+    match authorizer.as_modes() {
+        Some(modes) => modes.evaluate(user, info).await,
+        None => authorizer.authorize(&info.attributes(user)).into(),
+    }
+}
+
+pub(crate) fn forbidden(attributes: &Attributes<'_>, reason: &str) -> StatusError {
+    let resource = GroupResource::new(attributes.group, attributes.resource);
+    StatusError::forbidden(&resource, attributes.name, denial(attributes, reason))
 }
 
 /// Why, in upstream's words: `User "x" cannot list resource "pods" in API group "" in the namespace "default"`.

@@ -71,8 +71,9 @@ fn one_of(list: &[String], text: &str) -> bool {
 
 fn names(rule: &str, resource: &str, subresource: &str) -> bool {
     match rule.split_once('/') {
-        _ if rule == "*" => true,
-        None => rule == resource && subresource.is_empty(),
+        // A resource has a slash in it where it stands for the audience of a token.
+        _ if rule == "*" || (rule == resource && subresource.is_empty()) => true,
+        None => false,
         Some((of, below)) => !subresource.is_empty() && below == subresource && (of == "*" || of == resource),
     }
 }

@@ -8,7 +8,7 @@ pub use authority::Authority;
 pub use request::{SigningRequest, expiry};
 use serde_json::Value;
 
-use crate::{authorization::Attributes, cluster::Cluster, fields::Fields, registry::Kind, user::User};
+use crate::{cluster::Cluster, fields::Fields, registry::Kind, request_info::RequestInfo, user::User};
 
 pub const GROUP: &str = "certificates.k8s.io";
 pub const RESOURCE: &str = "certificatesigningrequests";
@@ -23,23 +23,15 @@ pub fn condition<'r>(request: &'r Value, of_type: &str) -> Option<&'r Value> {
 }
 
 /// Whether the user may `approve` or `sign` for the request's signer, or for all of its domain; else why not.
-pub fn permit(cluster: &Cluster, user: &User, verb: &str, request: &Value) -> Result<(), String> {
+pub async fn permit(cluster: &Cluster, user: &User, verb: &str, request: &Value) -> Result<(), String> {
     let signer = request.sub("spec").text("signerName");
-    let may = |name: &str| {
-        let asked = Attributes {
-            user,
-            verb,
-            group: GROUP,
-            resource: "signers",
-            subresource: "",
-            namespace: "",
-            name,
-            path: "",
-        };
-        cluster.authorize(&asked).is_allowed()
-    };
-    match may(signer) || may(&format!("{}/*", signer.split('/').next().unwrap_or_default())) {
-        true => Ok(()),
-        false => Err(format!("user not permitted to {verb} requests with signerName {signer:?}")),
+    let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
+    for name in [signer, &domain] {
+        let (group, resource, name) = (GROUP, "signers", name.into());
+        let info = RequestInfo { verb, group, version: "*", resource, name, ..RequestInfo::default() };
+        if cluster.evaluate(user, &info).await.is_allowed() {
+            return Ok(());
+        }
     }
+    Err(format!("user not permitted to {verb} requests with signerName {signer:?}"))
 }

@@ -1,14 +1,15 @@
-//! Who a request is to be judged as, where its sender asks to act as another (`kubectl --as`).
+//! The `Impersonate-*` headers, with which a client asks to act as another user (`kubectl --as`).
 //!
-//! The headers are upstream's (`Impersonate-User`, `-Group`, `-Uid`, `-Extra-…`); each of what they name is a right of its own.
+//! Whether it may is for [`authorization::impersonation`](crate::authorization::impersonation).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use actix_web::http::header::HeaderMap;
 use keelson_objects::status::StatusError;
 
 use super::path::decode;
-use crate::{authorization::Attributes, pipeline::Pipeline, request_info::RequestInfo, user::User};
+use crate::authorization::impersonation::{self, Granted};
+use crate::{pipeline::Pipeline, request_info::RequestInfo, user::User};
 
 const PREFIX: &str = "impersonate-";
 const EXTRA: &str = "impersonate-extra-";
@@ -24,96 +25,52 @@ pub(super) async fn apply(
     pipeline: &Pipeline,
     sender: &User,
     headers: &HeaderMap,
-    _request: &RequestInfo<'_>,
+    request: &RequestInfo<'_>,
 ) -> Result<Option<Impersonated>, StatusError> {
-    let Some((user, asked)) = of_headers(headers).map_err(StatusError::internal)? else { return Ok(None) };
-    for asked in &asked {
-        pipeline.permit(&asked.attributes(sender))?;
-    }
-    Ok(Some(Impersonated { user: Arc::new(user), constraint: None }))
+    let Some(wanted) = wanted_user(headers)? else { return Ok(None) };
+    // Boxed, because the future of every request would be as large as this one.
+    let Granted { user, constraint } = Box::pin(authorize(pipeline, sender, &wanted, request)).await?;
+    Ok(Some(Impersonated { user: Arc::new(user), constraint }))
 }
 
-/// What the sender must be allowed to impersonate, in the terms of the authorizer.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Asked {
-    pub group: &'static str,
-    pub resource: &'static str,
-    pub subresource: String,
-    pub namespace: String,
-    pub name: String,
-}
-
-impl Asked {
-    fn new(group: &'static str, resource: &'static str, name: &str) -> Asked {
-        Asked { group, resource, subresource: String::new(), namespace: String::new(), name: name.to_owned() }
-    }
-
-    /// The question to the authorizer, if `user` is who asks.
-    pub fn attributes<'a>(&'a self, user: &'a User) -> Attributes<'a> {
-        Attributes {
-            user,
-            verb: "impersonate",
-            group: self.group,
-            resource: self.resource,
-            subresource: &self.subresource,
-            namespace: &self.namespace,
-            name: &self.name,
-            path: "",
+/// Before it is refused, the cache catches up with the rights that were granted a moment ago.
+async fn authorize(
+    pipeline: &Pipeline,
+    sender: &User,
+    wanted: &User,
+    request: &RequestInfo<'_>,
+) -> Result<Granted, StatusError> {
+    let authorizer = pipeline.authorizer.as_ref();
+    match impersonation::authorize(authorizer, sender, wanted, request).await {
+        Err(_) if pipeline.cache.caught_up(&pipeline.store).await.is_ok() => {
+            impersonation::authorize(authorizer, sender, wanted, request).await
         }
+        decided => decided,
     }
 }
 
-/// The user that the headers describe, and all that has to be allowed for it; None if they describe none.
-///
-/// # Errors
-/// In upstream's words, where they describe a user without a name.
-pub fn of_headers(headers: &HeaderMap) -> Result<Option<(User, Vec<Asked>)>, String> {
+/// The user exactly as the headers describe it.
+fn wanted_user(headers: &HeaderMap) -> Result<Option<User>, StatusError> {
     if !headers.keys().any(|name| name.as_str().starts_with(PREFIX)) {
         return Ok(None);
     }
     let all = |name: &str| -> Vec<String> {
         headers.get_all(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
     };
-    let name = all("impersonate-user").into_iter().next().unwrap_or_default();
-    let uid = all("impersonate-uid").into_iter().next().unwrap_or_default();
-    let mut groups = all("impersonate-group");
-    let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let first = |name: &str| all(name).into_iter().next().unwrap_or_default();
+    let (name, uid) = (first("impersonate-user"), first("impersonate-uid"));
+    let mut user = User { name, uid, groups: all("impersonate-group"), ..User::default() };
     for header in headers.keys() {
         if let Some(key) = header.as_str().strip_prefix(EXTRA) {
-            // Percent-encoded, since a header's name holds little.
-            extra.insert(decode(key).into_owned(), all(header.as_str()));
+            // Percent-encoded, since a header's name holds few characters.
+            user.extra.entry(decode(key).into_owned()).or_default().extend(all(header.as_str()));
         }
     }
-    if name.is_empty() {
-        return Err("requested impersonation without impersonating a user".to_owned());
+    match user.name.is_empty() {
+        false => Ok(Some(user)),
+        true if user == User::default() => Ok(None),
+        true => Err(StatusError::bad_request("requested a uid, groups or extra without impersonating a user name")),
     }
-
-    let account = name.strip_prefix(User::SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':'));
-    let mut asked = vec![match account {
-        Some((namespace, account)) => {
-            Asked { namespace: namespace.to_owned(), ..Asked::new("", "serviceaccounts", account) }
-        }
-        None => Asked::new("", "users", &name),
-    }];
-    asked.extend(groups.iter().map(|group| Asked::new("", "groups", group)));
-    if let Some((namespace, _)) = account.filter(|_| groups.is_empty()) {
-        groups = User::service_account_groups(namespace);
-    }
-    if !uid.is_empty() {
-        asked.push(Asked::new("authentication.k8s.io", "uids", &uid));
-    }
-    for (key, values) in &extra {
-        let of_value =
-            |value| Asked { subresource: key.clone(), ..Asked::new("authentication.k8s.io", "userextras", value) };
-        asked.extend(values.iter().map(|value| of_value(value)));
-    }
-
-    // Whoever is impersonated counts as authenticated, but for the one who is not.
-    let own = if name == User::ANONYMOUS { User::UNAUTHENTICATED } else { User::AUTHENTICATED };
-    if !groups.iter().any(|group| group == User::AUTHENTICATED || group == User::UNAUTHENTICATED) {
-        groups.push(own.to_owned());
-    }
-    Ok(Some((User { name, uid, groups, extra }, asked)))
 }
 
 #[cfg(test)]
@@ -122,47 +79,26 @@ mod tests {
 
     use super::*;
 
-    fn read(headers: &[(&str, &str)]) -> Result<Option<(User, Vec<Asked>)>, String> {
+    fn read(headers: &[(&str, &str)]) -> Result<Option<User>, u16> {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             let name = HeaderName::from_bytes(name.as_bytes()).expect("a name");
             map.append(name, HeaderValue::from_str(value).expect("a value"));
         }
-        of_headers(&map)
+        wanted_user(&map).map_err(|error| error.code())
     }
 
     #[test]
-    fn headers_describe_a_user_and_the_rights_it_takes() {
-        assert_eq!(read(&[("accept", "*/*")]), Ok(None));
-        assert!(read(&[("impersonate-group", "system:masters")]).is_err());
-
+    fn headers_describe_a_user() {
+        assert_eq!(read(&[("accept", "*/*"), ("impersonate-user", "")]), Ok(None));
+        assert_eq!(read(&[("impersonate-group", "system:masters")]), Err(400));
         let headers = [
             ("Impersonate-User", "bob"),
             ("Impersonate-Group", "a"),
             ("Impersonate-Group", "b"),
             ("Impersonate-Extra-acme.com%2fProject", "x"),
         ];
-        let (user, asked) = read(&headers).expect("right").expect("a user");
-        assert_eq!(
-            (user.name.as_str(), user.groups),
-            ("bob", ["a", "b", User::AUTHENTICATED].map(str::to_owned).to_vec())
-        );
-        assert_eq!(user.extra["acme.com/project"], ["x"]);
-        let asked: Vec<(&str, &str, &str)> =
-            asked.iter().map(|asked| (asked.resource, asked.subresource.as_str(), asked.name.as_str())).collect();
-        let expected =
-            [("users", "", "bob"), ("groups", "", "a"), ("groups", "", "b"), ("userextras", "acme.com/project", "x")];
-        assert_eq!(asked, expected);
-    }
-
-    #[test]
-    fn service_accounts_bring_their_groups() {
-        let (user, asked) =
-            read(&[("Impersonate-User", "system:serviceaccount:web:default")]).expect("right").expect("a user");
-        let groups = ["system:serviceaccounts", "system:serviceaccounts:web", User::AUTHENTICATED];
-        assert_eq!(user.groups, groups);
-        assert_eq!(asked, [Asked { namespace: "web".to_owned(), ..Asked::new("", "serviceaccounts", "default") }]);
-        let (nobody, _) = read(&[("Impersonate-User", User::ANONYMOUS)]).expect("right").expect("a user");
-        assert_eq!(nobody.groups, [User::UNAUTHENTICATED]);
+        let extra = [("acme.com/project".to_owned(), vec!["x".to_owned()])].into();
+        assert_eq!(read(&headers), Ok(Some(User { extra, ..User::new("bob", &["a", "b"]) })));
     }
 }

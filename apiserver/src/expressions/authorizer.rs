@@ -1,11 +1,16 @@
 //! The authorizer, as expressions ask it: `authorizer.group('').resource('pods').check('create').allowed()`.
+//!
+//! An expression cannot wait for an authorization webhook. So [`Asker::settle`] evaluates it, sends the first check that needed
+//! a webhook, and evaluates it again with that decision known, until no check is open.
 
 use std::fmt;
 
 use keelson_cel::{Authorizer, Decision, Question, Resource, Subject};
+use parking_lot::Mutex;
 
-use crate::authorization::{self, Attributes};
+use crate::authorization::Outcome;
 use crate::cluster::Cluster;
+use crate::request_info::RequestInfo;
 use crate::user::User;
 
 /// Asks for a user, or for the service account that the expression names.
@@ -14,11 +19,67 @@ pub struct Asker<'a> {
     user: &'a User,
     /// What `authorizer.requestResource` is about.
     pub(super) resource: Resource,
+    checks: Mutex<Checks>,
+}
+
+/// The checks that need a webhook.
+#[derive(Default)]
+struct Checks {
+    decided: Vec<(Check, Decision)>,
+    open: Option<Check>,
+}
+
+#[derive(PartialEq)]
+struct Check {
+    service_account: Option<User>,
+    verb: String,
+    resource: Resource,
+    path: String,
+}
+
+impl Check {
+    fn new(question: &Question<'_>) -> Check {
+        let (resource, path) = match question.on {
+            Subject::Path(path) => (Resource::default(), path.to_owned()),
+            Subject::Resource(resource) => (resource.clone(), String::new()),
+        };
+        let service_account = question.service_account.map(|(namespace, name)| service_account(namespace, name));
+        Check { service_account, verb: question.verb.to_owned(), resource, path }
+    }
+
+    fn info(&self) -> RequestInfo<'_> {
+        let Resource { group, resource, subresource, namespace, name, field_selector, label_selector } = &self.resource;
+        let (verb, path, name) = (self.verb.as_str(), self.path.as_str(), (&**name).into());
+        RequestInfo {
+            verb,
+            group,
+            version: "*",
+            resource,
+            subresource,
+            namespace,
+            name,
+            field_selector,
+            label_selector,
+            path,
+        }
+    }
 }
 
 impl<'a> Asker<'a> {
     pub fn new(cluster: &'a Cluster, user: &'a User, resource: Resource) -> Asker<'a> {
-        Asker { cluster, user, resource }
+        Asker { cluster, user, resource, checks: Mutex::default() }
+    }
+
+    /// What `evaluate` returns once every check in it has its decision. Without a webhook it is called once. The cost budget of
+    /// expressions bounds the checks, and with them the rounds.
+    pub(crate) async fn settle<T>(&self, evaluate: impl Fn() -> T) -> T {
+        loop {
+            let result = evaluate();
+            let Some(check) = self.checks.lock().open.take() else { return result };
+            let user = check.service_account.as_ref().unwrap_or(self.user);
+            let outcome = self.cluster.evaluate(user, &check.info()).await;
+            self.checks.lock().decided.push((check, decision(outcome)));
+        }
     }
 }
 
@@ -30,28 +91,23 @@ impl fmt::Debug for Asker<'_> {
 
 impl Authorizer for Asker<'_> {
     fn authorize(&self, question: &Question<'_>) -> Decision {
-        let account = question.service_account.map(|(namespace, name)| service_account(namespace, name));
-        let none = Resource::default();
-        let (resource, path) = match question.on {
-            Subject::Path(path) => (&none, path),
-            Subject::Resource(resource) => (resource, ""),
-        };
-        let attributes = Attributes {
-            user: account.as_ref().unwrap_or(self.user),
-            verb: question.verb,
-            group: &resource.group,
-            resource: &resource.resource,
-            subresource: &resource.subresource,
-            namespace: &resource.namespace,
-            name: &resource.name,
-            path,
-        };
-        match self.cluster.authorize(&attributes) {
-            authorization::Decision::Allowed => Decision { allowed: true, reason: String::new(), error: None },
-            authorization::Decision::AllowedBy(by) => Decision { allowed: true, reason: by.to_string(), error: None },
-            authorization::Decision::Denied(reason) => Decision { allowed: false, reason, error: None },
+        let check = Check::new(question);
+        let user = check.service_account.as_ref().unwrap_or(self.user);
+        if let Some(outcome) = self.cluster.evaluate_locally(user, &check.info()) {
+            return decision(outcome);
         }
+        let mut checks = self.checks.lock();
+        if let Some((_, decision)) = checks.decided.iter().find(|(decided, _)| *decided == check) {
+            return decision.clone();
+        }
+        // Later checks may depend on this one's decision, so they wait for the next round.
+        checks.open.get_or_insert(check);
+        Decision { error: Some("the authorization webhook has not been asked".to_owned()), ..Decision::default() }
     }
+}
+
+fn decision(outcome: Outcome) -> Decision {
+    Decision { allowed: outcome.is_allowed(), reason: outcome.reason().to_owned(), error: outcome.error }
 }
 
 fn service_account(namespace: &str, name: &str) -> User {

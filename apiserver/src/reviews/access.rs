@@ -6,13 +6,15 @@ use async_trait::async_trait;
 use keelson_objects::{field::FieldError, status::StatusError};
 use serde_json::{Value, json};
 
+use super::selectors::{self, Selectors};
 use super::{answer, judged};
 use crate::{
-    authorization::{Attributes, Decision},
+    authorization::{Outcome, Verdict},
     cluster::Cluster,
     fields::{Fields, FieldsMut},
     registry::Exchange,
     request::{Answer, Request},
+    request_info::RequestInfo,
     user::User,
     validation::{Errors, Path},
 };
@@ -41,31 +43,30 @@ impl Exchange for ReviewAccess {
             _ => Arc::new(user_of(spec)),
         };
         let (resource, path) = (spec.sub("resourceAttributes"), spec.sub("nonResourceAttributes"));
-        let attributes = Attributes {
-            user: &user,
+        let selectors = Selectors::of(resource);
+        let info = RequestInfo {
             verb: if path.is_null() { resource.text("verb") } else { path.text("verb") },
             group: resource.text("group"),
+            version: Some(resource.text("version")).filter(|version| !version.is_empty()).unwrap_or("*"),
             resource: resource.text("resource"),
             subresource: resource.text("subresource"),
             namespace: resource.text("namespace"),
-            name: resource.text("name"),
+            name: resource.text("name").into(),
+            field_selector: &selectors.field,
+            label_selector: &selectors.label,
             path: path.text("path"),
         };
-        let status = status(cluster.authorize(&attributes));
+        let status = status(&cluster.evaluate(&user, &info).await, &selectors.problems);
         Ok(answer(review, status))
     }
 }
 
-fn status(decision: Decision) -> Value {
-    let (is_allowed, reason) = match decision {
-        Decision::Allowed => (true, String::new()),
-        Decision::AllowedBy(binding) => (true, binding.to_string()),
-        Decision::Denied(reason) => (false, reason),
-    };
-    let mut status = json!({ "allowed": is_allowed });
-    if !reason.is_empty() {
-        status["reason"] = reason.into();
-    }
+fn status(outcome: &Outcome, problems: &[String]) -> Value {
+    let errors: Vec<&str> = outcome.error.iter().chain(problems).map(String::as_str).collect();
+    let mut status = json!({ "allowed": outcome.is_allowed() });
+    status.put("denied", (outcome.verdict == Verdict::Deny).then_some(true));
+    status.put("reason", outcome.reason.as_deref());
+    status.put("evaluationError", (!errors.is_empty()).then(|| errors.join("; ")));
     status
 }
 
@@ -106,6 +107,7 @@ fn validate(whose: Whose, review: &Value) -> Vec<FieldError> {
         let detail = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
         errors.invalid(&root.child("resourceAttributes"), Value::Null, detail);
     }
+    selectors::validate(resource, &root.child("resourceAttributes"), &mut errors);
     if whose != Whose::Own && spec.text("user").is_empty() && spec.items("groups").is_empty() {
         errors.invalid(&root.child("user"), "", "at least one of user or group must be specified");
     }

@@ -359,7 +359,7 @@ async fn refusals_carry_upstreams_reasons() {
         (Method::GET, "/api/v1/namespaces/default/configmaps/none", &[], "", 404, "NotFound"),
         // Who acts as another has that one's rights.
         (Method::GET, MAPS, &[("impersonate-user", "bob")], "", 403, "Forbidden"),
-        (Method::GET, MAPS, &[("impersonate-group", "system:masters")], "", 500, "InternalError"),
+        (Method::GET, MAPS, &[("impersonate-group", "system:masters")], "", 400, "BadRequest"),
         (Method::POST, MAPS, &json_body, r#"{"metadata":{"name":"x","finalizers":["bad"]}}"#, 422, "Invalid"),
         (Method::PATCH, "/api/v1/namespaces/default", &merge, r#"{"metadata":{"name":"y"}}"#, 400, "BadRequest"),
     ];

@@ -16,7 +16,7 @@ use super::matching::is_configuration;
 use super::policies::{Invocation, Objection, Policies};
 use super::seen::Asked;
 use crate::cluster::Cluster;
-use crate::expressions::Run;
+use crate::expressions::{Input, Run};
 use crate::pipeline::{Attributes, Operation, Plugin, conform, place_of};
 use crate::registry::Kind;
 use mutate::{Mutation, Mutations, mutate};
@@ -74,8 +74,10 @@ async fn invoke(
         }
         let holds = {
             let asked = Asked::new(attributes, &invocation.kind).await?;
-            let mut run = Run::new(&asked.input(parameters), policy.variables.iter(), MATCH_CONDITIONS_BUDGET);
-            policy.conditions.hold(&mut run)
+            let hold = |input: &Input<'_>| {
+                policy.conditions.hold(&mut Run::new(input, policy.variables.iter(), MATCH_CONDITIONS_BUDGET))
+            };
+            asked.evaluate(parameters, hold).await
         };
         match holds {
             Ok(true) => {}
@@ -109,7 +111,8 @@ async fn change(
     let (kind, subresource) = (&invocation.kind, attributes.subresource);
     let changed = {
         let asked = Asked::new(attributes, kind).await?;
-        mutate(mutation, &invocation.policy.variables, &asked.input(parameters), place_of(kind, subresource))
+        let variables = &invocation.policy.variables;
+        asked.evaluate(parameters, |input| mutate(mutation, variables, input, place_of(kind, subresource))).await
     };
     let mut changed = match changed {
         Ok(changed) => changed,

@@ -1,30 +1,60 @@
-//! What an agent may write for CSI drivers: its own CSINode, and how far a claim's expansion has come.
+//! What an agent may write about storage: how far a claim's expansion has come, and that a volume's directory is gone.
 
+use keelson_objects::{meta, storage::directories};
 use serde_json::Value;
 
+use super::same_entries;
 use crate::fields::{Fields, same};
-use crate::pipeline::Attributes;
 
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];
 
-pub(super) fn judge_csi_node(attributes: &Attributes<'_>, node: &str) -> Result<(), String> {
-    match attributes.name == node || attributes.object.sub("metadata").text("name") == node {
-        true => Ok(()),
-        false => Err("can only access CSINode with the same name as the requesting node".to_owned()),
-    }
+/// All but finalizers and status.
+fn is_unchanged(object: &Value, old: &Value) -> bool {
+    same(object.sub("spec"), old.sub("spec"))
+        && same_entries(object, old, "labels")
+        && same_entries(object, old, "annotations")
+        && meta::owner_references(object) == meta::owner_references(old)
 }
 
-pub(super) fn judge_claim(claim: &Value, old: Option<&Value>, node: &str) -> Result<(), String> {
-    let old = old.unwrap_or(&Value::Null);
-    let stays = |path: &[&str]| same(claim.at(path), old.at(path));
-    let mut status = [claim, old].into_iter().filter_map(|claim| claim.sub("status").as_object()).flatten();
-    let is_allowed = stays(&["spec"])
-        && ["annotations", "finalizers", "labels", "ownerReferences"].iter().all(|field| stays(&["metadata", field]))
-        && status.all(|(field, _)| OF_EXPANSION.contains(&field.as_str()) || stays(&["status", field]));
-    match is_allowed {
-        true => Ok(()),
-        false => Err(format!(
-            "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
-        )),
+pub(super) fn check_claim(claim: &Value, old: &Value, node: &str) -> Result<(), String> {
+    let mut status = [claim, old].into_iter().filter_map(|claim| claim.map("status")).flatten();
+    let may_differ =
+        |field: &str| OF_EXPANSION.contains(&field) || same(claim.at(&["status", field]), old.at(&["status", field]));
+    if is_unchanged(claim, old)
+        && meta::finalizers(claim).eq(meta::finalizers(old))
+        && status.all(|(field, _)| may_differ(field))
+    {
+        return Ok(());
+    }
+    Err(format!("node {node:?} is not allowed to update fields other than status.quantity and status.conditions"))
+}
+
+pub(super) fn check_volume(volume: &Value, old: &Value, node: &str) -> Result<(), String> {
+    if meta::deletion_timestamp(old).is_some()
+        && is_unchanged(volume, old)
+        && meta::finalizers(volume).eq(meta::finalizers(old).filter(|finalizer| *finalizer != directories::FINALIZER))
+        && same(volume.sub("status"), old.sub("status"))
+    {
+        return Ok(());
+    }
+    Err(format!("node {node:?} can only remove the finalizer {:?} of a deleted volume", directories::FINALIZER))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_agent_lets_go_of_deleted_volumes_and_changes_nothing_else() {
+        let volume = |finalizers: Value, size: &str| json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers}, "spec": {"capacity": {"storage": size}}});
+        let old = volume(json!([directories::FINALIZER, "x"]), "1Gi");
+        assert!(check_volume(&volume(json!(["x"]), "1Gi"), &old, "a").is_ok());
+        assert!(check_volume(&volume(json!([]), "1Gi"), &old, "a").is_err());
+        assert!(check_volume(&volume(json!(["x"]), "2Gi"), &old, "a").is_err());
+        let mut living = old.clone();
+        living["metadata"]["deletionTimestamp"] = Value::Null;
+        assert!(check_volume(&volume(json!(["x"]), "1Gi"), &living, "a").is_err());
     }
 }

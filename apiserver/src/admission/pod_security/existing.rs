@@ -12,7 +12,7 @@ use super::pod::{Pod, counted};
 /// Upstream's number: labelling a namespace is bounded work.
 const MOST_PODS: usize = 3000;
 
-/// One warning for all pods that fail the same checks. `pods` come in the order of their names.
+/// One warning for all pods that fail the same checks. `pods` come in the order of their names; an exempt one is null.
 pub fn warnings(namespace: &str, standard: Standard, pods: impl ExactSizeIterator<Item = Value>) -> Vec<String> {
     let mut warnings = Vec::new();
     if pods.len() > MOST_PODS {
@@ -22,7 +22,7 @@ pub fn warnings(namespace: &str, standard: Standard, pods: impl ExactSizeIterato
         ));
     }
     let mut by_reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for pod in pods.take(MOST_PODS) {
+    for pod in pods.take(MOST_PODS).filter(Value::is_object) {
         let reasons: Vec<&str> =
             checks::violations(standard, &Pod::of(&pod)).iter().map(|found| found.reason).collect();
         if !reasons.is_empty() {

@@ -4,6 +4,9 @@ use std::fmt;
 
 use keelson_objects::field::{FieldError, Path};
 
+pub const LEVELS: &str = "must be one of privileged, baseline, restricted";
+pub const VERSIONS: &str = "must be \"latest\" or \"v1.x\"";
+
 /// From lax to strict.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
@@ -22,7 +25,7 @@ impl Level {
         }
     }
 
-    fn parse(text: &str) -> Option<Level> {
+    pub fn parse(text: &str) -> Option<Level> {
         [Level::Privileged, Level::Baseline, Level::Restricted].into_iter().find(|level| level.name() == text)
     }
 }
@@ -37,7 +40,7 @@ pub enum Version {
 }
 
 impl Version {
-    fn parse(text: &str) -> Option<Version> {
+    pub fn parse(text: &str) -> Option<Version> {
         if text == "latest" {
             return Some(Version::Latest);
         }
@@ -89,6 +92,14 @@ const WARN: Mode = Mode {
     in_doubt: Level::Privileged,
 };
 
+/// What holds where a namespace has no label.
+#[derive(Default, Clone, Copy)]
+pub struct Standards {
+    pub enforce: Standard,
+    pub audit: Standard,
+    pub warn: Standard,
+}
+
 pub struct Policy {
     pub enforce: Standard,
     pub audit: Standard,
@@ -98,35 +109,53 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub fn read<'a>(label: impl Fn(&str) -> Option<&'a str>) -> Policy {
+    pub fn read<'a>(defaults: Standards, label: impl Fn(&str) -> Option<&'a str>) -> Policy {
         let mut mistakes = Vec::new();
         let mut refuse = |key: &str, text: &str, why: &str| {
             mistakes.push(FieldError::invalid(&Path::new("metadata").child("labels").key(key), text, why));
         };
-        let [enforce, audit, mut warn] = [ENFORCE, AUDIT, WARN].map(|mode| {
-            let mut standard = Standard::default();
+        let modes = [(ENFORCE, defaults.enforce), (AUDIT, defaults.audit), (WARN, defaults.warn)];
+        let [enforce, audit, mut warn] = modes.map(|(mode, mut standard)| {
             if let Some(text) = label(mode.level_label) {
                 standard.level = Level::parse(text).unwrap_or_else(|| {
-                    refuse(mode.level_label, text, "must be one of privileged, baseline, restricted");
+                    refuse(mode.level_label, text, LEVELS);
                     mode.in_doubt
                 });
             }
             if let Some(text) = label(mode.version_label) {
                 standard.version = Version::parse(text).unwrap_or_else(|| {
-                    refuse(mode.version_label, text, "must be \"latest\" or \"v1.x\"");
+                    refuse(mode.version_label, text, VERSIONS);
                     Version::Latest
                 });
             }
             standard
         });
         // So who writes a workload hears at once that its pods will be refused.
-        if label(WARN.level_label).is_none() && label(ENFORCE.level_label).and_then(Level::parse).is_some() {
+        let enforced = label(ENFORCE.level_label).and_then(Level::parse);
+        if label(WARN.level_label).is_none() && enforced.is_some_and(|level| level > warn.level) {
             warn.level = enforce.level;
             if label(WARN.version_label).is_none() {
                 warn.version = enforce.version;
             }
         }
         Policy { enforce, audit, warn, mistakes }
+    }
+
+    /// `enforce=baseline:latest, warn=restricted:v1.30`: what the labels ask for beyond the defaults. None if that is nothing.
+    pub fn beyond<'a>(&self, defaults: Standards, label: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
+        let modes = [
+            ("enforce", ENFORCE, self.enforce, defaults.enforce),
+            ("audit", AUDIT, self.audit, defaults.audit),
+            ("warn", WARN, self.warn, defaults.warn),
+        ];
+        let mut labelled = Vec::new();
+        for (name, mode, standard, _) in &modes {
+            if standard.level != Level::Privileged && label(mode.level_label).or(label(mode.version_label)).is_some() {
+                labelled.push(format!("{name}={standard}"));
+            }
+        }
+        let differs = modes.iter().any(|(.., standard, default)| standard != default);
+        (differs && !labelled.is_empty()).then(|| labelled.join(", "))
     }
 
     pub fn allows_all(&self) -> bool {

@@ -13,7 +13,7 @@ fn reasons(standard: Standard, spec: &Value) -> Vec<&'static str> {
 }
 
 fn policy(labels: &[(&str, &'static str)]) -> Policy {
-    Policy::read(|key| {
+    Policy::read(Standards::default(), |key| {
         let mode = key.strip_prefix("pod-security.kubernetes.io/")?;
         labels.iter().find(|(label, _)| *label == mode).map(|(_, value)| *value)
     })

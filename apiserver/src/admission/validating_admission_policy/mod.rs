@@ -1,12 +1,12 @@
 //! ValidatingAdmissionPolicy: expressions refuse what is to be stored, or warn of it.
 
+mod annotations;
 mod judge;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use keelson_objects::status::{Reason, StatusError};
-use serde_json::json;
 
 use super::forbidden;
 use super::matching::is_configuration;
@@ -15,6 +15,7 @@ use super::seen::Asked;
 use crate::cluster::Cluster;
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
+use annotations::Annotations;
 use judge::{Finding, Validations, judge};
 
 #[derive(Default)]
@@ -39,6 +40,7 @@ impl Plugin for ValidatingAdmissionPolicy {
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         // The first refusal is told, after all policies have warned.
         let mut refusal = None;
+        let mut annotations = Annotations::default();
         let mut seen: Option<(Arc<Kind>, Asked<'_>)> = None;
         for found in self.policies.concerned(attributes).await {
             let invocation = match found {
@@ -54,9 +56,9 @@ impl Plugin for ValidatingAdmissionPolicy {
                 None => Asked::new(attributes, &invocation.kind).await?,
             };
             for parameters in &invocation.parameters {
-                let judgement = judge(policy, &asked.input(parameters));
+                let judgement = asked.evaluate(parameters, |input| judge(policy, input)).await;
                 for finding in &judgement.findings {
-                    if let Some(error) = act(attributes, policy, binding, finding) {
+                    if let Some(error) = act(attributes, policy, binding, finding, &mut annotations) {
                         refusal.get_or_insert(error);
                     }
                 }
@@ -64,11 +66,12 @@ impl Plugin for ValidatingAdmissionPolicy {
                     refusal.get_or_insert_with(|| refuse(attributes, &by(policy, binding, &message), Reason::Invalid));
                 }
                 for (key, value) in judgement.annotations {
-                    tracing::debug!(policy = %policy.name, key, value, "audit annotation");
+                    annotations.add(&policy.name, &key, value);
                 }
             }
             seen = Some((invocation.kind, asked));
         }
+        annotations.publish();
         refusal.map_or(Ok(()), Err)
     }
 }
@@ -83,6 +86,7 @@ fn act(
     policy: &Policy<Validations>,
     binding: &Binding,
     finding: &Finding,
+    annotations: &mut Annotations,
 ) -> Option<StatusError> {
     let mut refusal = None;
     for action in &binding.actions {
@@ -92,14 +96,7 @@ fn act(
                 "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {}",
                 policy.name, binding.name, finding.message
             )),
-            // As upstream's audit log has it.
-            _ => tracing::info!(
-                validation_failure = %json!([{
-                    "message": finding.message, "policy": policy.name, "binding": binding.name,
-                    "expressionIndex": finding.index, "validationActions": binding.actions,
-                }]),
-                "audit annotation"
-            ),
+            _ => annotations.add_failure(binding, finding),
         }
     }
     refusal

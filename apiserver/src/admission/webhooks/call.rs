@@ -6,8 +6,8 @@ use keelson_objects::status::StatusError;
 
 use super::hook::Hook;
 use super::review::{self, Answer};
+use crate::admission::annotate;
 use crate::pipeline::Attributes;
-
 use crate::registry::Kind;
 
 const USER_AGENT: &str = "kube-apiserver-admission";
@@ -46,7 +46,7 @@ pub async fn call(
         attributes.warnings.push(warning);
     }
     for (key, value) in &answer.audit_annotations {
-        tracing::debug!(webhook = %hook.name, key, value, "audit annotation");
+        annotate(&hook.name, key, || value.clone());
     }
     Ok(answer)
 }

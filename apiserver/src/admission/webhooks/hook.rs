@@ -14,6 +14,8 @@ use crate::reach::Webhook;
 
 pub struct Hook {
     pub name: String,
+    /// The name of the configuration that it is in.
+    pub configuration: String,
     /// Tells it apart from others, also from those of its name.
     pub id: String,
     pub matcher: Matcher,
@@ -33,16 +35,17 @@ impl Hook {
     pub fn of_configuration(configuration: &Value) -> Vec<Hook> {
         let configuration_name = configuration.sub("metadata").text("name");
         let hooks = configuration.items("webhooks").iter().enumerate();
-        hooks.map(|(index, hook)| Hook::new(hook, format!("{configuration_name}/{index}"))).collect()
+        hooks.map(|(index, hook)| Hook::new(hook, configuration_name, index)).collect()
     }
 
-    fn new(hook: &Value, id: String) -> Hook {
+    fn new(hook: &Value, configuration: &str, index: usize) -> Hook {
         let timeout = hook.int("timeoutSeconds").and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(10);
         let versions = hook.strings("admissionReviewVersions");
         let fails_open = hook.text("failurePolicy") == "Ignore";
         Hook {
             name: hook.text("name").to_owned(),
-            id,
+            configuration: configuration.to_owned(),
+            id: format!("{configuration}/{index}"),
             matcher: Matcher::of_webhook(hook),
             conditions: MatchConditions::new(hook.items("matchConditions"), fails_open),
             fails_open,
@@ -54,11 +57,12 @@ impl Hook {
         }
     }
 
-    /// What it means for the request that the webhook gave no answer.
-    pub fn unanswered(&self, why: &str) -> Result<(), StatusError> {
+    /// What it means for the request that the webhook gave no answer. `audit_key` names this call in the audit event.
+    pub fn unanswered(&self, why: &str, audit_key: &str) -> Result<(), StatusError> {
         let what = format!("failed calling webhook {:?}: {why}", self.name);
         if self.fails_open {
             tracing::warn!(error = %what, "an admission webhook is passed by");
+            crate::audit::annotate(&format!("failed-open.{audit_key}"), || self.name.clone());
             return Ok(());
         }
         Err(StatusError::internal(what))

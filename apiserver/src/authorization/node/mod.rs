@@ -1,26 +1,21 @@
 //! The node authorizer: an agent reads what its own pods use, and no more.
 //!
-//! Most of what nodes do is the same for all (the role `system:node`). Secrets, ConfigMaps, claims and service accounts are
-//! judged by the pods that are bound to the node, as the watch cache has them. What an agent may change of nodes and pods is the
-//! NodeRestriction plugin's to say.
+//! Most of what nodes do is the same for all (the role `system:node`). Secrets, ConfigMaps, ServiceAccounts and storage objects
+//! depend on the pods that are bound to the node, as the watch cache has them. The NodeRestriction plugin limits what an agent
+//! may write.
 //!
-//! Other than upstream's agents, ours list all nodes (routes between them), all pods (network policies) and volumes (those
-//! whose directories are to go).
+//! Unlike upstream's kubelet, our agent lists all nodes (for routes between them) and all pods (for network policies).
 
 mod storage;
 mod uses;
 
 use std::sync::Arc;
 
-use keelson_objects::storage::directories;
-
-use super::{Attributes, Authorizer, Decision, Rights, Rule, policy};
+use super::{Attributes, Decision, Rule, components::with_discovery, policy};
 use crate::{
     cache::{Cache, Entry},
-    fields::Fields,
-    kinds::pod::annotations::MIRROR,
+    kinds::pod::annotations::is_mirror,
     registry::{Kind, Registry},
-    user::User,
 };
 use uses::Use;
 
@@ -32,37 +27,50 @@ pub(super) struct NodeAuthorizer {
     pods: Arc<Kind>,
     /// None while the kind is not served.
     volumes: Option<Arc<Kind>>,
+    attachments: Option<Arc<Kind>>,
     rules: Vec<Rule>,
 }
 
-/// Why not, for the message.
-type Verdict = Result<(), String>;
+/// The error is the reason for the message.
+type Permission = Result<(), String>;
 
 impl NodeAuthorizer {
     /// None: there are no pods here.
     pub fn new(registry: &Registry, cache: Arc<Cache>) -> Option<NodeAuthorizer> {
         let pods = registry.served_resource("", "pods")?;
         let volumes = registry.served_resource("", "persistentvolumes");
+        let attachments = registry.served_resource("storage.k8s.io", "volumeattachments");
         let role = policy::cluster_roles().find(|role| role.name == policy::NODE)?;
-        Some(NodeAuthorizer { cache, pods, volumes, rules: role.rules() })
+        Some(NodeAuthorizer { cache, pods, volumes, attachments, rules: with_discovery(role.rules()) })
     }
 
-    fn judge(&self, asked: &Attributes<'_>, node: &str) -> Verdict {
+    /// `label_selector` is that of a list or a watch.
+    pub fn authorize(&self, asked: &Attributes<'_>, label_selector: &str) -> Decision {
+        let Some(node) = asked.user.node() else { return Decision::Denied(String::new()) };
+        self.permit(asked, label_selector, node).map_or_else(Decision::Denied, |()| Decision::Allowed)
+    }
+
+    fn permit(&self, asked: &Attributes<'_>, label_selector: &str, node: &str) -> Permission {
+        // It would own every pod that is not scheduled yet.
+        if node.is_empty() {
+            return Err(format!("unknown node for user {:?}", asked.user.name));
+        }
         match (asked.group, asked.resource) {
-            ("", "secrets") => self.judge_secret(asked, node),
-            ("", "persistentvolumeclaims") if asked.subresource == "status" => self.judge_claim_status(asked, node),
-            ("storage.k8s.io", "csinodes") if !is_read(asked.verb) => storage::judge_csi_node(asked, node),
-            ("", "configmaps") => self.judge_read(asked, node, Use::ConfigMap),
-            ("", "persistentvolumeclaims") => self.judge_read(asked, node, Use::Claim),
-            ("", "persistentvolumes") if !is_read(asked.verb) => self.judge_volume(asked, node),
-            ("", "serviceaccounts") => self.judge_account(asked, node),
-            ("coordination.k8s.io", "leases") => judge_lease(asked, node),
+            ("", "secrets") => self.permit_secret(asked, node),
+            ("", "configmaps") => self.permit_read(asked, node, Use::ConfigMap),
+            ("", "persistentvolumeclaims") if asked.subresource == "status" => self.permit_claim_status(asked, node),
+            ("", "persistentvolumeclaims") => self.permit_read(asked, node, Use::Claim),
+            ("", "persistentvolumes") => self.permit_volume(asked, label_selector, node),
+            ("", "serviceaccounts") => self.permit_account(asked, node),
+            ("coordination.k8s.io", "leases") => permit_lease(asked, node),
+            ("storage.k8s.io", "csinodes") => storage::permit_csi_node(asked, node),
+            ("storage.k8s.io", "volumeattachments") => self.permit_attachment(asked, node),
             _ if self.rules.iter().any(|rule| rule.allows(asked)) => Ok(()),
             _ => Err(String::new()),
         }
     }
 
-    fn judge_read(&self, asked: &Attributes<'_>, node: &str, used: Use) -> Verdict {
+    fn permit_read(&self, asked: &Attributes<'_>, node: &str, used: Use) -> Permission {
         if !is_read(asked.verb) {
             return Err("can only read resources of this type".to_owned());
         }
@@ -75,18 +83,7 @@ impl NodeAuthorizer {
         self.related(asked, node, asked.namespace, used, asked.name)
     }
 
-    /// An agent says of volumes on its own disk that their directories are gone. How is for the NodeRestriction plugin.
-    fn judge_volume(&self, asked: &Attributes<'_>, node: &str) -> Verdict {
-        let volume = self.volumes.as_ref().and_then(|kind| self.cache.get(kind, "", asked.name));
-        let volume = volume.and_then(|volume| volume.value().ok()).unwrap_or_default();
-        let is_its_own = volume.at(&["metadata", "labels"]).text(directories::NODE) == node;
-        match asked.verb == "patch" && asked.subresource.is_empty() && is_its_own {
-            true => Ok(()),
-            false => Err("can only patch volumes that are directories of the node".to_owned()),
-        }
-    }
-
-    fn judge_account(&self, asked: &Attributes<'_>, node: &str) -> Verdict {
+    fn permit_account(&self, asked: &Attributes<'_>, node: &str) -> Permission {
         match (asked.verb, asked.subresource) {
             ("create", "token") | ("get", "") => {
                 self.related(asked, node, asked.namespace, Use::ServiceAccount, asked.name)
@@ -96,7 +93,7 @@ impl NodeAuthorizer {
         }
     }
 
-    fn related(&self, asked: &Attributes<'_>, node: &str, namespace: &str, used: Use, name: &str) -> Verdict {
+    fn related(&self, asked: &Attributes<'_>, node: &str, namespace: &str, used: Use, name: &str) -> Permission {
         if asked.name.is_empty() {
             return Err("No Object name found".to_owned());
         }
@@ -104,12 +101,16 @@ impl NodeAuthorizer {
         let is_used = !name.is_empty()
             && !namespace.is_empty()
             && pods.in_namespace(namespace).any(|pod| self.runs_on(pod, node) && is_used_by(pod, used, name));
-        if is_used { Ok(()) } else { Err(format!("no relationship found between node '{node}' and this object")) }
+        if is_used { Ok(()) } else { Err(unrelated(node)) }
     }
 
     fn runs_on(&self, pod: &Entry, node: &str) -> bool {
         pod.field(&self.pods, NODE_NAME) == Some(node)
     }
+}
+
+fn unrelated(node: &str) -> String {
+    format!("no relationship found between node '{node}' and this object")
 }
 
 fn is_read(verb: &str) -> bool {
@@ -121,13 +122,13 @@ fn is_used_by(pod: &Entry, used: Use, name: &str) -> bool {
     let mentions = || pod.json().windows(name.len()).any(|window| window == name.as_bytes());
     let by_name = |pod: serde_json::Value| {
         // An agent makes mirror pods itself, so they give it no rights.
-        !pod.at(&["metadata", "annotations"]).present(MIRROR) && used.is_by(&pod, name)
+        !is_mirror(&pod) && used.is_by(&pod, name)
     };
     // The claim of an ephemeral volume is called after pod and volume.
     (used == Use::Claim || mentions()) && pod.value().is_ok_and(by_name)
 }
 
-fn judge_lease(asked: &Attributes<'_>, node: &str) -> Verdict {
+fn permit_lease(asked: &Attributes<'_>, node: &str) -> Permission {
     if !matches!(asked.verb, "get" | "create" | "update" | "patch" | "delete") {
         return Err("can only get, create, update, patch, or delete a node lease".to_owned());
     }
@@ -141,27 +142,10 @@ fn judge_lease(asked: &Attributes<'_>, node: &str) -> Verdict {
     Ok(())
 }
 
-impl Authorizer for NodeAuthorizer {
-    fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
-        let Some(node) = attributes.user.node() else { return Decision::Denied(String::new()) };
-        match self.judge(attributes, node) {
-            Ok(()) => Decision::Allowed,
-            Err(reason) => Decision::Denied(reason),
-        }
-    }
-
-    fn rights(&self, user: &User, _namespace: &str) -> Rights {
-        if user.node().is_none() {
-            return Rights::default();
-        }
-        let problem = "node authorizer does not support user rule resolution".to_owned();
-        Rights { rules: Vec::new(), problems: vec![problem], is_incomplete: true }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::user::User;
 
     #[test]
     fn an_agent_has_its_own_lease() {
@@ -184,7 +168,7 @@ mod tests {
             (ask("list", LEASES, ""), false),
         ];
         for (asked, expected) in table {
-            assert_eq!(judge_lease(&asked, "a").is_ok(), expected, "{asked:?}");
+            assert_eq!(permit_lease(&asked, "a").is_ok(), expected, "{asked:?}");
         }
     }
 }

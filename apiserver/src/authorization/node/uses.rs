@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::fields::Fields;
+use crate::kinds::pod::references;
 
 /// How an object may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,55 +14,18 @@ pub(super) enum Use {
     ServiceAccount,
 }
 
-/// The fields of a container's environment: (of one variable, of all variables).
-type OfEnvironment = (&'static str, &'static str);
-
 impl Use {
     pub fn is_by(self, pod: &Value, name: &str) -> bool {
         let spec = pod.sub("spec");
         match self {
-            Use::Secret => {
-                spec.items("imagePullSecrets").iter().any(|secret| secret.text("name") == name)
-                    || is_in_environment(spec, ("secretKeyRef", "secretRef"), name)
-                    || spec.items("volumes").iter().any(|volume| has_secret(volume, name))
+            Use::Secret => references::secrets(spec).iter().any(|reference| reference.name == name),
+            Use::ConfigMap => references::config_maps(spec).iter().any(|reference| reference.name == name),
+            Use::Claim => {
+                spec.items("volumes").iter().any(|volume| references::claim(pod, volume).is_some_and(|own| own == name))
             }
-            Use::ConfigMap => {
-                is_in_environment(spec, ("configMapKeyRef", "configMapRef"), name)
-                    || spec.items("volumes").iter().any(|volume| {
-                        volume.sub("configMap").text("name") == name || is_projected(volume, "configMap", name)
-                    })
-            }
-            Use::Claim => spec.items("volumes").iter().any(|volume| {
-                let ephemeral = || format!("{}-{}", pod.sub("metadata").text("name"), volume.text("name"));
-                volume.sub("persistentVolumeClaim").text("claimName") == name
-                    || (volume.present("ephemeral") && ephemeral() == name)
-            }),
             Use::ServiceAccount => spec.text("serviceAccountName") == name,
         }
     }
-}
-
-fn is_in_environment(spec: &Value, (of_one, of_all): OfEnvironment, name: &str) -> bool {
-    let containers = ["containers", "initContainers", "ephemeralContainers"].iter().flat_map(|list| spec.items(list));
-    let mut containers = containers;
-    containers.any(|container| {
-        let one = |variable: &Value| variable.sub("valueFrom").sub(of_one).text("name") == name;
-        container.items("env").iter().any(one)
-            || container.items("envFrom").iter().any(|source| source.sub(of_all).text("name") == name)
-    })
-}
-
-/// Secrets are also what other kinds of volumes are opened with, each under one of three names.
-fn has_secret(volume: &Value, name: &str) -> bool {
-    let opens = |source: &Value| {
-        source.text("secretName") == name
-            || ["secretRef", "nodePublishSecretRef"].iter().any(|field| source.sub(field).text("name") == name)
-    };
-    volume.as_object().is_some_and(|volume| volume.values().any(opens)) || is_projected(volume, "secret", name)
-}
-
-fn is_projected(volume: &Value, source: &str, name: &str) -> bool {
-    volume.sub("projected").items("sources").iter().any(|projected| projected.sub(source).text("name") == name)
 }
 
 #[cfg(test)]

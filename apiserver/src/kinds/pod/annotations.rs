@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::fields::{Fields, same};
+use crate::fields::Fields;
 use crate::validation::{Errors, Path};
 
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -31,7 +31,8 @@ fn is_cost(value: &str) -> bool {
 
 pub fn validate_update(new: &Value, old: &Value, path: &Path, errors: &mut Errors) {
     let (new, old) = (new.sub("annotations").sub(MIRROR), old.sub("annotations").sub(MIRROR));
-    if same(new, old) {
+    // An empty value also marks a mirror pod.
+    if new == old {
         return;
     }
     let verb = if old.is_null() { "add" } else { "remove or update" };

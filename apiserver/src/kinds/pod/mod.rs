@@ -14,6 +14,7 @@ pub mod placement;
 mod pod_level;
 mod probes;
 pub mod qos;
+pub(crate) mod references;
 mod resize;
 pub mod resources;
 mod security;

@@ -1,6 +1,8 @@
 //! ServiceAccount: every pod runs as an account of its namespace, finds that account's token where client libraries
 //! look for it, and may pull with the account's secrets.
 
+mod mountable;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,10 +10,10 @@ use async_trait::async_trait;
 use keelson_objects::{names, status::StatusError};
 use serde_json::{Value, json};
 
-use super::{forbidden, is_pod};
+use super::{EPHEMERAL_CONTAINERS, forbidden, is_pod};
 use crate::cache::Entry;
 use crate::fields::{Fields, FieldsMut};
-use crate::kinds::pod::annotations::MIRROR;
+use crate::kinds::pod::{annotations::is_mirror, references};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 
@@ -33,10 +35,14 @@ impl Plugin for ServiceAccount {
     }
 
     fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
-        is_pod(kind) && operation == Operation::Create && subresource.is_empty()
+        is_pod(kind)
+            && matches!((operation, subresource), (Operation::Create, "") | (Operation::Update, EPHEMERAL_CONTAINERS))
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
+        if attributes.operation != Operation::Create {
+            return Ok(());
+        }
         if is_mirror(attributes.object) {
             return check_mirror(attributes);
         }
@@ -47,16 +53,7 @@ impl Plugin for ServiceAccount {
             spec.put("serviceAccountName", DEFAULT);
             spec.put("serviceAccount", DEFAULT);
         }
-        let account = match find(attributes, &name).await? {
-            Some(account) => account.value()?,
-            None => {
-                let why = format!(
-                    "error looking up service account {}/{name}: serviceaccount \"{name}\" not found",
-                    attributes.namespace
-                );
-                return Err(forbidden(attributes, why));
-            }
-        };
+        let account = account(attributes, &name).await?;
         let spec = attributes.object.object("spec");
         if wants_token(spec, &account) {
             mount_token(spec);
@@ -66,10 +63,31 @@ impl Plugin for ServiceAccount {
         }
         Ok(())
     }
+
+    /// A mutating webhook may have changed the account or added Secrets since.
+    async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
+        if is_mirror(attributes.object) {
+            return check_mirror(attributes);
+        }
+        let spec = attributes.object.sub("spec");
+        let name = spec.text("serviceAccountName");
+        if name.is_empty() {
+            let why = format!("no service account specified for pod {}/{}", attributes.namespace, attributes.name);
+            return Err(forbidden(attributes, why));
+        }
+        let account = account(attributes, name).await?;
+        mountable::check(spec, &account, attributes.operation != Operation::Create)
+            .map_err(|why| forbidden(attributes, why))
+    }
 }
 
-fn is_mirror(pod: &Value) -> bool {
-    pod.sub("metadata").sub("annotations").present(MIRROR)
+async fn account(attributes: &Attributes<'_>, name: &str) -> Result<Value, StatusError> {
+    let Some(account) = find(attributes, name).await? else {
+        let namespace = attributes.namespace;
+        let why = format!("error looking up service account {namespace}/{name}: serviceaccount \"{name}\" not found");
+        return Err(forbidden(attributes, why));
+    };
+    account.value()
 }
 
 /// What a node reports of its static pods names nothing that only the API server could vouch for.
@@ -77,6 +95,9 @@ fn check_mirror(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     let spec = attributes.object.sub("spec");
     if !spec.text("serviceAccountName").is_empty() {
         return Err(forbidden(attributes, "a mirror pod may not reference service accounts"));
+    }
+    if !references::secrets(spec).is_empty() {
+        return Err(forbidden(attributes, "a mirror pod may not reference secrets"));
     }
     let has_token = |volume: &Value| {
         volume.sub("projected").items("sources").iter().any(|source| source.present("serviceAccountToken"))

@@ -1,0 +1,25 @@
+//! NamespaceExists: nothing is written in a namespace that does not exist. NamespaceLifecycle does this and more.
+
+use async_trait::async_trait;
+use keelson_objects::status::StatusError;
+
+use super::namespace_of;
+use crate::pipeline::{Attributes, Operation, Plugin};
+use crate::registry::Kind;
+
+pub struct NamespaceExists;
+
+#[async_trait]
+impl Plugin for NamespaceExists {
+    fn name(&self) -> &'static str {
+        "NamespaceExists"
+    }
+
+    fn handles(&self, operation: Operation, kind: &Kind, _subresource: &str) -> bool {
+        kind.namespaced() && operation != Operation::Connect
+    }
+
+    async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
+        namespace_of(attributes).await.map(drop)
+    }
+}

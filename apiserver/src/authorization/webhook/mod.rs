@@ -1,0 +1,69 @@
+//! The Webhook mode: another server is sent a SubjectAccessReview, and may allow, deny or have no opinion.
+
+mod conditions;
+mod review;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+
+pub(super) use self::{conditions::MatchConditions, review::Version};
+use super::{Outcome, Verdict};
+use crate::{expiring::Expiring, reach::ConfiguredWebhook, request_info::RequestInfo, user::User};
+
+pub(super) const LONGEST_TIMEOUT: Duration = Duration::from_secs(30);
+const CACHE_CAPACITY: usize = 8192;
+/// Keeps the time of expiry within what a clock can hold.
+const LONGEST_TTL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+pub(super) struct Settings {
+    /// For the log.
+    pub name: String,
+    pub version: Version,
+    /// For all attempts together.
+    pub timeout: Duration,
+    /// Zero: not cached.
+    pub authorized_ttl: Duration,
+    pub unauthorized_ttl: Duration,
+    pub on_failure: Verdict,
+    pub conditions: MatchConditions,
+}
+
+pub(super) struct Webhook {
+    server: ConfiguredWebhook,
+    settings: Settings,
+    /// By the digest of the review, so that a client's long names take no memory.
+    responses: Expiring<[u8; 32], Outcome>,
+}
+
+impl Webhook {
+    pub fn new(server: ConfiguredWebhook, settings: Settings) -> Webhook {
+        Webhook { server, settings, responses: Expiring::new(CACHE_CAPACITY) }
+    }
+
+    pub async fn authorize(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
+        self.ask(user, info).await.unwrap_or_else(|error| {
+            tracing::warn!(webhook = self.settings.name, error, "the authorization webhook failed");
+            Outcome { verdict: self.settings.on_failure, reason: None, error: Some(error) }
+        })
+    }
+
+    async fn ask(&self, user: &User, info: &RequestInfo<'_>) -> Result<Outcome, String> {
+        let spec = review::spec(user, info);
+        if !self.settings.conditions.hold(&spec)? {
+            return Ok(Outcome::new(Verdict::NoOpinion, ""));
+        }
+        let request = Bytes::from(review::request(spec, self.settings.version).to_string());
+        let key: [u8; 32] = Sha256::digest(&request).into();
+        if let Some(outcome) = self.responses.get(&key) {
+            return Ok(outcome);
+        }
+        let outcome = review::outcome(&self.server.post(request, self.settings.timeout).await?)?;
+        let time = if outcome.is_allowed() { self.settings.authorized_ttl } else { self.settings.unauthorized_ttl };
+        if !time.is_zero() {
+            self.responses.insert(key, outcome.clone(), time.min(LONGEST_TTL));
+        }
+        Ok(outcome)
+    }
+}
