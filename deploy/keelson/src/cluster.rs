@@ -54,6 +54,9 @@ pub struct Cluster {
     /// Flags that the user gave for single components, such as `apiserver: ["--v=4"]`.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub extra_flags: std::collections::BTreeMap<String, Vec<String>>,
+    /// Whether the API server's binary has an audit log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writes_audit_log: bool,
     /// Where pods ask for names, if not at [`DNS_ADDRESS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_dns: Option<Ipv4Addr>,
@@ -125,6 +128,7 @@ impl Cluster {
             advertise_address: None,
             tls_sans: Vec::new(),
             extra_flags: Default::default(),
+            writes_audit_log: false,
             cluster_dns: None,
             cluster_domain: None,
             open_store: false,

@@ -27,6 +27,10 @@ fn component_flag(text: &str) -> std::result::Result<(String, String), String> {
 impl ComponentFlags {
     /// They replace all that were given before, unless there are none.
     pub fn give(&self, cluster: &mut Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
+        // `--binaries` may name an earlier release.
+        let help = Command::new(crate::layout::program(&cluster.binaries, "apiserver")).arg("--help").output();
+        cluster.writes_audit_log =
+            help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--audit-log-path"));
         if self.flags.is_empty() {
             return Ok(());
         }

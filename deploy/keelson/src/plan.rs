@@ -220,6 +220,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .set("service-cluster-ip-range", SERVICE_NETWORK)
         .set("cluster-dns", cluster.dns_address())
         .traces("apiserver");
+    let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };
     ProcessSpec {
         name: "apiserver".to_owned(),
         program: program(&cluster.binaries, "apiserver"),
