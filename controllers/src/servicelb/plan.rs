@@ -16,6 +16,8 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 pub enum Refusal {
     #[error("port {port} is taken by service {owner}")]
     PortTaken { port: String, owner: String },
+    #[error("port {0}/TCP is in use by the cluster itself: choose another port")]
+    ClusterPort(i32),
 }
 
 /// Whether this controller gives the Service its addresses.
@@ -59,6 +61,15 @@ pub fn plan<'a>(
         Some(Refusal::PortTaken { port, owner: meta::key(&other.metadata) })
     }) {
         return Err(refusal);
+    }
+    let all_nodes: Vec<&Node> = all_nodes.into_iter().collect();
+    // The proxy of each node refuses the ports of the node's other processes.
+    let agents =
+        all_nodes.iter().filter_map(|node| node.status.as_ref()?.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref());
+    let agents: BTreeSet<i32> = agents.map(|agent| agent.port).collect();
+    let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    if let Some(port) = ports.find(|port| agents.contains(&port.port) && backends::protocol(port) == "TCP") {
+        return Err(Refusal::ClusterPort(port.port));
     }
     let families = Family::of_service(service);
     let serves = |node: &&Node| offer(node).is_some() && (!is_local(service) || has_pods(meta::name(&node.metadata)));

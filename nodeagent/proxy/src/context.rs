@@ -14,6 +14,9 @@ use crate::Options;
 /// The index of EndpointSlices by the Service that they belong to (`namespace/name`).
 pub const SERVICE: &str = "service";
 
+/// The Service by which pods reach the API server.
+pub const API: &str = "default/kubernetes";
+
 pub fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
     let name = slice.metadata.labels.as_ref()?.get("kubernetes.io/service-name")?;
     Some(ObjectKey::new(slice.metadata.namespace.as_deref()?, name))

@@ -10,15 +10,13 @@ use keelson_nftables::barriers::{self, Door, Passage};
 use keelson_nftables::dump;
 use keelson_process::BoxError;
 
-use crate::context::{Context, SERVICE};
+use crate::context::{API, Context, SERVICE};
 use crate::dns;
 
 /// Asking whether anything has changed is one short message.
 const PERIOD: Duration = Duration::from_secs(2);
 /// The name of all that a node opens; whoever removes the node takes it back.
 const NAME: &str = "keelson";
-/// The Service by which pods reach the API server.
-const API: &str = "default/kubernetes";
 const TCP: u8 = libc::IPPROTO_TCP as u8;
 const UDP: u8 = libc::IPPROTO_UDP as u8;
 

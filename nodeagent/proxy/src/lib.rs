@@ -6,6 +6,7 @@
 mod context;
 mod dns;
 mod doors;
+mod listeners;
 mod options;
 mod policies;
 mod run;

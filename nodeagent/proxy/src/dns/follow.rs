@@ -193,6 +193,8 @@ async fn write(context: &Context) {
 fn write_file(context: &Context) -> io::Result<()> {
     let directory: &PathBuf = &context.options.state_dir;
     std::fs::create_dir_all(directory)?;
+    // The names of all Services and pods are not for the machine's other users.
+    std::fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
     let new = directory.join(format!("{FILE}.new"));
     let mut file = BufWriter::new(std::fs::File::create(&new)?);
     for_each_present(context, |change| {

@@ -111,7 +111,7 @@ pub fn collect<'a>(
 }
 
 /// Who may write EndpointSlices must not lead clients to what only the node itself may reach.
-fn may_serve(address: &IpAddr) -> bool {
+pub fn may_serve(address: &IpAddr) -> bool {
     let link_local = match address {
         IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
         IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),

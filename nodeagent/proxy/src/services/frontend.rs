@@ -1,6 +1,7 @@
 //! Where clients connect, and where their connections go.
 
 use std::collections::HashSet;
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
@@ -44,6 +45,18 @@ pub struct Frontend {
     pub address: IpAddr,
     pub protocol: Protocol,
     pub port: u16,
+}
+
+impl Frontend {
+    pub fn socket(&self) -> SocketAddr {
+        SocketAddr::new(self.address, self.port)
+    }
+}
+
+impl fmt::Display for Frontend {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.socket(), format!("{:?}", self.protocol).to_uppercase())
+    }
 }
 
 /// What becomes of new connections.

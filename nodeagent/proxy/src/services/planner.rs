@@ -1,5 +1,6 @@
 //! What this node does for one Service. Pure: the same Service, slices and node give the same plan.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -28,6 +29,10 @@ pub struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub routes: BTreeMap<Frontend, Route>,
+    /// The frontends that the Service chose itself, by `externalIPs` or its status. The API server has allocated the others.
+    pub chosen: BTreeSet<Frontend>,
+    /// When the Service was created, in seconds since 1970.
+    pub created: i64,
     pub health_check: Option<HealthCheck>,
 }
 
@@ -50,6 +55,7 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
     }
     let external_ips = addresses(spec.external_ips.iter().flatten());
     let balancer_ips = balancer_ips(service, spec);
+    plan.created = service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
     let mut local_ready = BTreeSet::new();
     for port in spec.ports.iter().flatten() {
         let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
@@ -62,14 +68,17 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
         let mut add = |address: IpAddr, number: i32, kind: Kind| {
             let endpoints = if address.is_ipv6() { &ipv6 } else { &ipv4 };
             if let Some(port) = u16::try_from(number).ok().filter(|port| *port != 0) {
-                let route = route(spec, endpoints, protocol, kind, address, node);
-                plan.routes.entry(Frontend { address, protocol, port }).or_insert(route);
+                let frontend = Frontend { address, protocol, port };
+                if let Entry::Vacant(entry) = plan.routes.entry(frontend) {
+                    entry.insert(route(spec, endpoints, protocol, kind, address, node));
+                    plan.chosen.extend(matches!(kind, Kind::External | Kind::Balancer).then_some(frontend));
+                }
             }
         };
         cluster_ips.iter().for_each(|address| add(*address, port.port, Kind::Cluster));
         external_ips.iter().for_each(|address| add(*address, port.port, Kind::External));
         balancer_ips.iter().for_each(|address| add(*address, port.port, Kind::Balancer));
-        node.addresses.iter().for_each(|address| add(*address, node_port(port), Kind::External));
+        node.addresses.iter().for_each(|address| add(*address, node_port(port), Kind::NodePort));
     }
     plan.health_check = health_check(spec, local_ready.len());
     plan
@@ -78,6 +87,7 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Cluster,
+    NodePort,
     External,
     Balancer,
 }

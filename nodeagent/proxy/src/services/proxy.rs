@@ -18,11 +18,13 @@ use tokio::time::Instant;
 
 use super::claims::Claims;
 use super::endpoints::Place;
+use super::exposure::{self, Exposure};
 use super::frontend::{Frontend, Route};
+use super::guard::Reserved;
 use super::health_checks::HealthChecks;
 use super::planner;
 use super::tables::{Tables, Work, were_changed};
-use crate::context::{Context, SERVICE, service_of};
+use crate::context::{API, Context, SERVICE, service_of};
 
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
 const BATCH: usize = 1000;
@@ -33,8 +35,8 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 /// Runs until the process stops.
 pub async fn run(context: Context) -> Result<(), BoxError> {
     let written = context.process.health.check("services");
-    let own = InformerOptions::<Node>::default().fields(format!("metadata.name={}", context.node));
-    let nodes = Informer::start(&context.client, own, &context.process.shutdown);
+    let slim = InformerOptions::<Node>::default().transform(exposure::slim);
+    let nodes = Informer::start(&context.client, slim, &context.process.shutdown);
     let ranges = Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
     let synced = context.services.synced().await
         && context.endpoint_slices.synced().await
@@ -50,6 +52,8 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         // SAFETY: a monitor has one socket, which stays open and its own for as long as the monitor lives.
         monitor: unsafe { AsyncFd::register(Monitor::open()?) }?,
         claims: Claims::default(),
+        exposure: Exposure::new(&context),
+        is_reserved_outdated: true,
         health_checks: HealthChecks::new(context.process.clone()),
         node: planner::Node {
             place: Place { node: context.node.clone(), zone: String::new() },
@@ -75,6 +79,9 @@ struct Proxy {
     monitor: AsyncFd<Monitor>,
     port: u32,
     claims: Claims,
+    exposure: Exposure,
+    /// Nodes, ranges or API servers have changed.
+    is_reserved_outdated: bool,
     health_checks: HealthChecks,
     node: planner::Node,
     /// Services to look at.
@@ -94,15 +101,17 @@ impl Proxy {
         loop {
             self.follow_services(services.take_ready());
             self.follow_slices(slices.take_ready());
-            if !nodes.take_ready().is_empty() {
-                self.follow_node();
-            }
+            self.follow_nodes(nodes.take_ready());
             if !ranges.take_ready().is_empty() {
                 self.follow_ranges();
+            }
+            if std::mem::take(&mut self.is_reserved_outdated) {
+                self.exposure.reserve(self.reserved());
             }
             if self.retry.is_none() {
                 self.write().await?;
             }
+            self.waiting.extend(self.exposure.take_outdated());
             let idle = self.waiting.is_empty() || self.retry.is_some();
             tokio::select! {
                 biased;
@@ -117,13 +126,14 @@ impl Proxy {
                     None => return Ok(()),
                 },
                 event = nodes.next() => match event {
-                    Some(_) => self.follow_node(),
+                    Some(event) => self.follow_nodes(vec![event]),
                     None => return Ok(()),
                 },
                 event = ranges.next() => match event {
                     Some(_) => self.follow_ranges(),
                     None => return Ok(()),
                 },
+                () = self.exposure.due() => self.exposure.read_kernel().await,
                 () = until(self.retry) => self.write_all().await?,
                 changed = self.others_wrote() => if changed? && self.retry.is_none() {
                     tracing::info!("somebody else changed the tables of Services, restoring them");
@@ -157,16 +167,27 @@ impl Proxy {
                 Event::Applied { old, new } => (old, new),
                 Event::Deleted(slice) => (None, slice),
                 Event::Resync => {
+                    self.is_reserved_outdated = true;
                     self.look_at_all();
                     continue;
                 }
             };
             let slices = [old, Some(new)].into_iter().flatten();
-            self.waiting.extend(slices.filter_map(|slice| service_of(&slice)));
+            for service in slices.filter_map(|slice| service_of(&slice)) {
+                self.is_reserved_outdated |= service.to_string() == API;
+                self.waiting.insert(service);
+            }
         }
     }
 
-    fn follow_node(&mut self) {
+    fn follow_nodes(&mut self, events: Vec<Event<Node>>) {
+        if events.is_empty() {
+            return;
+        }
+        self.is_reserved_outdated |= events.iter().any(|event| match event {
+            Event::Applied { old: Some(old), new } => old.spec != new.spec || old.status != new.status,
+            _ => true,
+        });
         let node = self.nodes.get("", &self.node.place.node);
         let labels = node.as_ref().and_then(|node| node.metadata.labels.as_ref());
         let zone = labels.and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default();
@@ -177,12 +198,31 @@ impl Proxy {
     }
 
     fn follow_ranges(&mut self) {
-        let store = self.ranges.store();
-        let ranges = store.values().filter_map(|range| range.spec.as_ref()?.cidrs.as_ref()).flatten();
-        let ranges: BTreeSet<IpNet> = ranges.filter_map(|range| range.parse().ok()).collect();
+        self.is_reserved_outdated = true;
+        let ranges = self.service_ranges();
         if let Some(tables) = &mut self.tables {
             tables.set_ranges(&ranges);
         }
+    }
+
+    fn service_ranges(&self) -> BTreeSet<IpNet> {
+        let store = self.ranges.store();
+        let ranges = store.values().filter_map(|range| range.spec.as_ref()?.cidrs.as_ref()).flatten();
+        ranges.filter_map(|range| range.parse().ok()).collect()
+    }
+
+    fn reserved(&self) -> Reserved {
+        let mut reserved = Reserved::default();
+        reserved.ranges.extend(self.service_ranges());
+        reserved.ranges.insert(self.context.options.cluster_cidr);
+        reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
+        for node in self.nodes.store().values() {
+            reserved.add_node(node, node.metadata.name.as_ref() == Some(&self.context.node));
+        }
+        for slice in self.context.endpoint_slices.by_index(SERVICE, API) {
+            reserved.add_api_servers(&slice);
+        }
+        reserved
     }
 
     fn look_at_all(&mut self) {
@@ -192,16 +232,27 @@ impl Proxy {
     }
 
     /// What has changed for the Services that are next. Returns the frontends.
-    fn plan(&mut self, services: usize) -> Vec<Frontend> {
+    async fn plan(&mut self, services: usize) -> Vec<Frontend> {
         let mut changed = Vec::new();
         for _ in 0..services {
             let Some(key) = self.waiting.pop_first() else { break };
             let slices = self.context.endpoint_slices.by_index(SERVICE, &key.to_string());
             let slices: Vec<&EndpointSlice> = slices.iter().map(Arc::as_ref).collect();
             let service = self.context.services.get_key(&key);
-            let plan = service.map(|service| planner::plan(&service, &slices, &self.node)).unwrap_or_default();
-            self.health_checks.set(&key, plan.health_check);
-            changed.extend(self.claims.set(&key, plan.routes));
+            let mut plan = service.as_ref().map(|one| planner::plan(one, &slices, &self.node)).unwrap_or_default();
+            let refusals = self.exposure.filter(&key, &mut plan).await;
+            self.health_checks.set(&key, plan.health_check.take());
+            let had: BTreeSet<Frontend> = self.claims.owned(&key).copied().collect();
+            changed.extend(self.claims.set(&key, plan));
+            // Who had what this one has gained is to be told.
+            for gained in self.claims.owned(&key).filter(|frontend| !had.contains(frontend)) {
+                self.waiting.extend(self.claims.losers(gained).cloned());
+            }
+            if let Some((mut refusals, service)) = refusals.zip(service) {
+                let taken = |frontend| format!("{frontend} is not served: another Service has this address and port");
+                refusals.extend(self.claims.lost(&key).map(taken));
+                self.exposure.report(&key, &service, refusals);
+            }
         }
         changed
     }
@@ -210,7 +261,7 @@ impl Proxy {
         if !self.tables.as_ref().is_some_and(Tables::are_synchronized) {
             return self.write_all().await;
         }
-        let changed = self.plan(BATCH);
+        let changed = self.plan(BATCH).await;
         if changed.is_empty() {
             return Ok(());
         }
@@ -220,7 +271,7 @@ impl Proxy {
     }
 
     async fn write_all(&mut self) -> Result<(), BoxError> {
-        self.plan(usize::MAX);
+        self.plan(usize::MAX).await;
         let copy = |(frontend, route): (&Frontend, &Route)| (*frontend, route.clone());
         let work = Work::All(self.claims.routes().map(copy).collect());
         self.apply(work).await

@@ -1,0 +1,109 @@
+//! The ports on which processes of this node listen: the cluster's own, sshd, and all others.
+//!
+//! Address translation comes before a packet reaches a socket, so a Service or a hostPort would take such a port from its owner
+//! without an error. The agent compiles this file too.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+const TCP: u8 = libc::IPPROTO_TCP as u8;
+const UDP: u8 = libc::IPPROTO_UDP as u8;
+/// Of the tunnel between nodes, which is made only when a node needs it.
+const VXLAN_PORT: u16 = 4790;
+/// A TCP port stays its process's for this long after it was seen, so that nobody takes it during a restart.
+const REMEMBERED: Duration = Duration::from_secs(60);
+
+/// A protocol's number, and what a socket is bound to.
+pub type Listener = (u8, SocketAddr);
+
+#[derive(Debug, Default)]
+pub struct Listeners {
+    last_seen: BTreeMap<Listener, Instant>,
+}
+
+impl Listeners {
+    /// Takes in what [`read`] returned. True if that changes anything.
+    pub fn update(&mut self, present: &[Listener], now: Instant) -> bool {
+        let before: Vec<Listener> = self.last_seen.keys().copied().collect();
+        // A UDP client's short-lived socket looks like a server's.
+        self.last_seen.retain(|(protocol, _), seen| *protocol == TCP && now.duration_since(*seen) < REMEMBERED);
+        self.last_seen.extend(present.iter().map(|listener| (*listener, now)));
+        !self.last_seen.keys().eq(&before)
+    }
+
+    /// The addresses at which the port is in use. An unspecified one stands for all, of both families.
+    pub fn addresses(&self, protocol: u8, port: u16) -> impl Iterator<Item = IpAddr> {
+        let tunnel = ((protocol, port) == (UDP, VXLAN_PORT)).then_some(IpAddr::from([0; 4]));
+        let on_port = self.last_seen.keys().filter(move |(of, bound)| *of == protocol && bound.port() == port);
+        on_port.map(|(_, bound)| bound.ip()).chain(tunnel)
+    }
+}
+
+/// Those of this process's network namespace. Blocks.
+pub fn read() -> io::Result<Vec<Listener>> {
+    const LISTENING: &str = "0A";
+    const UNCONNECTED: &str = "07";
+    let mut listeners = Vec::new();
+    for (table, protocol, wanted) in
+        [("tcp", TCP, LISTENING), ("tcp6", TCP, LISTENING), ("udp", UDP, UNCONNECTED), ("udp6", UDP, UNCONNECTED)]
+    {
+        let file = match File::open(format!("/proc/self/net/{table}")) {
+            // A kernel without IPv6.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        for line in BufReader::new(file).lines().skip(1) {
+            match parse(&line?) {
+                Some((bound, state)) if state == wanted => listeners.push((protocol, bound)),
+                // The kernel lists TCP listeners first, and a busy node has very many connections after them.
+                _ if protocol == TCP => break,
+                _ => {}
+            }
+        }
+    }
+    Ok(listeners)
+}
+
+/// The local address and the state in a line such as `0: 0100007F:1F90 00000000:0000 0A ...`.
+fn parse(line: &str) -> Option<(SocketAddr, &str)> {
+    let mut fields = line.split_whitespace();
+    let ((address, port), state) = (fields.nth(1)?.split_once(':')?, fields.nth(1)?);
+    // The address is printed as words of 32 bits in the machine's byte order.
+    let mut bytes = Vec::new();
+    for start in (0..address.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(bytes) => IpAddr::from(bytes),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
+    };
+    Some((SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?), state))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    #[test]
+    fn sockets_are_found_and_a_tcp_port_outlasts_a_restart() {
+        let tcp = TcpListener::bind("127.0.0.1:0").expect("a listener");
+        let udp = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+        let ours = [(TCP, tcp.local_addr().expect("bound")), (UDP, udp.local_addr().expect("bound"))];
+        let (mut listeners, now) = (Listeners::default(), Instant::now());
+        let known = |listeners: &Listeners| {
+            ours.map(|(protocol, bound)| listeners.addresses(protocol, bound.port()).any(|ip| ip == bound.ip()))
+        };
+        assert!(listeners.update(&read().expect("the kernel's tables"), now));
+        assert_eq!(known(&listeners), [true, true]);
+        listeners.update(&[], now + REMEMBERED / 2);
+        assert_eq!(known(&listeners), [true, false]);
+        listeners.update(&[], now + REMEMBERED);
+        assert_eq!(known(&listeners), [false, false]);
+        assert!(!listeners.update(&[], now + REMEMBERED));
+    }
+}

@@ -1,0 +1,110 @@
+//! Keeps the [`Guard`] up to date, and tells Services by events what they did not get.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, Service};
+use keelson_client::events::EventRecorder;
+use keelson_client::{ObjectKey, reference};
+use keelson_process::BoxError;
+use tokio::time::Instant;
+
+use super::guard::{self, Guard, Reserved};
+use super::planner::Plan;
+use crate::context::Context;
+use crate::listeners;
+
+/// How soon a process that starts to listen has its port back from a Service.
+const PERIOD: Duration = Duration::from_secs(5);
+/// What is known of the kernel's ports is no older than this when a Service gets one.
+const FRESH: Duration = Duration::from_millis(100);
+const REASON: &str = "AddressNotServed";
+
+pub struct Exposure {
+    guard: Guard,
+    read_at: Option<Instant>,
+    /// The Services that want more than cluster IPs, with what each was told last.
+    exposed: HashMap<ObjectKey, BTreeSet<String>>,
+    /// The guard has changed since [`Exposure::take_outdated`].
+    has_changed: bool,
+    events: EventRecorder,
+}
+
+impl Exposure {
+    pub fn new(context: &Context) -> Exposure {
+        Exposure {
+            guard: Guard::default(),
+            read_at: None,
+            exposed: HashMap::new(),
+            has_changed: false,
+            events: EventRecorder::new(&context.client, "kube-proxy", &context.node, &context.process.shutdown),
+        }
+    }
+
+    pub fn reserve(&mut self, reserved: Reserved) {
+        self.has_changed |= self.guard.reserved != reserved;
+        self.guard.reserved = reserved;
+    }
+
+    /// The Services that have to be planned again.
+    pub fn take_outdated(&mut self) -> Vec<ObjectKey> {
+        if std::mem::take(&mut self.has_changed) { self.exposed.keys().cloned().collect() } else { Vec::new() }
+    }
+
+    /// Resolves when it is time for [`Exposure::read_kernel`]: never, while all Services have cluster IPs only.
+    pub async fn due(&self) {
+        match self.read_at.filter(|_| !self.exposed.is_empty()) {
+            Some(read_at) => tokio::time::sleep_until(read_at + PERIOD).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub async fn read_kernel(&mut self) {
+        let read = || -> Result<_, BoxError> { Ok((listeners::read()?, guard::local_addresses()?)) };
+        match tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
+            Ok((present, local)) => {
+                self.has_changed |= self.guard.listeners.update(&present, std::time::Instant::now());
+                self.has_changed |= self.guard.local != local;
+                self.guard.local = local;
+            }
+            Err(error) => tracing::warn!(%error, "cannot read which ports of the node are in use"),
+        }
+        self.read_at = Some(Instant::now());
+    }
+
+    /// Takes from the plan what the Service may not have. `None` for a Service that wants nothing but cluster IPs.
+    pub async fn filter(&mut self, key: &ObjectKey, plan: &mut Plan) -> Option<BTreeSet<String>> {
+        if plan.routes.values().all(|route| route.cluster_ip) {
+            self.exposed.remove(key);
+            return None;
+        }
+        if self.read_at.is_none_or(|read_at| read_at.elapsed() > FRESH) {
+            self.read_kernel().await;
+        }
+        Some(self.guard.filter(plan))
+    }
+
+    /// Records an event for each refusal that is new.
+    pub fn report(&mut self, key: &ObjectKey, service: &Service, refusals: BTreeSet<String>) {
+        /// Of one Service, which may have thousands of addresses and ports.
+        const REPORTED: usize = 10;
+        let refusals: BTreeSet<String> = refusals.into_iter().take(REPORTED).collect();
+        let told = self.exposed.entry(key.clone()).or_default();
+        for refusal in refusals.difference(told) {
+            self.events.warning(&reference(service), REASON, refusal);
+        }
+        *told = refusals;
+    }
+}
+
+/// Keeps of a Node what the proxy reads.
+pub fn slim(node: &mut Node) {
+    node.metadata.annotations = None;
+    node.metadata.managed_fields = None;
+    node.spec = node.spec.take().map(|spec| NodeSpec { pod_cidrs: spec.pod_cidrs, ..NodeSpec::default() });
+    node.status = node.status.take().map(|status| NodeStatus {
+        addresses: status.addresses,
+        daemon_endpoints: status.daemon_endpoints,
+        ..NodeStatus::default()
+    });
+}

@@ -1,0 +1,180 @@
+//! Which addresses and ports a Service may have beside its cluster IPs.
+//!
+//! Whoever writes a Service chooses its `externalIPs` and ports, and may be able to write its status. Upstream translates whatever
+//! stands there (CVE-2020-8554). Here the addresses of Services, of pods and of the nodes' own processes cannot be taken.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+
+use super::frontend::{Frontend, Protocol};
+use super::planner::Plan;
+use crate::listeners::Listeners;
+
+/// What the API tells of the cluster's own addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reserved {
+    /// Of cluster IPs and of pods.
+    pub ranges: BTreeSet<IpNet>,
+    /// This node's addresses in its status.
+    own: BTreeSet<IpAddr>,
+    /// The addresses of the other nodes and of the API servers.
+    machines: BTreeSet<IpAddr>,
+    /// TCP ports of agents and API servers, which stay theirs while they do not run.
+    endpoints: BTreeSet<SocketAddr>,
+}
+
+impl Reserved {
+    pub fn add_node(&mut self, node: &Node, is_own: bool) {
+        let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
+        for range in pods.filter_map(|range| range.parse::<IpNet>().ok()) {
+            if !self.ranges.iter().any(|known| known.contains(&range)) {
+                self.ranges.insert(range);
+            }
+        }
+        let Some(status) = &node.status else { return };
+        let agent = status.daemon_endpoints.as_ref().and_then(|endpoints| endpoints.kubelet_endpoint.as_ref());
+        let port = agent.and_then(|agent| u16::try_from(agent.port).ok());
+        for address in status.addresses.iter().flatten().filter_map(|one| one.address.parse::<IpAddr>().ok()) {
+            if is_own { &mut self.own } else { &mut self.machines }.insert(address);
+            self.endpoints.extend(port.map(|port| SocketAddr::new(address, port)));
+        }
+    }
+
+    /// A slice of the Service `kubernetes`.
+    pub fn add_api_servers(&mut self, slice: &EndpointSlice) {
+        let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
+        for address in addresses.filter_map(|address| address.parse::<IpAddr>().ok()) {
+            self.machines.insert(address);
+            let ports = slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
+            self.endpoints.extend(ports.map(|port| SocketAddr::new(address, port)));
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Guard {
+    pub reserved: Reserved,
+    /// The addresses of this machine's interfaces.
+    pub local: BTreeSet<IpAddr>,
+    pub listeners: Listeners,
+}
+
+enum Verdict {
+    Serve,
+    /// Another machine has the address. Only that one knows its own ports, so the packets go there as they are.
+    LeaveToOwner,
+    Refuse(&'static str),
+}
+
+impl Guard {
+    /// Takes from the plan what this node does not serve, and returns what its Service is to be told.
+    pub fn filter(&self, plan: &mut Plan) -> BTreeSet<String> {
+        let mut refusals = BTreeSet::new();
+        plan.routes.retain(|frontend, route| {
+            match if route.cluster_ip { Verdict::Serve } else { self.verdict(frontend) } {
+                Verdict::Serve => return true,
+                Verdict::LeaveToOwner => {}
+                // A pod in the node's network that listens on its Service's own port is reached all the same.
+                Verdict::Refuse(_) if route.endpoints().any(|endpoint| *endpoint == frontend.socket()) => {}
+                Verdict::Refuse(why) => drop(refusals.insert(format!("{frontend} is not served: {why}"))),
+            }
+            false
+        });
+        refusals
+    }
+
+    fn verdict(&self, frontend: &Frontend) -> Verdict {
+        let (address, reserved) = (&frontend.address, &self.reserved);
+        if !super::endpoints::may_serve(address) {
+            return Verdict::Refuse("it is a loopback, link-local, multicast or unspecified address");
+        }
+        if reserved.ranges.iter().any(|range| range.contains(address)) {
+            return Verdict::Refuse("the address lies in the range of the cluster's Services or pods");
+        }
+        if frontend.protocol == Protocol::Tcp && reserved.endpoints.contains(&frontend.socket()) {
+            return Verdict::Refuse("the cluster itself uses this port; choose another");
+        }
+        if !self.local.contains(address) && !reserved.own.contains(address) {
+            return if reserved.machines.contains(address) { Verdict::LeaveToOwner } else { Verdict::Serve };
+        }
+        let mut bound = self.listeners.addresses(frontend.protocol.number(), frontend.port);
+        match bound.any(|bound| bound.is_unspecified() || bound == *address) {
+            true => Verdict::Refuse("a process of the node listens on this port; choose another"),
+            false => Verdict::Serve,
+        }
+    }
+}
+
+/// For [`Guard::local`].
+pub fn local_addresses() -> nix::Result<BTreeSet<IpAddr>> {
+    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let four = address.as_sockaddr_in().map(|four| IpAddr::from(four.ip()));
+        four.or_else(|| address.as_sockaddr_in6().map(|six| IpAddr::from(six.ip())))
+    });
+    // Each pod's link has a link-local address, which no Service can have.
+    Ok(addresses.filter(super::endpoints::may_serve).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::services::planner;
+
+    #[test]
+    fn cve_2020_8554_a_service_captures_nothing_of_the_cluster() {
+        let mut guard = Guard::default();
+        guard
+            .reserved
+            .ranges
+            .extend(["10.96.0.0/16", "10.244.0.0/16"].map(|range| range.parse::<IpNet>().expect("one")));
+        for (address, is_own) in [("192.0.2.2", true), ("192.0.2.3", false)] {
+            let node = json!({ "spec": { "podCIDRs": ["10.250.0.0/24"] }, "status": {
+                "addresses": [{ "type": "InternalIP", "address": address }],
+                "daemonEndpoints": { "kubeletEndpoint": { "Port": 10250 } } } });
+            guard.reserved.add_node(&serde_json::from_value(node).expect("a node"), is_own);
+        }
+        let api = json!({ "addressType": "IPv4", "endpoints": [{ "addresses": ["192.0.2.1"] }], "ports": [{ "port": 6443 }] });
+        guard.reserved.add_api_servers(&serde_json::from_value(api).expect("a slice"));
+        guard.local.insert([198, 51, 100, 2].into());
+        let bound = ["0.0.0.0:22", "127.0.0.1:80"].map(|bound| (Protocol::Tcp.number(), bound.parse().expect("one")));
+        guard.listeners.update(&bound, std::time::Instant::now());
+
+        // Whether it is served, and whether the Service is told why not.
+        let (served, refused, left) = ((true, false), (false, true), (false, false));
+        for (address, port, wanted) in [
+            ("10.96.0.1", 443, refused),
+            ("10.96.0.10", 53, refused),
+            ("10.244.1.7", 80, refused),
+            ("10.250.0.7", 80, refused),
+            ("127.0.0.1", 2379, refused),
+            ("169.254.0.1", 80, refused),
+            ("192.0.2.1", 6443, refused),
+            ("192.0.2.1", 6444, left),
+            ("192.0.2.2", 10250, refused),
+            ("192.0.2.2", 22, refused),
+            ("198.51.100.2", 22, refused),
+            ("192.0.2.2", 80, served),
+            ("192.0.2.3", 10250, refused),
+            ("192.0.2.3", 22, left),
+            ("203.0.113.9", 22, served),
+        ] {
+            let spec = json!({ "type": "LoadBalancer", "clusterIP": "10.96.7.7", "ports": [{ "port": port }] });
+            let mut by_spec = json!({ "spec": spec });
+            by_spec["spec"]["externalIPs"] = json!([address]);
+            let by_status = json!({ "spec": spec, "status": { "loadBalancer": { "ingress": [{ "ip": address }] } } });
+            for service in [by_spec, by_status] {
+                let service = serde_json::from_value(service).expect("a Service");
+                let mut plan = planner::plan(&service, &[], &planner::Node::default());
+                let is_told = !guard.filter(&mut plan).is_empty();
+                assert_eq!((plan.routes.len() == 2, is_told), wanted, "{address}:{port}");
+            }
+        }
+    }
+}
