@@ -37,7 +37,7 @@ use crate::usage::Meter;
 use crate::volumes::directories::Directories;
 use crate::volumes::keeper;
 use crate::volumes::tokens::Tokens;
-use crate::{Options, door, kubelet_configuration};
+use crate::{Options, door, kubelet_configuration, private_directory};
 
 /// Sandboxes and containers made at once: enough to keep containerd busy, few enough not to drown it.
 const PARALLEL_STARTS: usize = 10;
@@ -56,7 +56,7 @@ pub enum Error {
     Client(#[from] keelson_client::Error),
     #[error("the container runtime cannot be used: {0}")]
     Runtime(#[from] runtime::Error),
-    #[error("the streaming door cannot be opened: {0}")]
+    #[error("cannot start the agent's listener: {0}")]
     Door(#[from] door::Error),
     #[error("{part} failed: {source}")]
     Part { part: &'static str, source: BoxError },
@@ -72,7 +72,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
-    std::fs::create_dir_all(&options.root_dir)?;
+    private_directory::ensure(&options.root_dir)?;
     let thresholds = Thresholds::parse(&options.eviction_hard).map_err(Error::Options)?;
     let machine = Machine::read(&options.root_dir)?;
     let reserved = [&options.system_reserved, &options.kube_reserved]
@@ -213,10 +213,14 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
             warden.run().await;
             Ok(())
         },
+        async {
+            context.runtime.track_listeners(shutdown).await;
+            Ok(())
+        },
         async { keeper.await.map_err(part("the removal of volumes")) },
         async { evictor.run().await.map_err(part("the eviction of pods")) },
         async { dispatcher::run(context.clone(), pods, nodes, directory).await.map_err(part("the pods' dispatcher")) },
-        async { door.await.map_err(part("the streaming door")) },
+        async { door.await.map_err(part("the listener")) },
         async { meter.run(&context).await.map_err(part("the measuring of usage")) },
     )?;
     Ok(())

@@ -1,59 +1,120 @@
 //! Waits for a directory's files to change, by inotify.
+//!
+//! All watches share one inotify instance: the kernel gives a user 128 of them, and root's are for the whole machine.
 
-use std::ffi::CString;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use nix::errno::Errno;
+use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+const EVENTS: AddWatchFlags = AddWatchFlags::IN_MODIFY
+    .union(AddWatchFlags::IN_CREATE)
+    .union(AddWatchFlags::IN_DELETE)
+    .union(AddWatchFlags::IN_MOVE)
+    .union(AddWatchFlags::IN_CLOSE_WRITE)
+    .union(AddWatchFlags::IN_DELETE_SELF);
+
+struct Shared {
+    /// Made for the first watch.
+    inotify: Option<Arc<Inotify>>,
+    watchers: BTreeMap<WatchDescriptor, Vec<Arc<Watcher>>>,
+}
+
+static SHARED: Mutex<Shared> = Mutex::new(Shared { inotify: None, watchers: BTreeMap::new() });
+
+struct Watcher {
+    changed: Notify,
+    file: Option<OsString>,
+    was_closed: AtomicBool,
+}
 
 /// Changes of the files of one directory.
 pub struct DirectoryWatch {
-    notifications: AsyncFd<OwnedFd>,
+    descriptor: WatchDescriptor,
+    watcher: Arc<Watcher>,
 }
 
 impl DirectoryWatch {
     pub fn new(directory: &Path) -> io::Result<DirectoryWatch> {
-        let path = CString::new(directory.as_os_str().as_bytes())?;
-        // SAFETY: the call takes no pointers.
-        let descriptor = unsafe { libc::inotify_init1(libc::IN_NONBLOCK | libc::IN_CLOEXEC) };
-        if descriptor < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the kernel has just given us this descriptor, and nobody else has it.
-        let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
-        let events = libc::IN_MODIFY
-            | libc::IN_CREATE
-            | libc::IN_DELETE
-            | libc::IN_MOVED_FROM
-            | libc::IN_MOVED_TO
-            | libc::IN_DELETE_SELF;
-        // SAFETY: `path` is a string that ends in NUL and outlives the call.
-        let watch = unsafe { libc::inotify_add_watch(descriptor.as_raw_fd(), path.as_ptr(), events) };
-        if watch < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the watch owns the descriptor, which stays open and the same until it is dropped.
-        let notifications = unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?;
-        Ok(DirectoryWatch { notifications })
+        DirectoryWatch::start(directory, None)
+    }
+
+    /// Watches the directory of `file`, and notes when a writer closes the file that has this name.
+    pub fn around(file: &Path) -> io::Result<DirectoryWatch> {
+        DirectoryWatch::start(file.parent().unwrap_or(file), file.file_name().map(OsString::from))
+    }
+
+    fn start(directory: &Path, file: Option<OsString>) -> io::Result<DirectoryWatch> {
+        let mut shared = SHARED.lock();
+        let inotify = match &shared.inotify {
+            Some(inotify) => inotify.clone(),
+            None => {
+                let inotify = Arc::new(Inotify::init(InitFlags::IN_CLOEXEC)?);
+                let read = inotify.clone();
+                std::thread::Builder::new().name("inotify".to_owned()).spawn(move || dispatch(&read))?;
+                shared.inotify.insert(inotify).clone()
+            }
+        };
+        let descriptor = inotify.add_watch(directory, EVENTS)?;
+        let watcher = Arc::new(Watcher { changed: Notify::new(), file, was_closed: AtomicBool::new(false) });
+        shared.watchers.entry(descriptor).or_default().push(watcher.clone());
+        Ok(DirectoryWatch { descriptor, watcher })
     }
 
     /// Resolves when something has changed since the last call; changes that came together are one.
-    pub async fn changed(&self) -> io::Result<()> {
-        let mut buffer = [0_u8; 4096];
-        loop {
-            let mut guard = self.notifications.readable().await?;
-            let read = guard.try_io(|descriptor| {
-                // SAFETY: the buffer is as long as the kernel is told.
-                let length = unsafe { libc::read(descriptor.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) };
-                if length < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
-            });
-            if let Ok(outcome) = read {
-                return outcome;
+    pub async fn changed(&self) {
+        self.watcher.changed.notified().await;
+    }
+
+    /// Whether the file of [`DirectoryWatch::around`] was closed.
+    pub fn was_closed(&self) -> bool {
+        self.watcher.was_closed.load(Ordering::Acquire)
+    }
+}
+
+impl Drop for DirectoryWatch {
+    fn drop(&mut self) {
+        let mut shared = SHARED.lock();
+        let Some(watchers) = shared.watchers.get_mut(&self.descriptor) else { return };
+        watchers.retain(|watcher| !Arc::ptr_eq(watcher, &self.watcher));
+        if watchers.is_empty() {
+            shared.watchers.remove(&self.descriptor);
+            // The kernel has removed it already if the directory is gone.
+            let _ = shared.inotify.as_ref().map(|inotify| inotify.rm_watch(self.descriptor));
+        }
+    }
+}
+
+fn dispatch(inotify: &Inotify) {
+    loop {
+        match inotify.read_events() {
+            Ok(events) => events.iter().for_each(deliver),
+            Err(Errno::EINTR) => {}
+            Err(error) => {
+                tracing::error!(%error, "cannot read changes of files; followed logs and static pods will lag");
+                return;
             }
         }
+    }
+}
+
+fn deliver(event: &InotifyEvent) {
+    let shared = SHARED.lock();
+    if event.mask.contains(AddWatchFlags::IN_Q_OVERFLOW) {
+        shared.watchers.values().flatten().for_each(|watcher| watcher.changed.notify_one());
+    }
+    for watcher in shared.watchers.get(&event.wd).into_iter().flatten() {
+        if event.mask.contains(AddWatchFlags::IN_CLOSE_WRITE) && event.name == watcher.file {
+            watcher.was_closed.store(true, Ordering::Release);
+        }
+        watcher.changed.notify_one();
     }
 }
 
@@ -62,10 +123,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_write_wakes_the_watch() {
+    async fn a_write_wakes_more_watches_than_a_user_has_instances() {
         let directory = tempfile::tempdir().expect("a directory");
-        let watch = DirectoryWatch::new(directory.path()).expect("a watch");
+        let mut watches: Vec<_> = (0..2000).map(|_| DirectoryWatch::new(directory.path()).expect("a watch")).collect();
+        watches.pop();
         std::fs::write(directory.path().join("log"), "x").expect("written");
-        watch.changed().await.expect("changed");
+        for watch in &watches {
+            watch.changed().await;
+        }
     }
 }

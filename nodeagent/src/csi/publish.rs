@@ -160,7 +160,8 @@ impl Csi {
             place.insert(TOKENS.to_owned(), tokens);
         }
         self.on_record(driver, record, "NodePublishVolume", &request).await?;
-        if !target.exists() {
+        let mounted = target.clone();
+        if !crate::untrusted::blocking(move || mounted.exists()).await? {
             let why = "the driver has mounted nothing that the node can see: it needs mountPropagation: Bidirectional";
             return Err(why.into());
         }
@@ -168,7 +169,7 @@ impl Csi {
         let given = target.with_file_name("given");
         if wanted.follows_group() && !driver.can(Ability::MountGroup) && !given.exists() {
             let pod = wanted.pod.clone();
-            tokio::task::spawn_blocking(move || ownership::give_to_pod(&target, &pod)).await??;
+            crate::untrusted::blocking(move || ownership::give_to_pod(&target, &pod)).await??;
             std::fs::write(given, "")?;
         }
         Ok(())

@@ -64,7 +64,7 @@ impl Csi {
                     None => std::future::pending().await,
                 }
             };
-            let has_changed = timeout(wait, changed).await.ok().transpose()?.is_some();
+            let has_changed = timeout(wait, changed).await.is_ok();
             retry = if is_settled || has_changed { FIRST_RETRY } else { (retry * 2).min(PERIOD) };
         }
     }

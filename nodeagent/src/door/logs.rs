@@ -38,7 +38,8 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
         _ => None,
     };
     let mut events = context.runtime.events();
-    let mut pending = files(&path, tail)?;
+    let newest = path.clone();
+    let mut pending = tokio::task::spawn_blocking(move || files(&newest, tail)).await??;
     let mut open: Option<OpenFile> = None;
     loop {
         let ended = !is_running(&context, &container.id).await;
@@ -73,7 +74,7 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
             return Ok(());
         }
         tokio::select! {
-            changed = watch.changed() => changed?,
+            () = watch.changed() => {}
             event = events.recv() => if event.is_none() { return Ok(()) },
             () = sink.closed() => return Ok(()),
         }

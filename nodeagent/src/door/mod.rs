@@ -2,11 +2,13 @@
 //! the node tells of itself, to whom the API server lets.
 
 mod exec;
+mod guests;
 mod log_format;
 mod log_tail;
 mod logs;
 mod pages;
 mod port_forward;
+mod quota;
 mod serve;
 mod service;
 mod tls;
@@ -55,6 +57,6 @@ pub async fn open_with(
     let shutdown = context.process.shutdown.clone();
     let connections = tls::accept(listener, configuration, shutdown.clone());
     let pages = pages::Pages::new(context.clone(), directory.clone(), meter.clone());
-    let service = service::NodeService { context, directory, meter };
+    let service = service::NodeService { context, directory, meter, quota: quota::Quota::default() };
     Ok(Box::pin(serve::run(connections, service, pages, shutdown)))
 }

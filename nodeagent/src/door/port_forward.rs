@@ -17,46 +17,57 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// Connections of one stream at once.
-const CONNECTIONS: usize = 256;
+use super::quota::{Kind, Quota};
+use crate::runtime::Sandbox;
+
 /// Pieces that wait in each direction; then the sender pauses.
-const PIECES: usize = 32;
+const PIECES: usize = 16;
 const PIECE: usize = 32 * 1024;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 type Sink = mpsc::Sender<Result<PortForwardOutput, Status>>;
 
-/// Runs until the caller's side of the stream ends. `netns` is `None` for a pod in the host's network.
+/// Runs until the caller's side of the stream ends.
 pub fn stream(
-    netns: Option<PathBuf>,
+    sandbox: Sandbox,
+    quota: Quota,
     inputs: Streaming<PortForwardInput>,
 ) -> impl Stream<Item = Result<PortForwardOutput, Status>> + Send {
     let (sink, outputs) = mpsc::channel(PIECES);
-    tokio::spawn(serve(netns, inputs, sink));
+    tokio::spawn(serve(sandbox, quota, inputs, sink));
     ReceiverStream::new(outputs)
 }
 
-async fn serve(netns: Option<PathBuf>, mut inputs: Streaming<PortForwardInput>, sink: Sink) {
+async fn serve(sandbox: Sandbox, quota: Quota, mut inputs: Streaming<PortForwardInput>, sink: Sink) {
     let mut connections: HashMap<u32, mpsc::Sender<Bytes>> = HashMap::new();
     while let Ok(Some(message)) = inputs.message().await {
         let number = message.connection;
         match message.input {
             Some(port_forward_input::Input::Open(open)) => {
                 connections.retain(|_, data| !data.is_closed());
-                let refusal = if connections.len() >= CONNECTIONS {
-                    Some(format!("more than {CONNECTIONS} connections at once"))
-                } else {
-                    u16::try_from(open.port).err().map(|_| format!("{} is no port", open.port))
+                let admitted =
+                    u16::try_from(open.port).map_err(|_| format!("{} is no port", open.port)).and_then(|port| {
+                        let permit = quota.take(&sandbox.pod.namespace, Kind::ForwardedConnection);
+                        Ok((port, permit.map_err(|status| status.message().to_owned())?))
+                    });
+                let (port, permit) = match admitted {
+                    Ok(admitted) => admitted,
+                    Err(reason) => {
+                        say(&sink, number, port_forward_output::Output::Error(reason)).await;
+                        continue;
+                    }
                 };
-                if let Some(reason) = refusal {
-                    say(&sink, number, port_forward_output::Output::Error(reason)).await;
-                    continue;
-                }
                 let (data, pieces) = mpsc::channel(PIECES);
                 connections.insert(number, data);
-                // The refusal above has looked at the port's range.
-                let port = u16::try_from(open.port).unwrap_or_default();
-                tokio::spawn(forward(netns.clone(), number, port, pieces, sink.clone()));
+                let (netns, sink) = (sandbox.netns.clone(), sink.clone());
+                tokio::spawn(async move {
+                    let _permit = permit;
+                    // A pod may keep its end open for ever after the caller has gone.
+                    tokio::select! {
+                        () = forward(netns, number, port, pieces, sink.clone()) => {}
+                        () = sink.closed() => {}
+                    }
+                });
             }
             Some(port_forward_input::Input::Data(data)) => {
                 if let Some(connection) = connections.get(&number) {

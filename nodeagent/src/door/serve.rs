@@ -46,7 +46,7 @@ pub async fn run(
 }
 
 async fn converse(connection: Connection, service: NodeServer<NodeService>, pages: Arc<Pages>, shutdown: Shutdown) {
-    let peer = connection.peer().cloned();
+    let (peer, closing) = (connection.peer().cloned(), connection.closing());
     let answer = service_fn(move |request| {
         let (service, pages, peer) = (service.clone(), pages.clone(), peer.clone());
         async move { Ok::<_, Infallible>(answer(service, &pages, peer, request).await) }
@@ -59,6 +59,7 @@ async fn converse(connection: Connection, service: NodeServer<NodeService>, page
     // A caller that breaks off is its own affair.
     tokio::select! {
         _ = conversation.as_mut() => {}
+        () = closing.cancelled() => {}
         () = shutdown.begun() => {
             conversation.as_mut().graceful_shutdown();
             let _ = conversation.await;

@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::log_format::{Filter, Renderer};
 use super::logs::{self, Reading};
+use super::quota::{Kind, Quota};
 use super::{exec, port_forward};
 use crate::context::Context;
 use crate::pods::dispatcher::Directory;
@@ -26,12 +27,13 @@ use crate::spec;
 use crate::usage::Meter;
 
 /// Chunks that wait for a slow reader; then reading pauses.
-const CHUNKS: usize = 16;
+const CHUNKS: usize = 2;
 
 pub struct NodeService {
     pub context: Context,
     pub directory: Directory,
     pub meter: Arc<Meter>,
+    pub quota: Quota,
 }
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -64,6 +66,8 @@ impl Node for NodeService {
             tail: request.tail_lines.map(at_least_zero),
             follow: request.follow && !request.previous,
         };
+        let permit =
+            self.quota.take(spec::namespace(&pod), if reading.follow { Kind::FollowedLog } else { Kind::Log })?;
         let (sink, chunks) = mpsc::channel::<Bytes>(CHUNKS);
         let (failures, failed) = mpsc::channel::<Status>(1);
         let context = self.context.clone();
@@ -75,7 +79,7 @@ impl Node for NodeService {
         });
         let chunks = ReceiverStream::new(chunks).map(|data| Ok(LogChunk { data }));
         let failed = ReceiverStream::new(failed).map(Err);
-        Ok(Response::new(Box::pin(chunks.chain(failed))))
+        Ok(Response::new(Box::pin(permit.attach(chunks.chain(failed)))))
     }
 
     async fn exec(&self, request: Request<Streaming<ExecInput>>) -> Result<Response<Self::ExecStream>, Status> {
@@ -85,6 +89,7 @@ impl Node for NodeService {
             return Err(Status::invalid_argument("you must specify at least 1 command for the container"));
         }
         let container = self.running_container(&start).await?;
+        let permit = self.quota.take(&container.pod.namespace, Kind::Session)?;
         let spec = ExecSpec {
             container_id: container.id,
             command: start.command.clone(),
@@ -94,16 +99,17 @@ impl Node for NodeService {
             stderr: start.stderr && !start.tty,
         };
         let session = self.context.runtime.exec(spec).await.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(Box::pin(exec::stream(session, inputs))))
+        Ok(Response::new(Box::pin(permit.attach(exec::stream(session, inputs)))))
     }
 
     async fn attach(&self, request: Request<Streaming<ExecInput>>) -> Result<Response<Self::AttachStream>, Status> {
         let mut inputs = request.into_inner();
         let start = first_input(&mut inputs).await?;
         let container = self.running_container(&start).await?;
+        let permit = self.quota.take(&container.pod.namespace, Kind::Session)?;
         let session = self.context.runtime.attach(&container.id, start.stdin).await;
         let session = session.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(Box::pin(exec::stream(session, inputs))))
+        Ok(Response::new(Box::pin(permit.attach(exec::stream(session, inputs)))))
     }
 
     async fn port_forward(
@@ -124,7 +130,8 @@ impl Node for NodeService {
             .ok_or_else(|| {
                 Status::failed_precondition(format!("pod {} has no running sandbox", spec::long_name(&pod)))
             })?;
-        Ok(Response::new(Box::pin(port_forward::stream(sandbox.netns, inputs))))
+        let permit = self.quota.take(&sandbox.pod.namespace, Kind::PortForward)?;
+        Ok(Response::new(Box::pin(permit.attach(port_forward::stream(sandbox, self.quota.clone(), inputs)))))
     }
 }
 

@@ -12,28 +12,35 @@ use keelson_process::identity::Identity;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
+
+use super::guests::{Guest, Guests};
 
 /// The common name in the certificates of API servers.
 const API_SERVER: &str = "keelson:apiserver";
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Connections at once, those in their handshake included.
-const CONNECTIONS: usize = 128;
 
 /// A connection whose peer is known.
 pub struct Connection {
     stream: TlsStream<TcpStream>,
     peer: Option<Identity>,
-    _slot: tokio::sync::OwnedSemaphorePermit,
+    /// `None` for an API server, whose streams are bounded by [`super::quota`].
+    guest: Option<Guest>,
 }
 
 impl Connection {
     /// Who called, if it has shown a certificate.
     pub fn peer(&self) -> Option<&Identity> {
         self.peer.as_ref()
+    }
+
+    /// Cancelled when the connection has to make room for another.
+    pub fn closing(&self) -> CancellationToken {
+        self.guest.as_ref().map(|guest| guest.closing.clone()).unwrap_or_default()
     }
 }
 
@@ -56,19 +63,18 @@ pub fn accept(
     shutdown: Shutdown,
 ) -> impl Stream<Item = io::Result<Connection>> {
     let acceptor = TlsAcceptor::from(Arc::new(configuration));
-    let slots = Arc::new(Semaphore::new(CONNECTIONS));
+    let guests = Guests::default();
     let (ready, connections) = mpsc::channel(16);
     tokio::spawn(async move {
         loop {
-            let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let stream = tokio::select! {
                 accepted = listener.accept() => accepted,
                 () = shutdown.begun() => return,
             };
-            let stream = match stream {
-                Ok((stream, _)) => stream,
+            let (stream, guest) = match stream {
+                Ok((stream, address)) => (stream, guests.admit(address.ip()).await),
                 Err(error) => {
-                    tracing::warn!(%error, "the streaming door cannot accept");
+                    tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -78,15 +84,18 @@ pub fn accept(
             tokio::spawn(async move {
                 // Small messages are keystrokes: they do not wait for company.
                 let _ = stream.set_nodelay(true);
-                match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+                let handshake = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream));
+                let Some(shaken) = guest.closing.run_until_cancelled(handshake).await else { return };
+                match shaken {
                     Ok(Ok(stream)) => {
                         let certificates = stream.get_ref().1.peer_certificates();
                         let peer = certificates.and_then(|chain| Identity::of_certificate(chain.first()?));
+                        let guest = only_api_servers(peer.as_ref()).is_err().then_some(guest);
                         // The server is gone: so is the connection.
-                        let _ = ready.send(Ok(Connection { stream, peer, _slot: slot })).await;
+                        let _ = ready.send(Ok(Connection { stream, peer, guest })).await;
                     }
-                    Ok(Err(error)) => tracing::debug!(%error, "a handshake at the streaming door failed"),
-                    Err(_) => tracing::debug!("a handshake at the streaming door took too long"),
+                    Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
+                    Err(_) => tracing::debug!("a TLS handshake timed out"),
                 }
             });
         }

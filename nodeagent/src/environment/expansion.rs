@@ -3,9 +3,23 @@
 //! The rules are Kubernetes' own (core/v1 `EnvVar.value`): `$(NAME)` is replaced when NAME is known and left as it
 //! stands when it is not, `$$` is an escaped dollar, and everything else is taken literally.
 
+use std::collections::HashMap;
+
 /// Replaces the references in `text` with what `lookup` knows.
 pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> String {
+    expand_up_to(text, lookup, usize::MAX).unwrap_or_default()
+}
+
+/// An environment as a table for lookups.
+pub(crate) fn by_name(environment: &[(String, String)]) -> HashMap<&str, &str> {
+    environment.iter().rev().map(|(name, value)| (name.as_str(), value.as_str())).collect()
+}
+
+/// `None` as soon as the values make the result longer than `limit`.
+pub(super) fn expand_up_to<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, limit: usize) -> Option<String> {
     let mut expanded = String::with_capacity(text.len());
+    // Or each of many open references would be searched to the end of the text.
+    let mut can_close = true;
     let mut rest = text;
     while let Some(dollar) = rest.find('$') {
         expanded.push_str(&rest[..dollar]);
@@ -20,7 +34,8 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
             rest = after;
             continue;
         };
-        let Some(end) = body.find(')') else {
+        let Some(end) = can_close.then(|| body.find(')')).flatten() else {
+            can_close = false;
             // An open reference that never closes is literal text.
             expanded.push_str("$(");
             rest = body;
@@ -28,6 +43,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
         };
         let name = &body[..end];
         match lookup(name) {
+            Some(value) if expanded.len() + value.len() > limit => return None,
             Some(value) => expanded.push_str(value),
             None => {
                 expanded.push_str("$(");
@@ -38,7 +54,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
         rest = &body[end + 1..];
     }
     expanded.push_str(rest);
-    expanded
+    Some(expanded)
 }
 
 #[cfg(test)]

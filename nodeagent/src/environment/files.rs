@@ -2,26 +2,18 @@
 //!
 //! Each is `NAME='value'`, which may span lines, as a shell would read it. Empty lines and comments stand between.
 
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::fd::AsRawFd as _;
+use std::io;
 use std::path::Path;
 
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
+use crate::untrusted::Handle;
 
 const LARGEST: u64 = 1 << 20;
 const BLANKS: [char; 2] = [' ', '\t'];
 
 /// The pod decides what lies at `path`: its links lead no further than the volume, and no device or pipe is opened.
 pub fn read(volume: &Path, path: &str) -> io::Result<String> {
-    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_IN_ROOT);
-    let found = File::from(openat2(&File::open(volume)?, path, how)?);
-    if !found.metadata()?.is_file() {
-        return Err(io::Error::other("it is not a regular file"));
-    }
-    let mut text = String::new();
-    File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))?.take(LARGEST).read_to_string(&mut text)?;
-    Ok(text)
+    let text = Handle::open(volume)?.resolve(Path::new(path))?.read_start(LARGEST)?;
+    String::from_utf8(text).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8"))
 }
 
 /// The first value of `key`. The error says what is wrong before it, and shows nothing of the text.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, FileKeySelector, Pod, Secret};
 
 use super::fields::{self, Surroundings};
-use super::{ConfigError, expansion, files};
+use super::{Budget, ConfigError, files};
 use crate::spec;
 
 /// Where values come from; looks into what the agent has, asks nobody.
@@ -30,12 +30,14 @@ pub fn resolve(
     services: Vec<(String, String)>,
 ) -> Result<Vec<(String, String)>, ConfigError> {
     let mut variables = Variables::default();
+    let mut budget = Budget::for_process();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         if let Some(reference) = &source.config_map_ref {
             match sources.config_map(&reference.name) {
                 Some(map) => {
                     for (key, value) in map.data.iter().flatten() {
+                        budget.spend(prefix.len() + key.len() + value.len())?;
                         variables.set(format!("{prefix}{key}"), value.clone());
                     }
                 }
@@ -47,6 +49,7 @@ pub fn resolve(
             match sources.secret(&reference.name) {
                 Some(secret) => {
                     for (key, value) in secret.data.iter().flatten() {
+                        budget.spend(prefix.len() + key.len() + value.0.len())?;
                         variables.set(format!("{prefix}{key}"), String::from_utf8_lossy(&value.0).into_owned());
                     }
                 }
@@ -61,9 +64,13 @@ pub fn resolve(
         let value = match (&variable.value, &variable.value_from) {
             (Some(value), _) if !value.is_empty() => {
                 let lookup = |name: &str| variables.get(name).or_else(|| service_values.get(name).copied());
-                Some(expansion::expand(value, lookup))
+                Some(budget.expand(value, lookup)?)
             }
-            (_, Some(source)) => from_source(pod, container, source, sources, around)?,
+            (_, Some(source)) => {
+                let value = from_source(pod, container, source, sources, around)?;
+                budget.spend(value.as_ref().map_or(0, String::len))?;
+                value
+            }
             _ => Some(String::new()),
         };
         if let Some(value) = value {
@@ -249,5 +256,24 @@ mod tests {
         }
         let from = json!({"name": "c", "envFrom": [{"secretRef": {"name": "none"}}]});
         assert_eq!(resolved(from), Err("secret \"none\" not found".to_owned()));
+    }
+
+    #[test]
+    fn variables_that_double_each_other_meet_the_limit() {
+        struct Nothing;
+        impl Sources for Nothing {
+            fn config_map(&self, _: &str) -> Option<Arc<ConfigMap>> {
+                None
+            }
+            fn secret(&self, _: &str) -> Option<Arc<Secret>> {
+                None
+            }
+        }
+        let mut env = vec![serde_json::json!({ "name": "A", "value": "x" })];
+        env.resize(60, serde_json::json!({ "name": "A", "value": "$(A)$(A)" }));
+        let container = serde_json::from_value(serde_json::json!({ "name": "a", "env": env })).expect("a container");
+        let around = Surroundings { pod_ips: &[], host_ips: &[], allocatable: &Default::default() };
+        let error = resolve(&Pod::default(), &container, &Nothing, &around, Vec::new()).expect_err("too large");
+        assert!(error.0.ends_with("would be larger than 8 MiB"), "{error}");
     }
 }

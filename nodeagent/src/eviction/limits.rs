@@ -20,7 +20,7 @@ impl Evictor {
         for volume in spec::spec(pod).volumes.iter().flatten() {
             let limit = volume.empty_dir.as_ref().and_then(|source| source.size_limit.as_ref());
             let Some((limit, path)) = limit.zip(volumes::path(&directory, volume)) else { continue };
-            if exceeds(tokio::task::spawn_blocking(move || Space::below(&path)).await??.bytes, quantity_value(limit)) {
+            if exceeds(crate::untrusted::blocking(move || Space::below(&path)).await??.bytes, quantity_value(limit)) {
                 return Ok(Some(format!(
                     "Usage of EmptyDir volume {:?} exceeds the limit {:?}. ",
                     volume.name, limit.0

@@ -135,7 +135,14 @@ impl Evictor {
     async fn evict_one(&mut self, shortage: &Shortage, grace: i64) -> Result<(), BoxError> {
         let mut candidates = Vec::new();
         for pod in self.directory.all().into_iter().filter(|pod| !spec::has_ended(pod) && !spec::is_deleted(pod)) {
-            candidates.extend(self.measure(pod, shortage.resource).await?);
+            match self.measure(pod.clone(), shortage.resource).await {
+                Ok(candidate) => candidates.extend(candidate),
+                Err(error) => {
+                    // Or a pod could hide what it wrote, and stop all evictions, with a tree that cannot be measured.
+                    tracing::warn!(pod = spec::long_name(&pod), %error, "cannot measure a pod; it counts as the largest");
+                    candidates.push(Candidate { pod, usage: u64::MAX, containers: Vec::new() });
+                }
+            }
         }
         ranking::rank(shortage.resource, &mut candidates);
         let Some(chosen) = candidates.iter().find(|candidate| !spec::is_critical(&candidate.pod)) else {
@@ -155,6 +162,10 @@ impl Evictor {
             match self.broken_limit(&pod).await {
                 Ok(Some(message)) => self.evict(&pod, message, GRACE).await,
                 Ok(None) => {}
+                Err(error) if error.downcast_ref().is_some_and(crate::untrusted::is_too_deep) => {
+                    self.evict(&pod, format!("Usage of local ephemeral storage cannot be measured: {error}. "), GRACE)
+                        .await;
+                }
                 Err(error) => tracing::warn!(pod = spec::long_name(&pod), %error, "cannot measure what a pod wrote"),
             }
         }
@@ -200,8 +211,10 @@ impl Evictor {
     /// The emptyDirs that lie on the disk and the volumes that images declare, but not what drivers have mounted.
     async fn volumes(&self, pod: &Pod) -> Result<Space, BoxError> {
         let directory: PathBuf = state_file::directory(&self.context.node.root_dir, spec::uid(pod));
-        let own = [volumes::empty_dirs(&directory), directory.join("containers")];
+        // Containers can write to the pod's /etc/hosts and its like too (CVE-2020-8557).
+        let mut own = ["containers", "etc-hosts", "hostname", "resolv.conf"].map(|name| directory.join(name)).to_vec();
+        own.push(volumes::empty_dirs(&directory));
         let measure = move || own.iter().map(|part| Space::below(part)).sum::<std::io::Result<Space>>();
-        Ok(tokio::task::spawn_blocking(measure).await??)
+        Ok(crate::untrusted::blocking(measure).await??)
     }
 }

@@ -18,6 +18,7 @@ pub mod farewell;
 #[cfg(test)]
 mod fixtures;
 pub mod hooks;
+mod host_ports;
 pub mod link;
 pub mod mail;
 pub mod memory;

@@ -1,15 +1,19 @@
 //! A command in the container: its exit code is the result.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, ExecAction};
 
 use super::execution::{Outcome, Target};
-use crate::environment::expansion;
+use crate::environment::{Budget, ConfigError};
 use crate::runtime::Error;
 
 pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> Outcome {
-    let command = command(action, &target.container);
+    let command = match command(action, &target.container) {
+        Ok(command) => command,
+        Err(error) => return Outcome::Failure(error.0),
+    };
     match target.runtime.exec_sync(&target.container_id, &command, timeout).await {
         Ok(result) if result.exit_code == 0 => Outcome::Success,
         Ok(result) => {
@@ -27,12 +31,12 @@ pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> O
 }
 
 /// As upstream, `$(NAME)` stands only for what the spec itself says: a variable from another source is empty here.
-fn command(action: &ExecAction, container: &Container) -> Vec<String> {
-    let lookup = |name: &str| {
-        let variable = container.env.iter().flatten().rfind(|variable| variable.name == name)?;
-        Some(variable.value.as_deref().unwrap_or_default())
-    };
-    action.command.iter().flatten().map(|word| expansion::expand(word, lookup)).collect()
+fn command(action: &ExecAction, container: &Container) -> Result<Vec<String>, ConfigError> {
+    let variables = container.env.iter().flatten();
+    let values: HashMap<&str, &str> =
+        variables.map(|variable| (variable.name.as_str(), variable.value.as_deref().unwrap_or_default())).collect();
+    let mut budget = Budget::for_process();
+    action.command.iter().flatten().map(|word| budget.expand(word, |name| values.get(name).copied())).collect()
 }
 
 #[cfg(test)]
@@ -46,6 +50,6 @@ mod tests {
         let container = json!({"name": "a", "env": [{"name": "PORT", "value": "5432"}]});
         let container = serde_json::from_value(container).expect("a container");
         let action = ExecAction { command: Some(["--port=$(PORT)", "$(date)", "$$(PORT)"].map(String::from).into()) };
-        assert_eq!(command(&action, &container), ["--port=5432", "$(date)", "$(PORT)"]);
+        assert_eq!(command(&action, &container).expect("small"), ["--port=5432", "$(date)", "$(PORT)"]);
     }
 }

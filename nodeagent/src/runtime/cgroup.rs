@@ -21,8 +21,7 @@ pub struct Cgroups {
 
 impl Cgroups {
     pub fn discover() -> Result<Self, Error> {
-        let path = "/proc/self/mountinfo";
-        let text = fs::read_to_string(path).map_err(Error::io("reading", path))?;
+        let text = crate::untrusted::mount_table().map_err(Error::io("reading", "/proc/self/mountinfo"))?;
         Ok(Self::from_mountinfo(&text))
     }
 

@@ -1,7 +1,8 @@
 //! Containers of a sandbox: made, started, stopped, removed.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use containerd_client::services::v1::{
@@ -18,11 +19,26 @@ use super::stop::stop_signal;
 use super::table::Row;
 use super::user_namespace::{self, Shifted};
 use super::{
-    Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Mount, Runtime, Sandbox,
+    Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Runtime, Sandbox, blocking,
     declared_volumes, logs, oci, random_id,
 };
+use crate::untrusted;
 
 const START_FAILED: i32 = 128;
+/// The kubelet's `--runtime-request-timeout`. runc waits for ever where a volume gives it a named pipe as /etc/passwd.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What the OCI spec of a container is made from.
+struct Draft {
+    id: String,
+    spec: ContainerSpec,
+    sandbox: Sandbox,
+    image: Arc<Unpacked>,
+    root: Vec<SnapshotMount>,
+    neighbour: Option<u32>,
+    termination_message_file: Option<PathBuf>,
+    volumes_home: PathBuf,
+}
 
 impl Runtime {
     /// Its root file system and its place in containerd; nothing runs yet.
@@ -56,29 +72,18 @@ impl Runtime {
             sandbox.directory.join("containers").join(&spec.name).join(format!("volumes.{}", spec.attempt));
         let made = async {
             let mounts = self.prepare_snapshot(&id, &unpacked.chain_id).await?;
-            let volumes = self.declared_volumes(&unpacked, spec, &mounts, &volumes_home).await?;
-            let with_volumes = ContainerSpec { mounts: [volumes, spec.mounts.clone()].concat(), ..spec.clone() };
-            let shared_memory = self.shared_memory(&sandbox.id);
-            let mut oci = oci::container(&oci::ContainerInput {
-                id: &id,
-                spec: &with_volumes,
-                sandbox,
-                image: &unpacked,
-                root: &oci::RootFs::of_mounts(&mounts),
-                limits: &inner.limits,
-                shared_memory: &shared_memory,
+            let draft = Draft {
+                id: id.clone(),
+                spec: spec.clone(),
+                sandbox: sandbox.clone(),
+                image: unpacked.clone(),
+                root: mounts.clone(),
                 neighbour,
-                termination_message: match (&spec.termination_message_path, &termination_message_file) {
-                    (Some(path), Some(file)) => Some((path, file)),
-                    _ => None,
-                },
-                unified_cgroups: inner.cgroups.is_unified(),
-                memory: oci::MemoryRules {
-                    oom_group: inner.cgroups.is_unified() && !inner.options.single_process_oom_kill,
-                    no_swap: inner.counts_swap,
-                    unified: inner.cgroups.is_unified(),
-                },
-            })?;
+                termination_message_file: termination_message_file.clone(),
+                volumes_home: volumes_home.clone(),
+            };
+            let runtime = self.clone();
+            let mut oci = blocking(move || runtime.oci_spec(draft)).await?;
             let mut shifted = Vec::new();
             if let Some(first) = sandbox.first_user {
                 user_namespace::give_root(&mounts, first).map_err(Error::io("giving away the root of", &id))?;
@@ -130,20 +135,33 @@ impl Runtime {
         }
     }
 
-    async fn declared_volumes(
-        &self,
-        image: &Unpacked,
-        spec: &ContainerSpec,
-        root: &[SnapshotMount],
-        home: &Path,
-    ) -> Result<Vec<Mount>, Error> {
-        let declared = image.execution.declared_volumes();
-        if declared.is_empty() {
-            return Ok(Vec::new());
-        }
-        let (mounted, root, home) = (spec.mounts.clone(), root.to_vec(), home.to_owned());
-        let making = tokio::task::spawn_blocking(move || declared_volumes::make(&declared, &mounted, &root, &home));
-        making.await.map_err(|error| Error::Oci(format!("work was cut off: {error}")))?
+    /// Reads the image's users, and fills the volumes that it declares. Blocks.
+    fn oci_spec(&self, draft: Draft) -> Result<oci_spec::runtime::Spec, Error> {
+        let inner = &self.inner;
+        let mut spec = draft.spec;
+        let declared = draft.image.execution.declared_volumes();
+        let volumes = declared_volumes::make(&declared, &spec.mounts, &draft.root, &draft.volumes_home)?;
+        spec.mounts.splice(..0, volumes);
+        oci::container(&oci::ContainerInput {
+            id: &draft.id,
+            spec: &spec,
+            sandbox: &draft.sandbox,
+            image: &draft.image,
+            root: &oci::RootFs::of_mounts(&draft.root),
+            limits: &inner.limits,
+            shared_memory: &self.shared_memory(&draft.sandbox.id),
+            neighbour: draft.neighbour,
+            termination_message: spec
+                .termination_message_path
+                .as_deref()
+                .zip(draft.termination_message_file.as_deref()),
+            unified_cgroups: inner.cgroups.is_unified(),
+            memory: oci::MemoryRules {
+                oom_group: inner.cgroups.is_unified() && !inner.options.single_process_oom_kill,
+                no_swap: inner.counts_swap,
+                unified: inner.cgroups.is_unified(),
+            },
+        })
     }
 
     pub(super) fn shifted_mounts(&self) -> PathBuf {
@@ -220,9 +238,16 @@ impl Runtime {
         let containerd = &inner.containerd;
         let mut rootfs = self.snapshot_mounts(id).await?;
         let sandbox = inner.table.require_sandbox(&record.sandbox_id)?;
-        let shift =
-            |first| Shifted::new(self.shifted_mounts().join(id), (sandbox.pid, first), &record.shifted, &mut rootfs);
-        let shifted = sandbox.first_user.map(shift).transpose().map_err(Error::io("shifting the mounts of", id))?;
+        let mut shifted = None;
+        if let Some(first) = sandbox.first_user {
+            let (directory, sources) = (self.shifted_mounts().join(id), record.shifted.clone());
+            let failed = Error::io("shifting the mounts of", id.to_owned());
+            let shift = move || {
+                let shifted = Shifted::new(directory, (sandbox.pid, first), &sources, &mut rootfs).map_err(failed)?;
+                Ok((Some(shifted), rootfs))
+            };
+            (shifted, rootfs) = blocking(shift).await?;
+        }
         let streams = logs::streams(&inner.options, &inner.logger, id, record)?;
         if let Err(error) = logs::link(&inner.options, id, record) {
             tracing::warn!(container = id, %error, "log collectors will not find a container's log");
@@ -237,7 +262,10 @@ impl Runtime {
             options: shim_options(&record.runtime, inner.options.runc_root.as_deref()),
             ..CreateTaskRequest::default()
         };
-        let pid = match containerd.tasks().create(containerd.request(task)).await {
+        let created = tokio::time::timeout(CREATE_TIMEOUT, containerd.tasks().create(containerd.request(task))).await;
+        let timed_out =
+            |_| Error::Oci(format!("the OCI runtime did not create the container within {CREATE_TIMEOUT:?}"));
+        let pid = match created.map_err(timed_out)? {
             Ok(created) => created.into_inner().pid,
             // Made by an agent that died before it could start it.
             Err(status) if status.code() == Code::AlreadyExists => 0,
@@ -273,13 +301,8 @@ impl Runtime {
         let Some(row) = self.inner.table.row(id) else { return Ok(()) };
         self.delete_task(id).await?;
         self.remove_snapshot(id).await?;
-        if let Some(home) = &row.record.volumes {
-            match fs::remove_dir_all(home) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(Error::io("removing", home)(error));
-                }
-                _ => {}
-            }
+        if let Some(home) = row.record.volumes {
+            blocking(move || untrusted::remove_tree(&home).map_err(Error::io("removing", &home))).await?;
         }
         Ok(())
     }

@@ -1,20 +1,26 @@
 //! Directories that an image declares as volumes: each container has its own, with what the image has there, and may write to
 //! it also where its root is read-only.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io;
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, chown, lchown};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
 use containerd_client::types::Mount as SnapshotMount;
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 
 use super::{Error, Mount, mounting};
+use crate::untrusted::{self, Handle, Mounts};
+
+/// Of one image. Each is a copy and a mount.
+const MAX_VOLUMES: usize = 256;
 
 /// Makes a directory below `home` for each of `declared` that the pod mounts nothing at. `root` is the container's root file
 /// system. Blocks.
 pub fn make(declared: &[String], mounted: &[Mount], root: &[SnapshotMount], home: &Path) -> Result<Vec<Mount>, Error> {
+    if declared.len() > MAX_VOLUMES {
+        return Err(Error::InvalidSpec(format!("the image declares more than {MAX_VOLUMES} volumes")));
+    }
     let wanted: Vec<PathBuf> = declared
         .iter()
         .map(|path| normal(path))
@@ -24,6 +30,9 @@ pub fn make(declared: &[String], mounted: &[Mount], root: &[SnapshotMount], home
         return Ok(Vec::new());
     }
     let view = home.join("image");
+    // What an attempt that failed has left.
+    mounting::unmount(&view).map_err(Error::io("unmounting", &view))?;
+    untrusted::remove_tree(home).map_err(Error::io("removing", home))?;
     fs::create_dir_all(&view).map_err(Error::io("creating", &view))?;
     mounting::mount_snapshot(root, &view).map_err(Error::io("mounting", &view))?;
     let made: Result<Vec<Mount>, Error> = wanted
@@ -53,44 +62,45 @@ fn normal(path: &str) -> PathBuf {
 }
 
 fn fill(root: &Path, inside: &Path, target: &Path) -> io::Result<()> {
-    let root = fs::File::open(root)?;
+    fs::create_dir_all(target)?;
+    fs::set_permissions(target, fs::Permissions::from_mode(0o755))?;
     // Links in the image lead no further than the image.
-    let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
-        .resolve(ResolveFlag::RESOLVE_IN_ROOT);
-    match openat2(&root, inside.strip_prefix("/").unwrap_or(inside), how) {
-        Ok(directory) => copy(Path::new(&format!("/proc/self/fd/{}/.", directory.as_raw_fd())), target),
-        Err(nix::errno::Errno::ENOENT | nix::errno::Errno::ENOTDIR) => {
-            fs::create_dir_all(target)?;
-            fs::set_permissions(target, fs::Permissions::from_mode(0o755))
+    let directory = match Handle::open(root)?.resolve(inside) {
+        Ok(found) if found.metadata().is_dir() => found,
+        Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Err(error);
         }
-        Err(errno) => Err(errno.into()),
-    }
+        _ => return Ok(()),
+    };
+    let mut copies = HashMap::new();
+    untrusted::walk(&directory, Mounts::Skip, |file, path| copy(file, &target.join(path), &mut copies))
 }
 
-/// A tree with its owners and modes. Devices and sockets are left out.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let found = fs::symlink_metadata(from)?;
+/// One file with its owner and mode. Devices and sockets are left out. `copies` has the files with several names, by their inodes:
+/// those stay one file, or a small image could fill the disk.
+fn copy(from: &Handle, to: &Path, copies: &mut HashMap<(u64, u64), PathBuf>) -> io::Result<()> {
+    let found = from.metadata();
     let kind = found.file_type();
+    fs::create_dir_all(if kind.is_dir() { to } else { to.parent().unwrap_or(to) })?;
     if kind.is_symlink() {
-        std::os::unix::fs::symlink(fs::read_link(from)?, to)?;
-        return lchown(to, Some(found.uid()), Some(found.gid()));
-    }
-    if kind.is_dir() {
-        fs::create_dir_all(to)?;
-        for entry in fs::read_dir(from)? {
-            let entry = entry?;
-            copy(&entry.path(), &to.join(entry.file_name()))?;
-        }
+        std::os::unix::fs::symlink(from.target()?, to)?;
     } else if kind.is_file() {
-        fs::copy(from, to)?;
+        let inode = (found.dev(), found.ino());
+        if let Some(first) = copies.get(&inode) {
+            return fs::hard_link(first, to);
+        }
+        io::copy(&mut from.reader()?, &mut fs::File::create_new(to)?)?;
+        copies.extend((found.nlink() > 1).then(|| (inode, to.to_owned())));
     } else if kind.is_fifo() {
         nix::unistd::mkfifo(to, nix::sys::stat::Mode::from_bits_truncate(found.mode()))?;
-    } else {
+    } else if !kind.is_dir() {
         return Ok(());
     }
-    chown(to, Some(found.uid()), Some(found.gid()))?;
-    // After the owner, who takes away what lets others act as him.
+    lchown(to, Some(found.uid()), Some(found.gid()))?;
+    if kind.is_symlink() {
+        return Ok(());
+    }
+    // After the owner, whose change clears the set-id bits.
     fs::set_permissions(to, fs::Permissions::from_mode(found.mode() & 0o7777))
 }
 
@@ -106,7 +116,11 @@ mod tests {
         fs::write(root.join("srv/data/inner/file"), "x").expect("written");
         fs::set_permissions(root.join("srv/data"), fs::Permissions::from_mode(0o2775)).expect("opened up");
         std::os::unix::fs::symlink("/srv/data", root.join("data")).expect("linked");
+        fs::hard_link(root.join("srv/data/inner/file"), root.join("srv/data/same")).expect("linked");
+        nix::unistd::mkfifo(&root.join("srv/data/pipe"), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
         fill(&root, Path::new("/data"), &target).expect("filled");
+        assert_eq!(target.join("same").metadata().expect("there").nlink(), 2);
+        assert!(target.join("pipe").metadata().expect("there").file_type().is_fifo());
         assert_eq!(fs::read_to_string(target.join("inner/file")).expect("there"), "x");
         assert_eq!(target.metadata().expect("there").mode() & 0o7777, 0o2775);
         let empty = directory.path().join("empty");

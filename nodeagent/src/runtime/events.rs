@@ -3,7 +3,6 @@
 //! One subscription for the agent's life. When it breaks (containerd was restarted), it is made again and everything
 //! is compared with what containerd has: an exit that no event told of is found that way.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Weak;
 use std::time::{Duration, SystemTime};
@@ -15,6 +14,7 @@ use prost::Message;
 use super::containerd::failed;
 use super::record::{EXIT, exit_document};
 use super::{Container, ContainerState, Error, Event, Exit, Inner, Runtime, TerminationMessagePolicy, sandbox};
+use crate::untrusted::Handle;
 
 const RECONNECT: Duration = Duration::from_millis(500);
 /// As the API documents them for terminationMessagePath and FallbackToLogsOnError.
@@ -204,13 +204,8 @@ pub(super) fn system_time(timestamp: prost_types::Timestamp) -> SystemTime {
 }
 
 fn termination_message(file: &Path) -> String {
-    use std::io::Read;
-    let mut text = Vec::new();
-    let read = fs::File::open(file).and_then(|file| file.take(MESSAGE_LIMIT).read_to_end(&mut text));
-    match read {
-        Ok(_) => String::from_utf8_lossy(&text).into_owned(),
-        Err(_) => String::new(),
-    }
+    let text = Handle::open(file).and_then(|file| file.read_start(MESSAGE_LIMIT));
+    String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
 }
 
 /// The last lines of the log, without the times.
@@ -219,7 +214,7 @@ fn end_of_log(path: &Path) -> String {
     // More than enough for what is kept, with the times of its lines.
     const WINDOW: u64 = (FALLBACK_BYTES + FALLBACK_LINES * 64) as u64;
     let read = || -> std::io::Result<Vec<u8>> {
-        let mut file = fs::File::open(path)?;
+        let mut file = Handle::open(path)?.reader()?;
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(length.saturating_sub(WINDOW)))?;
         let mut text = Vec::new();
@@ -254,6 +249,8 @@ fn end_of_log(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -27,6 +27,10 @@ const RESULT_LIMIT: usize = 16 << 10;
 /// How long output is waited for after the command ended: a child that it left may hold the pipe for ever.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 
+/// Commands that are being started in one container. A container can make a start hang for ever, with a named pipe as its
+/// /etc/passwd, and its probes would pile up.
+pub(super) const PARALLEL_STARTS: usize = 8;
+
 /// Ends the exec when it is dropped before its end.
 pub(crate) struct Control {
     resizer: Resizer,
@@ -210,7 +214,11 @@ impl Runtime {
     /// in the container can be killed meanwhile.
     async fn start_exec(&self, spec: &ExecSpec) -> Result<(ExecGuard, Pipes), Error> {
         let (runtime, spec) = (self.clone(), spec.clone());
-        let starting = tokio::spawn(async move { runtime.begin_exec(&spec).await });
+        let permit = self.inner.exec_starts.acquire(&spec.container_id).await;
+        let starting = tokio::spawn(async move {
+            let _permit = permit;
+            runtime.begin_exec(&spec).await
+        });
         starting.await.unwrap_or_else(|error| Err(Error::Oci(format!("the start of a command broke off: {error}"))))
     }
 

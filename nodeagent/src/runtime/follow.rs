@@ -2,17 +2,15 @@
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
-use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
 
 use super::{Error, Output};
+use crate::watch_file::DirectoryWatch;
 
 const READ_SIZE: usize = 16 << 10;
 const LINGER: Duration = Duration::from_secs(2);
@@ -21,43 +19,18 @@ const LINGER: Duration = Duration::from_secs(2);
 pub struct Follower {
     path: PathBuf,
     file: File,
-    notify: AsyncFd<Watch>,
+    watch: DirectoryWatch,
     /// Of a line that is not all there.
     rest: Vec<u8>,
 }
 
-/// Gives the kernel's queue of notifications to tokio.
-struct Watch(Inotify);
-
-impl AsFd for Watch {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
-
-impl AsRawFd for Watch {
-    fn as_raw_fd(&self) -> RawFd {
-        self.0.as_fd().as_raw_fd()
-    }
-}
-
 impl Follower {
     pub fn at_end(path: &Path) -> Result<Self, Error> {
-        let failed = |errno: nix::errno::Errno| Error::io("watching", path)(errno.into());
-        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).map_err(failed)?;
-        let directory = path.parent().unwrap_or(Path::new("/"));
         // The directory: the file is renamed away and made anew when it is rotated.
-        let flags = AddWatchFlags::IN_MODIFY
-            | AddWatchFlags::IN_CREATE
-            | AddWatchFlags::IN_MOVED_TO
-            | AddWatchFlags::IN_CLOSE_WRITE;
-        inotify.add_watch(directory, flags).map_err(failed)?;
+        let watch = DirectoryWatch::around(path).map_err(Error::io("watching", path))?;
         let mut file = File::open(path).map_err(Error::io("opening", path))?;
         file.seek(SeekFrom::End(0)).map_err(Error::io("reading", path))?;
-        // SAFETY: the descriptor that `Watch` lends is its own, the same for as long as it lives.
-        let notify = unsafe { AsyncFd::register(Watch(inotify)) };
-        let notify = notify.map_err(|error| Error::io("watching", path)(error.into()))?;
-        Ok(Follower { path: path.to_path_buf(), file, notify, rest: Vec::new() })
+        Ok(Follower { path: path.to_path_buf(), file, watch, rest: Vec::new() })
     }
 
     /// Until the logger closes the log, or nobody reads. Some time after `ended` (the container has) it is over in any
@@ -92,17 +65,8 @@ impl Follower {
             tokio::select! {
                 () = sender.closed() => return,
                 () = &mut ended => over = true,
-                ready = self.notify.readable() => {
-                    let Ok(mut ready) = ready else { return };
-                    while let Ok(events) = ready.get_inner().0.read_events() && !events.is_empty() {
-                        // A rotated log is closed under its new name.
-                        over |= events.iter().any(|event| {
-                            event.mask.contains(AddWatchFlags::IN_CLOSE_WRITE)
-                                && event.name.as_deref() == self.path.file_name()
-                        });
-                    }
-                    ready.clear_ready();
-                }
+                // A rotated log is closed under its new name.
+                () = self.watch.changed() => over = self.watch.was_closed(),
             }
         }
     }

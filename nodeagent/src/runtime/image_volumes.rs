@@ -41,10 +41,8 @@ impl Runtime {
             Err(status) => return Err(failed("preparing snapshot")(status)),
         };
         let target = target.to_owned();
-        let mounting = tokio::task::spawn_blocking(move || {
-            mounting::mount_snapshot(&mounts, &target).map_err(Error::io("mounting", &target))
-        });
-        mounting.await.map_err(|error| Error::Oci(format!("work was cut off: {error}")))?
+        super::blocking(move || mounting::mount_snapshot(&mounts, &target).map_err(Error::io("mounting", &target)))
+            .await
     }
 
     /// After it was unmounted.

@@ -22,6 +22,7 @@ mod image;
 mod image_volumes;
 mod logs;
 mod mounting;
+mod node_ports;
 mod oci;
 mod options;
 mod record;
@@ -54,7 +55,10 @@ use ipnet::IpNet;
 use parking_lot::Mutex;
 use rand::RngCore;
 
+use crate::fairness::KeyedSemaphore;
+use crate::listeners::Listeners;
 use crate::network::{self, Network, NetworkNamespaces};
+use crate::private_directory;
 
 /// A cheap handle to the node's containers; see the module's documentation.
 #[derive(Clone)]
@@ -76,6 +80,9 @@ struct Inner {
     table: table::Table,
     /// Where the pods' addresses have to be; `None` where the network's plugins alone know.
     pod_subnet: Mutex<Option<IpNet>>,
+    listeners: Mutex<Listeners>,
+    /// By container: commands that are being started in it.
+    exec_starts: KeyedSemaphore,
 }
 
 impl Runtime {
@@ -83,6 +90,10 @@ impl Runtime {
     pub async fn connect(options: Options) -> Result<Runtime, Error> {
         let containerd = containerd::Containerd::connect(&options.endpoint, &options.namespace).await?;
         let cgroups = cgroup::Cgroups::discover()?;
+        // The state directory itself stays open: the root of a pod's user namespace has to pass through it.
+        for directory in [options.log_dir.clone(), options.state_dir.join("shm"), options.state_dir.join("io")] {
+            private_directory::ensure(&directory).map_err(Error::io("creating", &directory))?;
+        }
         let inner = Inner {
             images: image::Images::new(
                 containerd.clone(),
@@ -102,6 +113,8 @@ impl Runtime {
             logger: logs::install_logger(&options.data_dir)?,
             table: table::Table::default(),
             pod_subnet: Mutex::new(None),
+            listeners: Mutex::default(),
+            exec_starts: KeyedSemaphore::new(exec::PARALLEL_STARTS),
             containerd,
             options,
         };
@@ -203,6 +216,11 @@ async fn to_the_end<T: Send + 'static>(
         Ok(outcome) => outcome,
         Err(error) => Err(Error::Oci(format!("work was cut off: {error}"))),
     }
+}
+
+/// Work on files that a pod or an image controls.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    crate::untrusted::blocking(work).await.map_err(|error| Error::Oci(format!("work was cut off: {error}")))?
 }
 
 /// `bytes` of randomness in hexadecimal.

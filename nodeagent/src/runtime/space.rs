@@ -1,15 +1,15 @@
 //! What containers and directories take of the disk.
 
-use std::fs::Metadata;
 use std::io;
 use std::iter::Sum;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use containerd_client::services::v1::snapshots::UsageRequest;
 
 use super::containerd::missing_is_fine;
 use super::{Container, Error, Runtime};
+use crate::untrusted::{self, Handle, Mounts};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
@@ -26,25 +26,17 @@ impl Sum for Space {
 impl Space {
     /// Of everything below a directory that lies on its disk. What goes away meanwhile counts nothing.
     pub fn below(directory: &Path) -> io::Result<Space> {
-        let missing_is_nothing = |outcome: io::Result<Metadata>| match outcome {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            outcome => outcome.map(Some),
-        };
-        let Some(top) = missing_is_nothing(std::fs::symlink_metadata(directory))? else { return Ok(Space::default()) };
         let mut space = Space::default();
-        let mut waiting: Vec<PathBuf> = vec![directory.to_owned()];
-        while let Some(path) = waiting.pop() {
-            let Some(found) = missing_is_nothing(std::fs::symlink_metadata(&path))? else { continue };
-            if found.dev() != top.dev() {
-                continue;
-            }
+        let top = match Handle::open_unfollowed(directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(space),
+            top => top?,
+        };
+        untrusted::walk(&top, Mounts::Skip, |file, _| {
             // In units of 512 bytes, whatever the file system's own are.
-            space.bytes += found.blocks() * 512;
+            space.bytes += file.metadata().blocks() * 512;
             space.inodes += 1;
-            if found.is_dir() {
-                waiting.extend(std::fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
-            }
-        }
+            Ok(())
+        })?;
         Ok(space)
     }
 }

@@ -11,8 +11,12 @@ use std::path::{Component, Path, PathBuf};
 
 use jiff::Timestamp;
 
+use crate::untrusted::{self, Handle, Mounts};
+
 const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";
+/// Names in the path of one file.
+const MAX_DEPTH: usize = 256;
 
 /// The content and the permission bits of one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +61,7 @@ pub fn write(directory: &Path, payload: &Payload) -> Result<bool, Error> {
     let set_path = directory.join(&set);
     if let Err(error) = fill(&set_path, payload) {
         // What is half-written is never shown; an error of its removal adds nothing.
-        let _ = std::fs::remove_dir_all(&set_path);
+        let _ = untrusted::remove_tree(&set_path);
         return Err(error);
     }
     let new_data = directory.join(NEW_DATA);
@@ -75,7 +79,7 @@ pub fn write(directory: &Path, payload: &Payload) -> Result<bool, Error> {
 fn check_path(path: &str) -> Result<(), Error> {
     let plain = Path::new(path).components().all(|component| matches!(component, Component::Normal(_)));
     let hidden = path.starts_with("..");
-    if path.is_empty() || !plain || hidden || path.len() > 4096 {
+    if path.is_empty() || !plain || hidden || path.len() > 4096 || path.split('/').count() > MAX_DEPTH {
         return Err(Error::Path(path.to_owned()));
     }
     Ok(())
@@ -83,26 +87,21 @@ fn check_path(path: &str) -> Result<(), Error> {
 
 /// True when the set holds exactly the payload.
 fn shows(set: &Path, payload: &Payload) -> bool {
+    let wanted: BTreeMap<&Path, &File> = payload.iter().map(|(path, file)| (Path::new(path), file)).collect();
     let mut count = 0;
-    for (path, file) in payload {
-        let path = set.join(path);
-        let Ok(metadata) = std::fs::symlink_metadata(&path) else { return false };
-        let same_mode = metadata.permissions().mode() & 0o7777 == file.mode;
-        if !metadata.is_file() || !same_mode || std::fs::read(&path).ok().as_deref() != Some(file.data.as_slice()) {
-            return false;
+    let compare = |found: &Handle, path: &Path| {
+        if found.metadata().is_dir() {
+            return Ok(());
+        }
+        let file = wanted.get(path).ok_or(io::ErrorKind::NotFound)?;
+        let same_mode = found.metadata().permissions().mode() & 0o7777 == file.mode;
+        if !same_mode || found.read(file.data.len() as u64)? != file.data {
+            return Err(io::ErrorKind::InvalidData.into());
         }
         count += 1;
-    }
-    count_files(set).is_ok_and(|found| found == count)
-}
-
-fn count_files(directory: &Path) -> io::Result<usize> {
-    let mut count = 0;
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
-        count += if entry.file_type()?.is_dir() { count_files(&entry.path())? } else { 1 };
-    }
-    Ok(count)
+        Ok(())
+    };
+    Handle::open(set).and_then(|set| untrusted::walk(&set, Mounts::Skip, compare)).is_ok() && count == wanted.len()
 }
 
 /// Makes the directory for a new set, named by the time, and gives its name.
@@ -177,7 +176,7 @@ fn remove_stale(directory: &Path, payload: &Payload, current: &str) -> Result<()
             continue;
         }
         let gone = if name.starts_with("..") && path.is_dir() && !path.is_symlink() {
-            std::fs::remove_dir_all(&path)
+            untrusted::remove_tree(&path)
         } else if path.is_symlink() && !visible.contains(name.as_ref()) {
             std::fs::remove_file(&path)
         } else {

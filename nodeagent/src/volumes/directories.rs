@@ -6,7 +6,7 @@
 
 use std::fs::{DirBuilder, Permissions};
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -58,7 +58,7 @@ impl Directories {
         let Some(path) = self.path(volume).filter(|path| !path.exists()) else { return Ok(()) };
         let folder = self.folder();
         // Others on this machine reach the content through pods only.
-        DirBuilder::new().recursive(true).mode(0o711).create(&folder).map_err(Failure::at("make", &folder))?;
+        crate::private_directory::ensure(&folder).map_err(Failure::at("make", &folder))?;
         match DirBuilder::new().create(&path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(Failure::at("make", &path)(error)),
             _ => {}
@@ -86,11 +86,14 @@ impl Directories {
         if used.contains(&path) {
             return Ok(false);
         }
-        match std::fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::at("remove", &path)(error)),
-            _ => Ok(true),
-        }
+        crate::untrusted::remove_tree(&path).map(|()| true).map_err(Failure::at("remove", &path))
     }
+}
+
+/// All that one pod has mounted by a link.
+pub(crate) fn links_of(pod_directory: &Path) -> Vec<PathBuf> {
+    let links = std::fs::read_dir(pod_directory.join("volumes").join(CLAIMS)).into_iter().flatten().flatten();
+    links.filter_map(|link| std::fs::read_link(link.path()).ok()).collect()
 }
 
 /// All that pods of the node have mounted by a link.
@@ -101,10 +104,7 @@ pub(super) fn links(root_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
         pods => pods?,
     };
     for pod in pods {
-        let Ok(links) = std::fs::read_dir(pod?.path().join("volumes").join(CLAIMS)) else { continue };
-        for link in links {
-            targets.extend(std::fs::read_link(link?.path()));
-        }
+        targets.extend(links_of(&pod?.path()));
     }
     Ok(targets)
 }

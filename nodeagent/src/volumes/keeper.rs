@@ -55,7 +55,7 @@ pub async fn run(context: Context, directories: Directories) -> Result<(), BoxEr
 /// False while a pod still has the directory.
 async fn remove(context: &Context, directories: &Directories, volume: &PersistentVolume) -> Result<bool, String> {
     let (removing, doomed) = (directories.clone(), volume.clone());
-    let removed = tokio::task::spawn_blocking(move || removing.remove(&doomed)).await;
+    let removed = crate::untrusted::blocking(move || removing.remove(&doomed)).await;
     let removed = removed.map_err(|error| error.to_string())?;
     if !removed.map_err(|failure| failure.to_string())? {
         return Ok(false);

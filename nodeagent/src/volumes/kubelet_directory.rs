@@ -32,7 +32,7 @@ pub fn share(root: &Path) -> io::Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let root = &root.canonicalize()?;
-    let table = || std::fs::read_to_string("/proc/self/mountinfo");
+    let table = crate::untrusted::mount_table;
     let (holder, is_shared) = holder(&table()?, root).unwrap_or_default();
     if is_shared {
         return Ok(());

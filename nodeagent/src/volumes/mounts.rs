@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
 
 use super::{claimed, kernel, kubelet_directory, sub_paths};
-use crate::environment::{ConfigError, expansion};
+use crate::environment::{Budget, ConfigError, expansion};
 use crate::runtime::{Device, Mount, MountPropagation};
 use crate::spec;
 
@@ -114,9 +114,10 @@ fn absolute(path: &str) -> PathBuf {
 fn sub_path(mount: &VolumeMount, environment: &[(String, String)]) -> Result<Option<String>, ConfigError> {
     let sub_path = match (mount.sub_path_expr.as_deref(), mount.sub_path.as_deref()) {
         (Some(expression), _) if !expression.is_empty() => {
+            let values = expansion::by_name(environment);
             let missing = RefCell::new(BTreeSet::new());
             let lookup = |name: &str| {
-                let value = environment.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
+                let value = values.get(name).copied();
                 // An empty value would stand for another directory, the volume itself perhaps.
                 let value = value.filter(|value| !value.is_empty());
                 if value.is_none() {
@@ -124,7 +125,7 @@ fn sub_path(mount: &VolumeMount, environment: &[(String, String)]) -> Result<Opt
                 }
                 value
             };
-            let expanded = expansion::expand(expression, lookup);
+            let expanded = Budget::for_process().expand(expression, lookup)?;
             let missing: Vec<String> = missing.into_inner().into_iter().collect();
             if !missing.is_empty() {
                 return Err(ConfigError(format!("missing value for {}", missing.join(", "))));

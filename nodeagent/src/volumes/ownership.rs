@@ -1,25 +1,21 @@
 //! fsGroup: a volume belongs to the group of the pod that uses it.
 
-use std::fs::{File, Metadata, Permissions};
+use std::fs::{Metadata, Permissions};
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, open};
-use nix::sys::stat::Mode;
+use nix::fcntl::AtFlags;
 use nix::unistd::fchownat;
 
 use super::Failure;
 use crate::spec;
+use crate::untrusted::{self, Handle, Mounts};
 
 /// Read and write for the group, and into directories.
 const FILE: u32 = 0o660;
 const DIRECTORY: u32 = 0o2770;
-/// Directories in directories; each holds two descriptors meanwhile.
-const DEEPEST: usize = 512;
 
 fn needed(metadata: &Metadata) -> u32 {
     if metadata.is_dir() { DIRECTORY } else { FILE }
@@ -34,67 +30,36 @@ pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
 }
 
 /// Gives all of `path` to the group, or nothing if only the root counts and that has it already.
-///
-/// Another pod may be writing to the volume, so nothing below the root is reached by its path: a link put in the place of a
-/// file or a directory would lead to the node's own.
 fn give(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {
-    let root = Held::open(path, OFlag::empty()).map_err(Failure::at("look at", path))?;
-    let needed = needed(&root.metadata);
-    if root_is_enough && root.metadata.gid() == group && root.metadata.mode() & needed == needed {
+    let root = Handle::open(path).map_err(Failure::at("look at", path))?;
+    let needed = needed(root.metadata());
+    if root_is_enough && root.metadata().gid() == group && root.metadata().mode() & needed == needed {
         return Ok(());
     }
-    give_tree(&root, path, group, 0)
+    // The root comes last, so it says that the rest is done.
+    let given = untrusted::walk(&root, Mounts::Enter, |file, name| {
+        give_file(file, group).map_err(|error| io::Error::new(error.kind(), format!("./{}: {error}", name.display())))
+    });
+    given.map_err(Failure::at("apply fsGroup to", path))
 }
 
-/// A directory comes after what is in it, so the root says that the rest is done. `path` is for messages.
-fn give_tree(held: &Held, path: &Path, group: u32, depth: usize) -> Result<(), Failure> {
-    if held.metadata.is_dir() {
-        let entries = if depth < DEEPEST { std::fs::read_dir(held.link()) } else { Err(Errno::ENAMETOOLONG.into()) };
-        for entry in entries.map_err(Failure::at("read", path))? {
-            let entry = entry.map_err(Failure::at("read", path))?;
-            let path = path.join(entry.file_name());
-            match Held::open(&entry.path(), OFlag::O_NOFOLLOW) {
-                // What is gone by now needs no change.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                inner => give_tree(&inner.map_err(Failure::at("look at", &path))?, &path, group, depth + 1)?,
-            }
-        }
+fn give_file(file: &Handle, group: u32) -> io::Result<()> {
+    let metadata = file.metadata();
+    let mode = metadata.mode() | needed(metadata);
+    let is_others = metadata.gid() != group;
+    if is_others {
+        fchownat(file, "", None, Some(group.into()), AtFlags::AT_EMPTY_PATH)?;
     }
-    held.give(group).map_err(Failure::at("give away", path))
-}
-
-/// A file of any type, whatever becomes of its name.
-struct Held {
-    handle: File,
-    metadata: Metadata,
-}
-
-impl Held {
-    fn open(path: &Path, flags: OFlag) -> io::Result<Held> {
-        let handle = File::from(open(path, flags | OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?);
-        Ok(Held { metadata: handle.metadata()?, handle })
+    // A change of the group takes the set-id bits away.
+    if !metadata.is_symlink() && (is_others || mode != metadata.mode()) {
+        std::fs::set_permissions(file.path(), Permissions::from_mode(mode & 0o7777))?;
     }
-
-    fn link(&self) -> String {
-        format!("/proc/self/fd/{}", self.handle.as_raw_fd())
-    }
-
-    fn give(&self, group: u32) -> io::Result<()> {
-        let mode = self.metadata.mode() | needed(&self.metadata);
-        let is_others = self.metadata.gid() != group;
-        if is_others {
-            fchownat(&self.handle, "", None, Some(group.into()), AtFlags::AT_EMPTY_PATH)?;
-        }
-        // A change of the group takes the set-id bits away.
-        if !self.metadata.is_symlink() && (is_others || mode != self.metadata.mode()) {
-            std::fs::set_permissions(self.link(), Permissions::from_mode(mode & 0o7777))?;
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::os::unix::fs::OpenOptionsExt as _;
 
     use super::*;

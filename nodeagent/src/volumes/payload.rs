@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, Volume, VolumeProjection};
 
 use super::atomic_writer::{File, Payload};
-use crate::environment::ConfigError;
 use crate::environment::fields::{self, Surroundings};
 use crate::environment::variables::Sources;
+use crate::environment::{Budget, ConfigError};
 use crate::spec;
 
 const DEFAULT_MODE: i32 = 0o644;
@@ -52,45 +52,50 @@ pub struct Origin<'a> {
 impl Origin<'_> {
     /// The files of a volume whose content is made by the agent; `None` for every other kind of volume.
     pub fn files(&self, volume: &Volume) -> Option<Files> {
+        self.files_within(volume, &mut Budget::for_volumes())
+    }
+
+    /// The same for one of several volumes that share a budget.
+    pub(crate) fn files_within(&self, volume: &Volume, budget: &mut Budget) -> Option<Files> {
         let files = if let Some(source) = &volume.config_map {
             let optional = source.optional.unwrap_or(false);
             let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
-            self.config_map(&source.name, source.items.as_deref(), optional, mode)
+            self.config_map(&source.name, source.items.as_deref(), optional, mode, budget)
         } else if let Some(source) = &volume.secret {
             let optional = source.optional.unwrap_or(false);
             let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
             let name = source.secret_name.as_deref().unwrap_or_default();
-            self.secret(name, source.items.as_deref(), optional, mode)
+            self.secret(name, source.items.as_deref(), optional, mode, budget)
         } else if let Some(source) = &volume.downward_api {
-            self.downward(source.items.as_deref(), source.default_mode.unwrap_or(DEFAULT_MODE))
+            self.downward(source.items.as_deref(), source.default_mode.unwrap_or(DEFAULT_MODE), budget)
         } else if let Some(source) = &volume.projected {
             let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
-            self.projected(source.sources.as_deref().unwrap_or_default(), mode)
+            self.projected(source.sources.as_deref().unwrap_or_default(), mode, budget)
         } else {
             return None;
         };
         Some(files.map(|files| self.owned(files)))
     }
 
-    fn projected(&self, sources: &[VolumeProjection], mode: i32) -> Result<Payload, ConfigError> {
+    fn projected(&self, sources: &[VolumeProjection], mode: i32, budget: &mut Budget) -> Result<Payload, ConfigError> {
         let mut all = Payload::new();
         for source in sources {
             if let Some(part) = &source.config_map {
                 let optional = part.optional.unwrap_or(false);
-                all.extend(self.config_map(&part.name, part.items.as_deref(), optional, mode)?);
+                all.extend(self.config_map(&part.name, part.items.as_deref(), optional, mode, budget)?);
             }
             if let Some(part) = &source.secret {
                 let optional = part.optional.unwrap_or(false);
-                all.extend(self.secret(&part.name, part.items.as_deref(), optional, mode)?);
+                all.extend(self.secret(&part.name, part.items.as_deref(), optional, mode, budget)?);
             }
             if let Some(part) = &source.downward_api {
-                all.extend(self.downward(part.items.as_deref(), mode)?);
+                all.extend(self.downward(part.items.as_deref(), mode, budget)?);
             }
             if let Some(part) = &source.service_account_token {
                 let token = self.tokens.get(&token_request(part)).ok_or_else(|| {
                     ConfigError("failed to fetch token: the API server has not issued one yet".to_owned())
                 })?;
-                let mut token = file(token.as_bytes().to_vec(), mode);
+                let mut token = file(token.as_bytes(), mode, budget)?;
                 self.guard_token(&mut token);
                 all.insert(part.path.clone(), token);
             }
@@ -109,14 +114,15 @@ impl Origin<'_> {
         items: Option<&[KeyToPath]>,
         optional: bool,
         mode: i32,
+        budget: &mut Budget,
     ) -> Result<Payload, ConfigError> {
         let map = match self.sources.config_map(name) {
             Some(map) => map,
             None if optional => return Ok(Payload::new()),
             None => return Err(ConfigError(format!("configmap \"{name}\" not found"))),
         };
-        select(&config_map_data(&map), items, mode, optional)
-            .map_err(|key| ConfigError(format!("configmap references non-existent config key: {key}")))
+        let missing = (!optional).then_some("configmap references non-existent config key");
+        select(&config_map_data(&map), items, mode, missing, budget)
     }
 
     fn secret(
@@ -125,17 +131,23 @@ impl Origin<'_> {
         items: Option<&[KeyToPath]>,
         optional: bool,
         mode: i32,
+        budget: &mut Budget,
     ) -> Result<Payload, ConfigError> {
         let secret = match self.sources.secret(name) {
             Some(secret) => secret,
             None if optional => return Ok(Payload::new()),
             None => return Err(ConfigError(format!("secret \"{name}\" not found"))),
         };
-        select(&secret_data(&secret), items, mode, optional)
-            .map_err(|key| ConfigError(format!("references non-existent secret key: {key}")))
+        let missing = (!optional).then_some("references non-existent secret key");
+        select(&secret_data(&secret), items, mode, missing, budget)
     }
 
-    fn downward(&self, items: Option<&[DownwardAPIVolumeFile]>, mode: i32) -> Result<Payload, ConfigError> {
+    fn downward(
+        &self,
+        items: Option<&[DownwardAPIVolumeFile]>,
+        mode: i32,
+        budget: &mut Budget,
+    ) -> Result<Payload, ConfigError> {
         let mut files = Payload::new();
         for item in items.unwrap_or_default() {
             let text = if let Some(reference) = &item.field_ref {
@@ -145,7 +157,7 @@ impl Origin<'_> {
             } else {
                 continue;
             };
-            files.insert(item.path.clone(), file(text.into_bytes(), item.mode.unwrap_or(mode)));
+            files.insert(item.path.clone(), file(text.as_bytes(), item.mode.unwrap_or(mode), budget)?);
         }
         Ok(files)
     }
@@ -185,8 +197,11 @@ fn sole_user(pod: &Pod) -> Option<i64> {
     users.all(|user| user == Some(first)).then_some(first)
 }
 
-fn file(data: Vec<u8>, mode: i32) -> File {
-    File { data, mode: u32::try_from(mode & 0o777).unwrap_or(0o644), user: None, group: None }
+fn file(data: &[u8], mode: i32, budget: &mut Budget) -> Result<File, ConfigError> {
+    /// What a file costs beside its content: its name and its entry.
+    const OVERHEAD: usize = 512;
+    budget.spend(data.len() + OVERHEAD)?;
+    Ok(File { data: data.to_vec(), mode: u32::try_from(mode & 0o777).unwrap_or(0o644), user: None, group: None })
 }
 
 fn config_map_data(map: &ConfigMap) -> BTreeMap<&str, &[u8]> {
@@ -199,24 +214,25 @@ fn secret_data(secret: &Secret) -> BTreeMap<&str, &[u8]> {
     secret.data.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice())).collect()
 }
 
-/// All keys under their own names, or the items that are asked for; the error is the first key that is not there.
+/// All keys under their own names, or the items that are asked for. `missing` is the error for a key that has to be there.
 fn select(
     data: &BTreeMap<&str, &[u8]>,
     items: Option<&[KeyToPath]>,
     mode: i32,
-    optional: bool,
-) -> Result<Payload, String> {
+    missing: Option<&str>,
+    budget: &mut Budget,
+) -> Result<Payload, ConfigError> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
-        return Ok(data.iter().map(|(key, value)| ((*key).to_owned(), file(value.to_vec(), mode))).collect());
+        return data.iter().map(|(key, value)| Ok(((*key).to_owned(), file(value, mode, budget)?))).collect();
     };
     let mut files = Payload::new();
     for item in items {
-        match data.get(item.key.as_str()) {
-            Some(value) => {
-                files.insert(item.path.clone(), file(value.to_vec(), item.mode.unwrap_or(mode)));
+        match (data.get(item.key.as_str()), missing) {
+            (Some(value), _) => {
+                files.insert(item.path.clone(), file(value, item.mode.unwrap_or(mode), budget)?);
             }
-            None if optional => {}
-            None => return Err(item.key.clone()),
+            (None, Some(missing)) => return Err(ConfigError(format!("{missing}: {}", item.key))),
+            (None, None) => {}
         }
     }
     Ok(files)
@@ -308,5 +324,14 @@ mod tests {
         for (volume, security, want) in table {
             assert_eq!(files(volume.clone(), security), want, "{volume}");
         }
+    }
+
+    #[test]
+    fn many_items_of_one_large_key_meet_the_limit() {
+        let large = vec![0; 1 << 20];
+        let item = |number: u32| KeyToPath { key: "k".into(), path: number.to_string(), mode: None };
+        let items: Vec<KeyToPath> = (0..30_000).map(item).collect();
+        let selected = select(&[("k", large.as_slice())].into(), Some(&items), 0o644, None, &mut Budget::for_volumes());
+        assert!(selected.is_err_and(|error| error.0.ends_with("would be larger than 128 MiB")));
     }
 }

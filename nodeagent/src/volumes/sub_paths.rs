@@ -3,40 +3,21 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::fd::AsRawFd as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::Container;
-use nix::fcntl::{OFlag, open, openat};
 use nix::mount::{MsFlags, mount};
-use nix::sys::stat::Mode;
 
 use super::tmpfs::unmount_below;
 use crate::runtime::{Mount, MountPropagation};
+use crate::untrusted::Handle;
 
 const FOLDER: &str = "volume-subpaths";
 
-/// A file that stays the same whatever becomes of its name.
-struct Held(File);
-
-impl Held {
-    /// `path` is absolute and had no link in it when it was checked.
-    fn open(path: &Path) -> io::Result<Held> {
-        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let root = open("/", flags, Mode::empty())?;
-        let file = File::from(path.iter().try_fold(root, |above, name| openat(&above, name, flags, Mode::empty()))?);
-        if file.metadata()?.is_symlink() { Err(io::Error::other("it has become a link")) } else { Ok(Held(file)) }
-    }
-
-    fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
-    }
-}
-
 pub(super) fn make_directory(path: &Path, mode: Permissions) -> io::Result<()> {
-    let above = Held::open(path.parent().unwrap_or(path))?;
+    let above = Handle::open_without_symlinks(path.parent().unwrap_or(path))?;
     fs::create_dir(above.path().join(path.file_name().unwrap_or_default()))?;
-    let made = Held::open(path)?;
+    let made = Handle::open_without_symlinks(path)?;
     fs::set_permissions(made.path(), mode)
 }
 
@@ -48,11 +29,11 @@ pub fn pin(pod_directory: &Path, container: &Container, mounts: &mut [Mount]) ->
         if asked.sub_path.iter().chain(&asked.sub_path_expr).all(String::is_empty) {
             continue;
         }
-        let (held, place) = (Held::open(&one.source)?, home.join(number.to_string()));
+        let (held, place) = (Handle::open_without_symlinks(&one.source)?, home.join(number.to_string()));
         fs::create_dir_all(&home)?;
         // The instance before may have had one, of either kind.
         let _ = fs::remove_dir(&place).or_else(|_| fs::remove_file(&place));
-        if held.0.metadata()?.is_dir() { fs::create_dir(&place) } else { File::create_new(&place).map(drop) }?;
+        if held.metadata().is_dir() { fs::create_dir(&place) } else { File::create_new(&place).map(drop) }?;
         mount(Some(&held.path()), &place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         if one.propagation != MountPropagation::Bidirectional {
             mount(None::<&str>, &place, None::<&str>, MsFlags::MS_SLAVE, None::<&str>)?;
@@ -77,7 +58,8 @@ mod tests {
         let root = directory.path().canonicalize().expect("its path");
         fs::create_dir_all(root.join("real/below")).expect("made");
         std::os::unix::fs::symlink("real", root.join("link")).expect("linked");
-        let opened = ["real/below", "link", "link/below"].map(|path| Held::open(&root.join(path)).is_ok());
+        let opened =
+            ["real/below", "link", "link/below"].map(|path| Handle::open_without_symlinks(&root.join(path)).is_ok());
         assert_eq!(opened, [true, false, false]);
     }
 }

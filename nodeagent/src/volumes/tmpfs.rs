@@ -49,7 +49,7 @@ pub fn unmount_below(directory: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         real => real?,
     };
-    let table = std::fs::read_to_string("/proc/self/mountinfo")?;
+    let table = crate::untrusted::mount_table()?;
     let mut points: Vec<PathBuf> =
         table.lines().filter_map(mount_point).filter(|point| point.starts_with(directory)).collect();
     points.sort_by_key(|point| std::cmp::Reverse(point.components().count()));

@@ -119,7 +119,7 @@ async fn measure(context: Context, pods: Vec<Arc<Pod>>) -> Option<Disks> {
             volumes: pods.iter().filter(|pod| !spec::has_ended(pod)).flat_map(|pod| volumes_of(root, pod)).collect(),
         })
     };
-    tokio::task::spawn_blocking(walk).await.ok()?
+    crate::untrusted::blocking(walk).await.ok()?
 }
 
 /// A volume behind a claim tells of the file system that it lies on, one of the pod's own of what is in it.

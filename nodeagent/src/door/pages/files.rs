@@ -1,6 +1,6 @@
 //! The machine's log files, below one directory.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use futures::TryStreamExt as _;
 use http::{Response, StatusCode};
@@ -10,6 +10,7 @@ use tokio_util::io::ReaderStream;
 use tonic::body::Body;
 
 use super::{PLAIN, text};
+use crate::untrusted::Handle;
 
 const HTML: &str = "text/html; charset=utf-8";
 /// Of a directory's entries.
@@ -31,20 +32,18 @@ pub async fn answer(root: &Path, path: &str) -> Response<Body> {
             let lines: String = names.iter().map(line).collect();
             text(StatusCode::OK, HTML, format!("<!doctype html>\n<pre>\n{lines}</pre>\n"))
         }
-        Some(Found::File(path)) => match tokio::fs::File::open(&path).await {
-            Err(_) => missing(),
-            Ok(file) => {
-                let mut response = text(StatusCode::OK, PLAIN, "");
-                *response.body_mut() = Body::new(StreamBody::new(ReaderStream::new(file).map_ok(Frame::data)));
-                response
-            }
-        },
+        Some(Found::File(file)) => {
+            let content = ReaderStream::new(tokio::fs::File::from_std(file));
+            let mut response = text(StatusCode::OK, PLAIN, "");
+            *response.body_mut() = Body::new(StreamBody::new(content.map_ok(Frame::data)));
+            response
+        }
     }
 }
 
 enum Found {
     Directory(Vec<String>),
-    File(PathBuf),
+    File(std::fs::File),
 }
 
 /// Links count as what they lead to, which has to lie below the root too.
@@ -54,11 +53,11 @@ fn find(root: &Path, wanted: &str) -> Option<Found> {
     if !path.starts_with(&root) {
         return None;
     }
-    let metadata = path.metadata().ok()?;
-    if metadata.is_file() {
-        return Some(Found::File(path));
+    let found = Handle::open_without_symlinks(&path).ok()?;
+    if !found.metadata().is_dir() {
+        return found.reader().ok().map(Found::File);
     }
-    let entries = std::fs::read_dir(&path).ok()?.flatten().take(LISTED);
+    let entries = std::fs::read_dir(found.path()).ok()?.flatten().take(LISTED);
     let mut names: Vec<String> = entries
         .map(|entry| {
             let slash = if entry.path().is_dir() { "/" } else { "" };

@@ -15,7 +15,8 @@ use super::super::security;
 use super::super::{cgroups, dns, hooks};
 use super::{Job, blocking};
 use crate::environment::variables::{self, Sources};
-use crate::environment::{expansion, services};
+use crate::environment::{Budget, ConfigError, expansion, services};
+use crate::fairness::throttled;
 use crate::images::reference;
 use crate::runtime::{self, ContainerFilter, ContainerSpec, Sandbox, TerminationMessagePolicy};
 use crate::spec;
@@ -46,14 +47,16 @@ impl Job {
         if let Some(id) = &self.leftover {
             self.remove_container(id).await?;
         }
-        let permit = self.context.starts.acquire().await;
-        let made = self.create(&container, sandbox, attempt).await.inspect_err(|failure| {
+        throttled(&self.context.starts, self.create_and_start(&container, sandbox, attempt)).await
+    }
+
+    async fn create_and_start(&self, container: &Container, sandbox: &Sandbox, attempt: u32) -> Result<Done, Failure> {
+        let name = container.name.as_str();
+        let made = self.create(container, sandbox, attempt).await.inspect_err(|failure| {
             self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
         })?;
         self.events.normal(name, "Created", "Container created");
-        let started = self.context.runtime.start_container(&made.id).await;
-        drop(permit);
-        match started {
+        match self.context.runtime.start_container(&made.id).await {
             Ok(started) => {
                 self.events.normal(name, "Started", "Container started");
                 Ok(Done::Container(started))
@@ -82,26 +85,9 @@ impl Job {
             // Or a container that starts right after the agent would not be told where the API server is.
             self.context.services.synced().await;
         }
-        let ips = self.pod_ips();
-        let environment = self.environment(container, &ips).map_err(|error| config_error(error.0))?;
-        let mounts = {
-            let pod = self.pod.clone();
-            let directory = self.directory.clone();
-            let container = container.clone();
-            let environment = environment.clone();
-            blocking(move || {
-                let mut mounts =
-                    mounts::resolve(&directory, &pod, &container, &environment).map_err(|error| error.0)?;
-                let pinned = sub_paths::pin(&directory, &container, &mut mounts);
-                pinned.map(|()| mounts).map_err(|error| format!("failed to prepare a subPath: {error}"))
-            })
-            .await?
-        };
-        let mounts = mounts.map_err(config_error)?;
-        let processes_of = self.target(&container.name).await?;
-        let devices = mounts::devices(&self.directory, &self.pod, container).map_err(|error| config_error(error.0))?;
-        let spec =
-            ContainerSpec { processes_of, devices, ..self.container_spec(container, attempt, environment, mounts) };
+        let (job, described) = (self.clone(), container.clone());
+        let spec = blocking(move || job.describe(&described, attempt)).await?.map_err(|error| config_error(error.0))?;
+        let spec = ContainerSpec { processes_of: self.target(&container.name).await?, ..spec };
         let made = self.context.runtime.create_container(sandbox, &spec).await;
         made.map_err(|error| match error {
             runtime::Error::RunAsNonRoot | runtime::Error::RunAsUserRoot | runtime::Error::RunAsNonNumericUser(_) => {
@@ -110,6 +96,16 @@ impl Job {
             }
             error => Failure::because("CreateContainerError", error.to_string()),
         })
+    }
+
+    /// Reads the pod's env files and prepares its subPaths. Blocks.
+    fn describe(&self, container: &Container, attempt: u32) -> Result<ContainerSpec, ConfigError> {
+        let environment = self.environment(container, &self.pod_ips())?;
+        let mut mounts = mounts::resolve(&self.directory, &self.pod, container, &environment)?;
+        sub_paths::pin(&self.directory, container, &mut mounts)
+            .map_err(|error| ConfigError(format!("failed to prepare a subPath: {error}")))?;
+        let devices = mounts::devices(&self.directory, &self.pod, container)?;
+        Ok(ContainerSpec { devices, ..self.container_spec(container, attempt, environment, mounts)? })
     }
 
     /// The instance whose processes a container that was added wants to see.
@@ -124,11 +120,7 @@ impl Job {
         found.map(|instance| Some(instance.id)).ok_or_else(missing)
     }
 
-    fn environment(
-        &self,
-        container: &Container,
-        ips: &[IpAddr],
-    ) -> Result<Vec<(String, String)>, crate::environment::ConfigError> {
+    fn environment(&self, container: &Container, ips: &[IpAddr]) -> Result<Vec<(String, String)>, ConfigError> {
         let links = spec::spec(&self.pod).enable_service_links.unwrap_or(true);
         let known = self.context.services.store();
         let all = known.values().map(|service| -> &Service { service });
@@ -142,26 +134,27 @@ impl Job {
         attempt: u32,
         mut environment: Vec<(String, String)>,
         mounts: Vec<runtime::Mount>,
-    ) -> ContainerSpec {
+    ) -> Result<ContainerSpec, ConfigError> {
         let node = &self.context.node;
         if !environment.iter().any(|(name, _)| name == "HOSTNAME") {
             let hostname = dns::hostname(&self.pod, &node.name, &node.dns.domain).0;
             environment.insert(0, ("HOSTNAME".to_owned(), hostname));
         }
-        let lookup = |name: &str| environment.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str());
-        let expand = |words: &Option<Vec<String>>| -> Vec<String> {
-            words.iter().flatten().map(|word| expansion::expand(word, lookup)).collect()
+        let (values, mut budget) = (expansion::by_name(&environment), Budget::for_process());
+        let mut expand = |words: &Option<Vec<String>>| -> Result<Vec<String>, ConfigError> {
+            words.iter().flatten().map(|word| budget.expand(word, |name| values.get(name).copied())).collect()
         };
+        let (command, args) = (expand(&container.command)?, expand(&container.args)?);
         let defaults =
             security::Defaults { seccomp_profiles: &node.root_dir.join("seccomp"), seccomp: node.seccomp_default };
         let asked = container.image.as_deref().unwrap_or_default();
         let fallback = container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
-        ContainerSpec {
+        Ok(ContainerSpec {
             name: container.name.clone(),
             attempt,
             image: reference::familiar(asked),
-            command: expand(&container.command),
-            args: expand(&container.args),
+            command,
+            args,
             working_dir: container.working_dir.clone().filter(|directory| !directory.is_empty()),
             mounts,
             devices: Vec::new(),
@@ -185,7 +178,7 @@ impl Job {
             annotations: BTreeMap::new(),
             env: environment,
             processes_of: None,
-        }
+        })
     }
 
     pub(super) async fn post_start(&self, name: &str, id: &str) -> Result<Done, Failure> {

@@ -1,8 +1,5 @@
 //! The last steps of a pod: everything of it leaves the node, then its object leaves the API.
 
-use std::io;
-use std::path::Path;
-
 use k8s_openapi::api::core::v1::Pod;
 use keelson_client::DeleteOptions;
 
@@ -10,6 +7,7 @@ use super::super::mail::{Done, Failure};
 use super::Job;
 use crate::runtime::ContainerFilter;
 use crate::spec;
+use crate::untrusted::remove_tree;
 use crate::volumes;
 
 impl Job {
@@ -64,12 +62,5 @@ impl Job {
             Err(error) => Err(Failure::new(format!("cannot delete the pod's object: {error}"))),
             Ok(()) => Ok(Done::Nothing),
         }
-    }
-}
-
-fn remove_tree(path: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
     }
 }

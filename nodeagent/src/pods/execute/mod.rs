@@ -142,5 +142,5 @@ impl Job {
 
 /// Runs what blocks where it may.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Failure::new(format!("the work was broken off: {error}")))
+    crate::untrusted::blocking(work).await.map_err(|error| Failure::new(format!("the work was broken off: {error}")))
 }

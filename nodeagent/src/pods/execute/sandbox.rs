@@ -9,8 +9,9 @@ use k8s_openapi::api::node::v1::RuntimeClass;
 use keelson_client::Error;
 
 use super::super::mail::{Done, Failure};
-use super::super::{cgroups, dns, security};
+use super::super::{cgroups, dns, host_ports, security};
 use super::Job;
+use crate::fairness::throttled;
 use crate::runtime::{PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
 use crate::spec::{self, Role};
 use crate::volumes::kernel;
@@ -31,14 +32,35 @@ impl Job {
         }
         let handler = self.runtime_handler().await.map_err(|error| self.no_sandbox(error))?;
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
-        let permit = self.context.starts.acquire().await;
-        let made = self.context.runtime.create_sandbox(&spec).await;
-        drop(permit);
+        self.check_host_ports(&spec).await.map_err(|error| self.no_sandbox(error))?;
+        let made = throttled(&self.context.starts, self.context.runtime.create_sandbox(&spec)).await;
         let sandbox = made.map_err(|error| self.no_sandbox(error))?;
         if !spec.host_network {
             self.context.policy_gate.wait(&spec.pod, &sandbox.ips).await;
         }
         Ok(Done::Sandbox(sandbox))
+    }
+
+    /// A pod in the node's network binds its ports itself, and the kernel tells it which are taken.
+    async fn check_host_ports(&self, spec: &SandboxSpec) -> Result<(), String> {
+        if spec.host_network || spec.port_mappings.is_empty() {
+            return Ok(());
+        }
+        if !spec::is_static(&self.pod) {
+            self.context.services.synced().await;
+        }
+        let listeners = self.context.runtime.listeners().await;
+        let listeners =
+            listeners.map_err(|error| format!("cannot read which ports of the node are in use: {error}"))?;
+        let services = self.context.services.store();
+        let owners = host_ports::Owners {
+            listeners: &listeners,
+            services: services.values().map(|service| service.as_ref()).collect(),
+            node_ips: &self.context.node.ips,
+            cluster_dns: &self.context.node.dns.servers,
+        };
+        let conflict = spec.port_mappings.iter().find_map(|mapping| host_ports::conflict(&self.pod, mapping, &owners));
+        conflict.map_or(Ok(()), Err)
     }
 
     /// What the pod's RuntimeClass calls its runtime; empty for pods that name no class.

@@ -12,12 +12,13 @@ use super::super::cgroups;
 use super::super::mail::{Done, Failure};
 use super::Job;
 use crate::csi::Wanted;
+use crate::environment::Budget;
 use crate::environment::fields::Surroundings;
 use crate::resources::quantity_value;
 use crate::spec;
 use crate::volumes;
 use crate::volumes::claimed;
-use crate::volumes::directories::Directories;
+use crate::volumes::directories::{self, Directories};
 use crate::volumes::payload::{self, Origin};
 
 /// Where a volume's content comes from.
@@ -25,8 +26,8 @@ enum Source {
     /// The pod's spec says all.
     Pod,
     Claim(Box<PersistentVolume>),
-    /// A driver has put it there.
-    Driver(PathBuf),
+    /// A driver or another pod has made it ready there.
+    Ready(PathBuf),
     /// It is in place.
     Settled,
 }
@@ -54,7 +55,8 @@ impl Job {
                 around: self.surroundings(&ips),
                 tokens: &tokens,
             };
-            declared.iter().map(|volume| origin.files(volume)).collect()
+            let mut budget = Budget::for_volumes();
+            declared.iter().map(|volume| origin.files_within(volume, &mut budget)).collect()
         };
         let pod = self.pod.clone();
         let directory = self.directory.clone();
@@ -70,7 +72,7 @@ impl Job {
                     Source::Claim(persistent) => {
                         volumes::set_up_claimed(&directories, &directory, &pod, volume, &persistent)
                     }
-                    Source::Driver(target) => volumes::lead_to(&directory, volume, &target),
+                    Source::Ready(target) => volumes::lead_to(&directory, volume, &target),
                     Source::Settled => Ok(()),
                 });
                 failed.extend(outcome.err().map(|error| error.to_string()));
@@ -90,7 +92,7 @@ impl Job {
     async fn source(&self, volume: &Volume) -> Result<Source, volumes::Error> {
         let csi = &self.context.csi;
         if let Some(inline) = &volume.csi {
-            return csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await.map(Source::Driver);
+            return csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await.map(Source::Ready);
         }
         let Some(name) = claim_behind(spec::name(&self.pod), volume) else { return Ok(Source::Pod) };
         // Giving it to the pod's group again would undo the modes that its programs have set.
@@ -100,10 +102,22 @@ impl Job {
             volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
         })?;
         match Wanted::claimed(&self.pod, volume, self.references.claim(&name), &persistent) {
-            Some(wanted) => csi.provide(wanted).await.map(Source::Driver),
+            Some(wanted) => csi.provide(wanted).await.map(Source::Ready),
             None if had_it => Ok(Source::Settled),
-            None => Ok(Source::Claim(Box::new(persistent))),
+            None => Ok(match self.shared_with_running_pod(&persistent).await {
+                Some(path) => Source::Ready(path),
+                None => Source::Claim(Box::new(persistent)),
+            }),
         }
+    }
+
+    /// The path of a local volume that a running pod has. As upstream (`pkg/volume/local`), only the first mount applies fsGroup:
+    /// a database refuses files whose modes change under it.
+    async fn shared_with_running_pod(&self, persistent: &PersistentVolume) -> Option<PathBuf> {
+        let path = PathBuf::from(&persistent.spec.as_ref()?.local.as_ref()?.path);
+        let sandboxes = self.context.runtime.sandboxes().await.ok()?;
+        let mut running = sandboxes.iter().filter(|sandbox| sandbox.ready);
+        running.any(|sandbox| directories::links_of(&sandbox.directory).contains(&path)).then_some(path)
     }
 
     pub(super) async fn release_volumes(&self) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ mod limits;
 mod mounts;
 mod process;
 mod resources;
+mod root_fs;
 mod seccomp;
 mod users;
 
@@ -23,7 +24,7 @@ use oci_spec::runtime::{
 
 pub use limits::HostLimits;
 pub use resources::{MemoryRules, update as updated_resources};
-pub use users::RootFs;
+pub use root_fs::RootFs;
 
 use super::image::Unpacked;
 use super::{ContainerSpec, Error, Sandbox, SandboxSpec};

@@ -1,6 +1,7 @@
 //! What a container finds mounted.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use oci_spec::runtime::{Mount, MountBuilder};
 
@@ -11,10 +12,14 @@ use crate::runtime::{Error, MountPropagation};
 pub const POD_FILES: [(&str, &str); 3] =
     [("/etc/hosts", "etc-hosts"), ("/etc/hostname", "hostname"), ("/etc/resolv.conf", "resolv.conf")];
 
+/// As upstream's `pkg/securitycontext/util.go`. Interrupt and throttling counters tell what other containers are doing.
 pub fn masked_paths() -> Vec<String> {
+    static THROTTLING: LazyLock<Vec<String>> =
+        LazyLock::new(|| throttling_counters(Path::new("/sys/devices/system/cpu")));
     let paths = [
         "/proc/acpi",
         "/proc/asound",
+        "/proc/interrupts",
         "/proc/kcore",
         "/proc/keys",
         "/proc/latency_stats",
@@ -25,7 +30,13 @@ pub fn masked_paths() -> Vec<String> {
         "/sys/firmware",
         "/sys/devices/virtual/powercap",
     ];
-    paths.map(str::to_string).to_vec()
+    paths.map(str::to_string).into_iter().chain(THROTTLING.iter().cloned()).collect()
+}
+
+fn throttling_counters(cpus: &Path) -> Vec<String> {
+    let counters =
+        std::fs::read_dir(cpus).into_iter().flatten().flatten().map(|cpu| cpu.path().join("thermal_throttle"));
+    counters.filter(|path| path.exists()).map(|path| path.display().to_string()).collect()
 }
 
 pub fn readonly_paths() -> Vec<String> {

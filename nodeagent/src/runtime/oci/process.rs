@@ -1,5 +1,7 @@
 //! The process that a container starts with.
 
+use std::collections::HashMap;
+
 use oci_spec::runtime::{Process, ProcessBuilder, User, UserBuilder};
 
 use super::users::{self, Identity};
@@ -77,9 +79,13 @@ fn arguments(spec: &ContainerSpec, image: &Unpacked) -> Result<Vec<String>, Erro
 /// Later ones win, each name once, in the order of first appearance.
 fn environment(spec: &ContainerSpec, image: &Unpacked, identity: &Identity) -> Vec<String> {
     let mut variables: Vec<(String, String)> = Vec::new();
-    let mut set = |name: &str, value: &str| match variables.iter_mut().find(|(known, _)| known == name) {
-        Some((_, old)) => *old = value.to_string(),
-        None => variables.push((name.to_string(), value.to_string())),
+    let mut positions: HashMap<String, usize> = HashMap::new();
+    let mut set = |name: &str, value: &str| match positions.get(name) {
+        Some(position) => variables[*position].1 = value.to_string(),
+        None => {
+            positions.insert(name.to_string(), variables.len());
+            variables.push((name.to_string(), value.to_string()));
+        }
     };
     let (path_name, path) = DEFAULT_PATH.split_once('=').unwrap_or_default();
     set(path_name, path);

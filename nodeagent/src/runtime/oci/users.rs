@@ -1,52 +1,19 @@
 //! Users and groups by the root file system's own /etc/passwd and /etc/group.
-//!
-//! The files are read from the snapshot's directories without mounting it, resolved inside each: a link in an image
-//! leads nowhere on the host.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::PathBuf;
+use std::collections::HashSet;
+use std::path::Path;
 
-use containerd_client::types::Mount;
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
-
+use super::RootFs;
 use crate::runtime::{ContainerSpec, Error};
 
-/// Files past this are cut: no real passwd is near it.
+/// No real passwd is near it.
 const FILE_LIMIT: u64 = 4 << 20;
 
-/// The directories that make up a root file system, the uppermost first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RootFs {
-    directories: Vec<PathBuf>,
-}
-
-impl RootFs {
-    /// Of the mounts that a snapshotter answers with.
-    pub fn of_mounts(mounts: &[Mount]) -> Self {
-        let Some(mount) = mounts.first() else { return RootFs::default() };
-        if mount.r#type != "overlay" {
-            return RootFs { directories: vec![mount.source.clone().into()] };
-        }
-        let option = |name: &str| mount.options.iter().find_map(|option| option.strip_prefix(name));
-        let upper = option("upperdir=").into_iter();
-        let lower = option("lowerdir=").unwrap_or_default().split(':').filter(|path| !path.is_empty());
-        RootFs { directories: upper.chain(lower).map(PathBuf::from).collect() }
-    }
-
-    fn read(&self, path: &str) -> Option<String> {
-        self.directories.iter().find_map(|directory| {
-            let root = File::open(directory).ok()?;
-            let how = OpenHow::new().flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_IN_ROOT);
-            let file = File::from(openat2(&root, path, how).ok()?);
-            if !file.metadata().ok()?.is_file() {
-                return None;
-            }
-            let mut text = Vec::new();
-            file.take(FILE_LIMIT).read_to_end(&mut text).ok()?;
-            Some(String::from_utf8_lossy(&text).into_owned())
-        })
-    }
+/// Empty where the image has no such file. One that is not a regular file is refused here, since runc would open it too.
+fn read(root: &RootFs, path: &str) -> Result<String, Error> {
+    let text = root.find(Path::new(path)).and_then(|file| file.map(|file| file.read(FILE_LIMIT)).transpose());
+    let text = text.map_err(|error| Error::InvalidSpec(format!("cannot read the image's {path}: {error}")))?;
+    Ok(String::from_utf8_lossy(&text.unwrap_or_default()).into_owned())
 }
 
 /// Who a container runs as.
@@ -73,8 +40,8 @@ pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<
         Some((name, group)) => (name, Some(group)),
         None => (image_user, None),
     };
-    let accounts = accounts(&root.read("etc/passwd").unwrap_or_default());
-    let groups = root.read("etc/group").unwrap_or_default();
+    let accounts = accounts(&read(root, "/etc/passwd")?);
+    let groups = read(root, "/etc/group")?;
 
     let account = match (security.run_as_user, image_name) {
         (Some(uid), _) => {
@@ -105,17 +72,12 @@ pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<
         _ => account.gid,
     };
     let mut additional = vec![gid];
-    for extra in memberships(&groups, &account.name).filter(|_| !security.strict_groups) {
-        if !additional.contains(&extra) {
-            additional.push(extra);
-        }
-    }
+    additional.extend(memberships(&groups, &account.name).filter(|_| !security.strict_groups));
     for extra in &security.supplemental_groups {
-        let extra = id(*extra, "supplementalGroups")?;
-        if !additional.contains(&extra) {
-            additional.push(extra);
-        }
+        additional.push(id(*extra, "supplementalGroups")?);
     }
+    let mut seen = HashSet::new();
+    additional.retain(|group| seen.insert(*group));
     let home = (!account.home.is_empty()).then_some(account.home);
     Ok(Identity { uid: account.uid, gid, additional_gids: additional, home })
 }
@@ -226,26 +188,13 @@ mod tests {
     }
 
     #[test]
-    fn links_do_not_lead_out_and_upper_layers_win() {
-        let (_directory, below) = root();
-        let above = tempfile::tempdir().expect("directory");
-        std::fs::create_dir(above.path().join("etc")).expect("etc");
-        std::os::unix::fs::symlink("../../../../../../../etc/passwd", above.path().join("etc/passwd")).expect("link");
-        let mut directories = vec![above.path().to_path_buf()];
-        directories.extend(below.directories);
-        let both = RootFs { directories };
-        assert!(both.read("etc/passwd").expect("the lower one's").contains("web:"));
-        std::fs::write(above.path().join("etc/group"), "own:x:9:\n").expect("group");
-        assert_eq!(both.read("etc/group").as_deref(), Some("own:x:9:\n"));
-    }
-
-    #[test]
-    fn overlays_are_read_from_the_top() {
-        let mount = Mount {
-            r#type: "overlay".into(),
-            options: vec!["workdir=/w".into(), "upperdir=/u".into(), "lowerdir=/b:/a".into()],
-            ..Mount::default()
-        };
-        assert_eq!(RootFs::of_mounts(&[mount]).directories, ["/u", "/b", "/a"].map(PathBuf::from));
+    fn a_named_pipe_in_the_place_of_either_file_is_refused() {
+        for name in ["etc/passwd", "etc/group"] {
+            let (directory, root) = root();
+            std::fs::remove_file(directory.path().join(name)).expect("removed");
+            nix::unistd::mkfifo(&directory.path().join(name), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
+            let error = resolve(&spec(Security::default()), "", &root).expect_err("refused");
+            assert_eq!(error.to_string(), format!("cannot read the image's /{name}: it is not a regular file"));
+        }
     }
 }

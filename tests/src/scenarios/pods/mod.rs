@@ -45,7 +45,7 @@ fn pod(name: &str, spec: Value) -> String {
         .to_string()
 }
 
-fn phase(kubectl: &Kubectl, name: &str, wanted: &str) -> Result<()> {
+pub(super) fn phase(kubectl: &Kubectl, name: &str, wanted: &str) -> Result<()> {
     eventually(&format!("{name} is {wanted}"), || {
         let pod = kubectl.get(&format!("pod {name}"))?;
         if pod["status"]["phase"] == wanted { Ok(()) } else { Err(pod["status"].to_string().into()) }
@@ -53,18 +53,18 @@ fn phase(kubectl: &Kubectl, name: &str, wanted: &str) -> Result<()> {
 }
 
 /// The spec of a pod whose one container, `main`, waits.
-fn idle(world: &World) -> Result<Value> {
+pub(super) fn idle(world: &World) -> Result<Value> {
     let container = json!({ "name": "main", "image": world.image("busybox:1")?, "command": ["sleep", "3600"] });
     Ok(json!({ "terminationGracePeriodSeconds": 1, "containers": [container] }))
 }
 
 /// What a script prints in the pod.
-fn shell(kubectl: &Kubectl, name: &str, script: &str) -> Result<String> {
+pub(super) fn shell(kubectl: &Kubectl, name: &str, script: &str) -> Result<String> {
     Ok(kubectl.run_words(&["exec", name, "--", "sh", "-ec", script])?.trim().to_owned())
 }
 
 /// Makes a pod.
-fn create(kubectl: &Kubectl, name: &str, spec: Value) -> Result<()> {
+pub(super) fn create(kubectl: &Kubectl, name: &str, spec: Value) -> Result<()> {
     kubectl.feed("create --filename=-", &pod(name, spec)).map(drop)
 }
 
@@ -77,7 +77,7 @@ fn shows(kubectl: &Kubectl, name: &str, pointer: &str, wanted: &Value) -> Result
 }
 
 /// Waits until an event about the pod has the reason and contains the text.
-fn event(kubectl: &Kubectl, name: &str, reason: &str, text: &str) -> Result<()> {
+pub(super) fn event(kubectl: &Kubectl, name: &str, reason: &str, text: &str) -> Result<()> {
     eventually(&format!("an event {reason} of {name}"), || {
         let events = kubectl.get(&format!("events --field-selector=involvedObject.name={name},reason={reason}"))?;
         let mut messages =

@@ -1,6 +1,185 @@
 //! One tenant does not stop the pods, logs and ports of the others.
 
-use crate::harness::Scenario;
-use crate::scenarios::World;
+use std::collections::BTreeSet;
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 
-pub const SCENARIOS: [Scenario<World>; 0] = [];
+use serde_json::{Value, json};
+
+use crate::harness::{Kubectl, Result, Scenario, eventually};
+use crate::scenarios::World;
+use crate::scenarios::asking::{Asker, nodes};
+use crate::scenarios::pods::{create, event, idle, phase, shell};
+use crate::scenarios::services::{service, text};
+
+pub const SCENARIOS: [Scenario<World>; 4] = [
+    Scenario::beside("neighbours-cve-2020-8554-services-capture-nothing", captured_addresses),
+    Scenario::beside("neighbours-cve-2021-25741-sub-paths-stay-in-their-volume", swapped_sub_path),
+    Scenario::beside("neighbours-odd-files-stop-nobody", odd_files),
+    Scenario::beside("neighbours-followed-logs-have-a-limit", followed_logs),
+];
+
+fn on_first_node(world: &World) -> Result<Value> {
+    let mut spec = idle(world)?;
+    spec["nodeName"] = json!("node-1");
+    Ok(spec)
+}
+
+fn agent_directory(world: &World) -> PathBuf {
+    world.cluster.root().join("var/lib/keelson/nodes/node-1/agent")
+}
+
+fn serve(world: &World, kubectl: &Kubectl, name: &str) -> Result<()> {
+    let container = json!({ "name": "main", "image": world.image("peer:1")? });
+    create(kubectl, name, json!({ "nodeName": "node-1", "containers": [container] }))?;
+    phase(kubectl, name, "Running")
+}
+
+fn captured_addresses(world: &World) -> Result<()> {
+    let (victim, thief) = (world.namespace("capture-victim")?, world.namespace("capture-a-thief")?);
+    serve(world, &victim, "victim")?;
+    serve(world, &thief, "thief")?;
+    let node = nodes(&victim)?.remove(0);
+    let to = |pod: &str, address: &str, port: u64| json!({ "selector": { "run": pod }, "externalIPs": [address], "ports": [{ "port": port, "targetPort": 80 }] });
+    let cluster_ip = text(&service(&victim, "victim", &to("victim", &node, 8554))?, "/spec/clusterIP")?;
+    let only_victim = BTreeSet::from(["victim".to_owned()]);
+    world.answered_by(&Asker::Outside, "tcp", &format!("{node}:8554"), &only_victim)?;
+
+    let pod_ip = text(&victim.get("pod victim")?, "/status/podIP")?;
+    let api = text(&victim.within("default").get("service kubernetes")?, "/spec/clusterIP")?;
+    let agent: u64 = text(&victim.get("node node-1")?, "/status/daemonEndpoints/kubeletEndpoint/Port")?.parse()?;
+    let in_range = "lies in the range of the cluster's Services or pods";
+    for (name, address, port, why) in [
+        ("api", &api, 443, in_range),
+        ("cluster-ip", &cluster_ip, 8554, in_range),
+        ("pod", &pod_ip, 80, in_range),
+        ("older", &node, 8554, "another Service has this address and port"),
+        ("agent", &node, agent, "the cluster itself uses this port"),
+    ] {
+        service(&thief, name, &to("thief", address, port))?;
+        event(&thief, name, "AddressNotServed", why)?;
+    }
+    service(&thief, "balancer", &json!({ "type": "LoadBalancer", "ports": [{ "port": agent }] }))?;
+    event(&thief, "balancer", "SyncLoadBalancerFailed", "is in use by the cluster itself")?;
+    for (name, port, why) in [("host-agent", agent, "a process of the node"), ("host-older", 8554, "a Service")] {
+        let mut spec = on_first_node(world)?;
+        spec["containers"][0]["ports"] = json!([{ "containerPort": 80, "hostPort": port }]);
+        create(&thief, name, spec)?;
+        event(&thief, name, "FailedCreatePodSandBox", &format!("is in use by {why}"))?;
+    }
+    // An exec into a pod passes through the agent's port.
+    for target in [format!("{node}:8554"), format!("{cluster_ip}:8554"), format!("{pod_ip}:80")] {
+        for asker in [Asker::Pod(&thief, "thief"), Asker::Node(2)] {
+            world.answered_by(&asker, "tcp", &target, &only_victim)?;
+        }
+    }
+    thief.run("delete service,pod --all --wait=false")?;
+    victim.run("delete service,pod --all --wait=false").map(drop)
+}
+
+/// One container keeps swapping a directory for a symlink to the node's root while others start with it as their subPath.
+fn swapped_sub_path(world: &World) -> Result<()> {
+    let kubectl = world.namespace("swapped-sub-path")?;
+    let mut spec = on_first_node(world)?;
+    let image = world.image("busybox:1")?;
+    let swap = "cd /v; mkdir -p d; touch d/mine; ln -s / link; touch ready
+        until [ -e stop ]; do mv -T d kept; mv -T link d; usleep 3000; mv -T d link; mv -T kept d; usleep 3000; done
+        rm -rf d; mkdir d; sleep 3600";
+    spec["volumes"] = json!([{ "name": "v", "emptyDir": {} }]);
+    spec["initContainers"] = json!([{ "name": "swap", "image": image, "restartPolicy": "Always",
+        "command": ["sh", "-c", swap], "volumeMounts": [{ "name": "v", "mountPath": "/v" }],
+        "startupProbe": { "exec": { "command": ["test", "-e", "/v/ready"] }, "periodSeconds": 1, "failureThreshold": 99 } }]);
+    let names = ["a", "b", "c", "d"];
+    let reader = |name: &str| {
+        json!({ "name": name, "image": image, "command": ["sleep", "3600"],
+            "volumeMounts": [{ "name": "v", "mountPath": "/sub", "subPath": "d" }] })
+    };
+    spec["containers"] = names.map(reader).into();
+    create(&kubectl, "race", spec)?;
+    eventually("each container was tried while the swapping went on", || {
+        let pod = kubectl.get("pod race")?;
+        let statuses = pod["status"]["containerStatuses"].as_array().ok_or("no statuses")?;
+        let was_tried = |status: &Value| {
+            status["state"]["running"].is_object()
+                || status["state"]["waiting"]["reason"] == "CreateContainerConfigError"
+        };
+        if statuses.iter().all(was_tried) { Ok(()) } else { Err(pod["status"].to_string().into()) }
+    })?;
+    kubectl.run("exec race -c swap -- touch /v/stop")?;
+    for name in names {
+        let seen = eventually("the container runs", || kubectl.run(&format!("exec race -c {name} -- ls /sub")))?;
+        assert!(!seen.contains("proc"), "container {name} sees the node's root: {seen}");
+    }
+    kubectl.run("delete pod race --wait=false").map(drop)
+}
+
+fn odd_files(world: &World) -> Result<()> {
+    let kubectl = world.namespace("odd-files")?;
+    // A subPath whose real name is not UTF-8 stands in the node's mount table, and the tree is deeper than any path is long.
+    let script = r#"cd /v; odd=$(printf '\377'); mkdir $odd; ln -s $odd sub; mkfifo pipe
+        chain=$(seq 700 | sed 's/.*/d/' | tr '\n' /); mkdir top
+        for _ in 1 2 3 4 5; do mkdir -p new/$chain; mv top new/$chain; mv new top; done"#;
+    let mut spec = on_first_node(world)?;
+    spec["volumes"] = json!([{ "name": "v", "emptyDir": {} }]);
+    spec["initContainers"] = json!([{ "name": "make", "image": world.image("busybox:1")?,
+        "command": ["sh", "-ec", script], "volumeMounts": [{ "name": "v", "mountPath": "/v" }] }]);
+    spec["containers"][0]["volumeMounts"] = json!([{ "name": "v", "mountPath": "/sub", "subPath": "sub" }]);
+    let mut from_pipe = idle(world)?["containers"][0].take();
+    from_pipe["name"] = json!("from-pipe");
+    let mut doubling = from_pipe.clone();
+    from_pipe["env"] =
+        json!([{ "name": "A", "valueFrom": { "fileKeyRef": { "volumeName": "v", "path": "pipe", "key": "A" } } }]);
+    let mut variables = vec![json!({ "name": "A", "value": "x" })];
+    variables.extend((0..50).map(|_| json!({ "name": "A", "value": "$(A)$(A)" })));
+    (doubling["name"], doubling["env"]) = (json!("doubling"), variables.into());
+    spec["containers"] = json!([spec["containers"][0], from_pipe, doubling]);
+    create(&kubectl, "odd", spec)?;
+    event(&kubectl, "odd", "Failed", "it is not a regular file")?;
+    event(&kubectl, "odd", "Failed", "would be larger than 8 MiB")?;
+    eventually("the container with the subPath runs", || kubectl.run("exec odd -c main -- true"))?;
+
+    create(&kubectl, "other", on_first_node(world)?)?;
+    phase(&kubectl, "other", "Running")?;
+    assert_eq!(shell(&kubectl, "other", "head -c 10 /proc/interrupts | wc -c")?, "0");
+    let root = world.cluster.root();
+    for directory in [agent_directory(world), root.join("var/log/pods"), root.join("run/keelson/node-1/shm")] {
+        assert_eq!(directory.metadata()?.permissions().mode() & 0o007, 0, "{} is open", directory.display());
+    }
+    for name in ["other", "odd"] {
+        let uid = text(&kubectl.get(&format!("pod {name}"))?, "/metadata/uid")?;
+        kubectl.run(&format!("delete pod {name} --timeout=120s"))?;
+        assert!(!agent_directory(world).join("pods").join(uid).exists());
+    }
+    Ok(())
+}
+
+fn followed_logs(world: &World) -> Result<()> {
+    const LIMIT: usize = 256;
+    let (greedy, other) = (world.namespace("many-followers")?, world.namespace("one-follower")?);
+    let mut spec = on_first_node(world)?;
+    spec["containers"][0]["command"] = json!(["sh", "-c", "echo hello; sleep 3600"]);
+    for kubectl in [&greedy, &other] {
+        create(kubectl, "talker", spec.clone())?;
+        phase(kubectl, "talker", "Running")?;
+    }
+    let follow = |namespace: &str| {
+        greedy.api.begin("GET", &format!("/api/v1/namespaces/{namespace}/pods/talker/log?follow=true"), &[], b"")
+    };
+    let held = (0..LIMIT).map(|_| follow("many-followers")).collect::<Result<Vec<_>>>()?;
+    assert!(held.iter().all(|(response, _)| response.code == 200));
+    let (refused, mut body) = follow("many-followers")?;
+    let mut status = String::new();
+    body.read_to_string(&mut status)?;
+    assert!(refused.code == 429 && status.contains("256 followed logs"), "{status}");
+    assert_eq!(follow("one-follower")?.0.code, 200);
+    assert_eq!(greedy.run("logs talker")?.trim(), "hello");
+    assert_eq!(shell(&greedy, "talker", "echo in")?, "in");
+    drop(held);
+    eventually("followers that have gone count no more", || match follow("many-followers")?.0.code {
+        200 => Ok(()),
+        code => Err(code.to_string().into()),
+    })?;
+    greedy.run("delete pod talker --wait=false")?;
+    other.run("delete pod talker --wait=false").map(drop)
+}
