@@ -15,11 +15,11 @@ use keelson_process::TelemetryOptions;
 #[command(name = "controllers", version, args_override_self = true)]
 #[group(skip)]
 pub struct Options {
-    /// A YAML file that says the same things as these flags.
+    /// YAML file of flag names and their values. The command line takes precedence.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// The kubeconfig whose server is the API server's gRPC door.
+    /// Path to the kubeconfig for the API server's gRPC port.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: PathBuf,
 
@@ -27,19 +27,19 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
     pub controllers: Vec<String>,
 
-    /// The address on which health and metrics are served.
+    /// IP address on which health checks and metrics are served.
     #[arg(long, default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     pub bind_address: IpAddr,
 
-    /// The port on which health and metrics are served; 0 serves none.
+    /// Port for health checks and metrics; 0 disables it.
     #[arg(long, default_value_t = 10257)]
     pub secure_port: u16,
 
-    /// The certificate of the health door; without one it speaks plain HTTP.
+    /// Serving certificate for health checks and metrics. Without one they are served over plain HTTP.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
     pub tls_cert_file: Option<PathBuf>,
 
-    /// The key of the health door's certificate.
+    /// Private key of the serving certificate.
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     pub tls_private_key_file: Option<PathBuf>,
 
@@ -55,23 +55,23 @@ pub struct Options {
     #[command(flatten)]
     pub concurrency: Concurrency,
 
-    /// The CA that every namespace publishes, as the ConfigMap kube-root-ca.crt. Without it nothing is published.
+    /// CA bundle to publish in every namespace as the ConfigMap kube-root-ca.crt. Without it nothing is published.
     #[arg(long, value_name = "FILE")]
     pub root_ca_file: Option<PathBuf>,
 
-    /// Taken for compatibility: tokens of ServiceAccounts are signed by the API server on request.
+    /// Ignored, and accepted for compatibility: the API server signs ServiceAccount tokens.
     #[arg(long, value_name = "FILE")]
     pub service_account_private_key_file: Option<PathBuf>,
 
-    /// How many pods that have ended are kept; 0 keeps all.
+    /// Number of terminated pods that are kept before the oldest are deleted; 0 keeps all.
     #[arg(long, default_value_t = 12_500)]
     pub terminated_pod_gc_threshold: usize,
 
-    /// The most endpoints in one EndpointSlice.
+    /// Maximum number of endpoints in one EndpointSlice.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub max_endpoints_per_slice: u16,
 
-    /// The most addresses of one subset of hand-made Endpoints that are mirrored in EndpointSlices.
+    /// Maximum number of addresses of one Endpoints subset that are mirrored to EndpointSlices.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub mirroring_max_endpoints_per_subset: u16,
 
@@ -81,11 +81,11 @@ pub struct Options {
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct LeaderElection {
-    /// Run the controllers only while holding the Lease, so that several processes can stand by for each other.
+    /// Elect a leader, and run the controllers only while leading. For replicated control planes.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub leader_elect: bool,
 
-    /// How long a Lease that is not renewed is respected.
+    /// How long candidates wait after the last renewal before they take over the Lease.
     #[arg(long, default_value = "15s", value_parser = durations::parse)]
     pub leader_elect_lease_duration: Duration,
 
@@ -93,7 +93,7 @@ pub struct LeaderElection {
     #[arg(long, default_value = "10s", value_parser = durations::parse)]
     pub leader_elect_renew_deadline: Duration,
 
-    /// The wait between two tries.
+    /// Interval between attempts to acquire or renew the Lease.
     #[arg(long, default_value = "2s", value_parser = durations::parse)]
     pub leader_elect_retry_period: Duration,
 
@@ -123,43 +123,43 @@ impl LeaderElection {
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Nodes {
-    /// Give every node its part of the cluster CIDR.
+    /// Allocate a pod CIDR to every node from --cluster-cidr.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub allocate_node_cidrs: bool,
 
-    /// The range of pod addresses.
+    /// CIDR range of the cluster's pods.
     #[arg(long, default_value = "10.244.0.0/16")]
     pub cluster_cidr: IpNet,
 
-    /// The mask of one node's part; 24 for IPv4 and 64 for IPv6 if not given.
+    /// Prefix length of a node's pod CIDR; 24 for IPv4 and 64 for IPv6 by default.
     #[arg(long)]
     pub node_cidr_mask_size: Option<u8>,
 
-    /// How long a node may be silent before it counts as not ready.
+    /// How long a node may miss its heartbeats before it is marked NotReady.
     #[arg(long, default_value = "50s", value_parser = durations::parse)]
     pub node_monitor_grace_period: Duration,
 
-    /// How long a node may take to report for the first time.
+    /// How long a new node may take to send its first heartbeat.
     #[arg(long, default_value = "1m", value_parser = durations::parse)]
     pub node_startup_grace_period: Duration,
 
-    /// How often nodes are looked at that no event will bring back.
+    /// Interval at which the health of nodes is checked.
     #[arg(long, default_value = "5s", value_parser = durations::parse)]
     pub node_monitor_period: Duration,
 
-    /// Nodes a second that are emptied in a healthy zone.
+    /// Failed nodes per second whose pods are evicted in a healthy zone.
     #[arg(long, default_value_t = 0.1)]
     pub node_eviction_rate: f64,
 
-    /// Nodes a second that are emptied in a large zone in trouble.
+    /// Failed nodes per second whose pods are evicted in a large unhealthy zone.
     #[arg(long, default_value_t = 0.01)]
     pub secondary_node_eviction_rate: f64,
 
-    /// A zone with more nodes than this is large; a smaller one in trouble is not emptied at all.
+    /// A zone with more nodes than this is large. In a smaller zone that is unhealthy, no pods are evicted.
     #[arg(long, default_value_t = 50)]
     pub large_cluster_size_threshold: usize,
 
-    /// A zone of which this share is not ready is in trouble.
+    /// Fraction of NotReady nodes at which a zone is unhealthy.
     #[arg(long, default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
 }
@@ -173,90 +173,90 @@ impl Nodes {
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Autoscaling {
-    /// How often an autoscaler looks at its metrics.
+    /// Interval at which a HorizontalPodAutoscaler reads its metrics.
     #[arg(long, default_value = "15s", value_parser = durations::parse)]
     pub horizontal_pod_autoscaler_sync_period: Duration,
 
-    /// How long an autoscaler that does not say it waits before it goes down.
+    /// Default stabilization window of a HorizontalPodAutoscaler for scaling down.
     #[arg(long, default_value = "5m", value_parser = durations::parse)]
     pub horizontal_pod_autoscaler_downscale_stabilization: Duration,
 
-    /// The share by which a metric may miss its target before anything is changed.
+    /// Fraction by which a metric may differ from its target without causing scaling.
     #[arg(long, default_value_t = 0.1)]
     pub horizontal_pod_autoscaler_tolerance: f64,
 
-    /// So long after its start a pod's processor time may be left out.
+    /// Period after a pod's start in which its CPU samples may be ignored.
     #[arg(long, default_value = "5m", value_parser = durations::parse)]
     pub horizontal_pod_autoscaler_cpu_initialization_period: Duration,
 
-    /// A pod that is unready since within this time of its start counts as one that has never been ready.
+    /// A pod that became unready within this period after its start counts as never having been ready.
     #[arg(long, default_value = "30s", value_parser = durations::parse)]
     pub horizontal_pod_autoscaler_initial_readiness_delay: Duration,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Concurrency {
-    /// Deployments that are worked on at once.
+    /// Number of Deployments that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_deployment_syncs: usize,
 
-    /// ReplicaSets that are worked on at once.
+    /// Number of ReplicaSets that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_replicaset_syncs: usize,
 
-    /// ReplicationControllers that are worked on at once.
+    /// Number of ReplicationControllers that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_rc_syncs: usize,
 
-    /// StatefulSets that are worked on at once.
+    /// Number of StatefulSets that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_statefulset_syncs: usize,
 
-    /// DaemonSets that are worked on at once.
+    /// Number of DaemonSets that are synced concurrently.
     #[arg(long, default_value_t = 2)]
     pub concurrent_daemonset_syncs: usize,
 
-    /// Jobs that are worked on at once.
+    /// Number of Jobs that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_job_syncs: usize,
 
-    /// CronJobs that are worked on at once.
+    /// Number of CronJobs that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_cron_job_syncs: usize,
 
-    /// Jobs whose time to live is looked at at once.
+    /// Number of finished Jobs whose TTL is checked concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_ttl_after_finished_syncs: usize,
 
-    /// HorizontalPodAutoscalers that are worked on at once.
+    /// Number of HorizontalPodAutoscalers that are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_horizontal_pod_autoscaler_syncs: usize,
 
-    /// Objects that are examined for collection at once.
+    /// Number of garbage collector workers.
     #[arg(long, default_value_t = 20)]
     pub concurrent_gc_syncs: usize,
 
-    /// Namespaces that are worked on at once.
+    /// Number of Namespaces that are synced concurrently.
     #[arg(long, default_value_t = 10)]
     pub concurrent_namespace_syncs: usize,
 
-    /// Namespaces that get their ServiceAccount at once.
+    /// Number of namespaces whose default ServiceAccount is synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_serviceaccount_token_syncs: usize,
 
-    /// Services whose EndpointSlices are worked on at once.
+    /// Number of Services whose EndpointSlices are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_service_endpoint_syncs: usize,
 
-    /// Services whose Endpoints are worked on at once.
+    /// Number of Services whose Endpoints are synced concurrently.
     #[arg(long, default_value_t = 5)]
     pub concurrent_endpoint_syncs: usize,
 
-    /// Endpoints that are mirrored in EndpointSlices at once.
+    /// Number of Endpoints that are mirrored to EndpointSlices concurrently.
     #[arg(long, default_value_t = 5)]
     pub mirroring_concurrent_service_endpoint_syncs: usize,
 
-    /// Services of type LoadBalancer that are worked on at once.
+    /// Number of Services of type LoadBalancer that are synced concurrently.
     #[arg(long, default_value_t = 1)]
     pub concurrent_service_syncs: usize,
 }

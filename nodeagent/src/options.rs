@@ -16,28 +16,28 @@ use serde_json::{Value, json};
 #[command(name = "nodeagent", version)]
 #[group(skip)]
 pub struct Options {
-    /// A YAML file: a KubeletConfiguration, or flag names and their values. The command line wins.
+    /// YAML file with a KubeletConfiguration, or with flag names and their values. The command line takes precedence.
     #[arg(long)]
     pub config: Option<PathBuf>,
     /// A directory of KubeletConfigurations (*.conf), read in the order of their names after --config.
     #[arg(long)]
     pub config_dir: Option<PathBuf>,
-    /// The kubeconfig by which the agent reaches the API server's gRPC door.
+    /// Path to the kubeconfig for the API server's gRPC port.
     #[arg(long)]
     pub kubeconfig: PathBuf,
-    /// The node's name; the host's name if it is not given.
+    /// Name of the Node; the host name by default.
     #[arg(long)]
     pub hostname_override: Option<String>,
-    /// The node's address; found out from the routes if it is not given.
+    /// IP address of the node; that of the default route by default.
     #[arg(long)]
     pub node_ip: Option<IpAddr>,
-    /// Where the pods' volumes and the agent's own state lie.
+    /// Directory for pod volumes and the agent's state.
     #[arg(long, default_value = "/var/lib/keelson/kubelet")]
     pub root_dir: PathBuf,
-    /// Lost at a reboot: network namespaces, pipes.
+    /// Directory for state that does not survive a reboot: network namespaces, pipes, shared memory.
     #[arg(long, default_value = "/run/keelson/node")]
     pub runtime_dir: PathBuf,
-    /// Where the containers' logs lie.
+    /// Directory for container logs.
     #[arg(long, default_value = "/var/log/pods")]
     pub pod_logs_dir: PathBuf,
     /// containerd's socket.
@@ -46,149 +46,150 @@ pub struct Options {
     /// containerd's snapshotter.
     #[arg(long, default_value = "overlayfs")]
     pub snapshotter: String,
-    /// The OCI runtime's state directory; containerd's default if it is not given.
+    /// State directory of the OCI runtime; containerd's default if not set.
     #[arg(long)]
     pub runtime_root: Option<PathBuf>,
-    /// Runtimes that a RuntimeClass may name, handler=containerd's runtime, e.g. gvisor=io.containerd.runsc.v1.
+    /// Handlers that a RuntimeClass may name, as HANDLER=RUNTIME, e.g. gvisor=io.containerd.runsc.v1.
     #[arg(long, value_delimiter = ',')]
     pub runtime_handler: Vec<String>,
-    /// The certificate of the streaming door.
+    /// Serving certificate of the agent's API (logs, exec, attach, port-forward, metrics).
     #[arg(long, visible_alias = "cert")]
     pub tls_cert_file: PathBuf,
-    /// The key of that certificate.
+    /// Private key for --tls-cert-file.
     #[arg(long, visible_alias = "key")]
     pub tls_private_key_file: PathBuf,
-    /// The CA that has to have signed the certificates of those who call.
+    /// CA bundle that verifies client certificates.
     #[arg(long)]
     pub client_ca_file: PathBuf,
-    /// Where the streaming door (logs, exec, attach, port-forward) listens.
+    /// IP address on which the agent's API listens.
     #[arg(long, default_value = "0.0.0.0")]
     pub address: IpAddr,
-    /// The streaming door's port.
+    /// Port of the agent's API.
     #[arg(long, default_value_t = 10250)]
     pub port: u16,
-    /// Where health and metrics are served.
+    /// IP address on which health checks and metrics are served.
     #[arg(long, default_value = "127.0.0.1")]
     pub healthz_bind_address: IpAddr,
-    /// /healthz, /livez, /readyz and /metrics; 0 for none.
+    /// Port for /healthz, /livez, /readyz and /metrics; 0 disables it.
     #[arg(long, default_value_t = 10248)]
     pub healthz_port: u16,
-    /// Addresses of the cluster's DNS.
+    /// IP addresses of the cluster DNS, which pods get as their name servers.
     #[arg(long, value_delimiter = ',')]
     pub cluster_dns: Vec<IpAddr>,
-    /// The domain of the cluster's names.
+    /// DNS domain of the cluster.
     #[arg(long, default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// What pods with dnsPolicy Default get.
+    /// Resolver configuration for pods with dnsPolicy Default, and for the cluster DNS's queries about names outside the
+    /// cluster.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
-    /// The cgroup below which all pods live; /keelson/<node> if it is not given.
+    /// Parent cgroup of all pods; /keelson/NODE by default.
     #[arg(long)]
     pub cgroup_root: Option<String>,
-    /// Pods in the files of this directory run here as long as the files are there.
+    /// Directory of static pod manifests.
     #[arg(long)]
     pub pod_manifest_path: Option<PathBuf>,
-    /// Pods on this node at most.
+    /// Maximum number of pods on this node.
     #[arg(long, default_value_t = 110)]
     pub max_pods: u32,
-    /// Processes of one pod at most; -1 for no limit.
+    /// Maximum number of processes in one pod; -1 for no limit.
     #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
     pub pod_max_pids: i64,
-    /// How long a shutdown of the machine waits for pods to end (by systemd-logind).
+    /// How long a shutdown of the machine is delayed for pods to terminate (needs systemd-logind).
     #[arg(long, default_value = "0s", value_parser = durations::parse)]
     pub shutdown_grace_period: Duration,
-    /// The last part of that time, in which the critical pods end.
+    /// The part of --shutdown-grace-period that is reserved for critical pods.
     #[arg(long, default_value = "0s", value_parser = durations::parse)]
     pub shutdown_grace_period_critical_pods: Duration,
-    /// Labels that the node registers with, key=value.
+    /// Labels to register the Node with, as KEY=VALUE.
     #[arg(long, value_delimiter = ',')]
     pub node_labels: Vec<String>,
-    /// Taints that the node registers with, key=value:effect.
+    /// Taints to register the Node with, as KEY=VALUE:EFFECT.
     #[arg(long, value_delimiter = ',')]
     pub register_with_taints: Vec<String>,
-    /// Kept back for the system, e.g. cpu=100m,memory=200Mi.
+    /// Resources reserved for the operating system, e.g. cpu=100m,memory=200Mi.
     #[arg(long, value_delimiter = ',')]
     pub system_reserved: Vec<String>,
-    /// Kept back for the cluster's own processes.
+    /// Resources reserved for the cluster's own components, e.g. cpu=100m,memory=200Mi.
     #[arg(long, value_delimiter = ',')]
     pub kube_reserved: Vec<String>,
-    /// Pods are evicted, and the node reports pressure, when less is free.
+    /// Thresholds below which the node reports pressure and evicts pods at once.
     #[arg(long, value_delimiter = ',')]
     #[arg(default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%")]
     pub eviction_hard: Vec<String>,
-    /// The same, but pods are evicted only when it has lasted for its grace period.
+    /// Thresholds below which pods are evicted after --eviction-soft-grace-period.
     #[arg(long, value_delimiter = ',')]
     pub eviction_soft: Vec<String>,
-    /// For each soft threshold, e.g. memory.available=1m30s.
+    /// Grace period of each soft threshold, e.g. memory.available=1m30s.
     #[arg(long, value_delimiter = ',')]
     pub eviction_soft_grace_period: Vec<String>,
-    /// Seconds that a pod gets at most to end when a soft threshold evicts it.
+    /// Maximum termination grace period, in seconds, of a pod that a soft threshold evicts.
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     pub eviction_max_pod_grace_period: i64,
-    /// The node reports pressure for this long after it is over.
+    /// How long the node keeps reporting a pressure condition after it has ended.
     #[arg(long, default_value = "5m0s")]
     pub eviction_pressure_transition_period: String,
-    /// Where the CNI configuration lies.
+    /// Directory of CNI network configurations.
     #[arg(long, default_value = "/etc/cni/net.d")]
     pub cni_conf_dir: PathBuf,
-    /// Where the CNI plugins lie.
+    /// Directories of CNI plugin binaries.
     #[arg(long, value_delimiter = ',', default_value = "/opt/cni/bin,/usr/lib/cni")]
     pub cni_bin_dir: Vec<PathBuf>,
-    /// Where the results of CNI plugins are kept until they are undone.
+    /// Directory in which the results of CNI ADD are cached until DEL.
     #[arg(long, default_value = "/var/lib/cni/results")]
     pub cni_state_dir: PathBuf,
-    /// The bridge of the CNI configuration that is written when there is none.
+    /// Name of the bridge in the CNI configuration that the agent writes when there is no other.
     #[arg(long, default_value = "cnio0")]
     pub cni_bridge: String,
-    /// Pods reach addresses in this range under their own: the pods of all nodes (--cluster-cidr of the controllers).
+    /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr.
     #[arg(long, default_value = "10.244.0.0/16")]
     pub non_masquerade_cidr: IpNet,
-    /// Images pulled at once.
+    /// Maximum number of parallel image pulls. A pull waits at most 15s for pulls from other registries.
     #[arg(long, default_value_t = 4)]
     pub max_parallel_image_pulls: usize,
-    /// Mirrors of registries, host=mirror[;mirror], e.g. docker.io=http://10.0.0.5:5000.
+    /// Registry mirrors, as REGISTRY=MIRROR[;MIRROR], e.g. docker.io=http://10.0.0.5:5000.
     #[arg(long, value_delimiter = ',')]
     pub registry_mirror: Vec<String>,
-    /// Registries that are spoken to in plain HTTP. On loopback both are tried, unless certs.d decides.
+    /// Registries, as HOST[:PORT], that are reached over plain HTTP. Those on loopback need not be listed.
     #[arg(long, value_delimiter = ',')]
     pub insecure_registry: Vec<String>,
-    /// Directories with a HOST/hosts.toml for each registry that is reached in a way of its own, as containerd reads them.
+    /// Directories with a subdirectory for each registry, which holds containerd's hosts.toml or Docker's certificate files.
     #[arg(long, value_delimiter = ',', default_value = "/etc/containerd/certs.d,/etc/docker/certs.d")]
     pub registry_config_path: Vec<PathBuf>,
-    /// A CredentialProviderConfig: programs that give credentials for registries.
+    /// Path to a CredentialProviderConfig.
     #[arg(long, requires = "image_credential_provider_bin_dir")]
     pub image_credential_provider_config: Option<PathBuf>,
-    /// Where those programs lie.
+    /// Directory of the credential provider binaries.
     #[arg(long)]
     pub image_credential_provider_bin_dir: Option<PathBuf>,
-    /// Unused images are removed when this much of the disk is in use, in per cent.
+    /// Disk usage, in percent, at which image garbage collection begins.
     #[arg(long, default_value_t = 85, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_high_threshold: u8,
-    /// Until no more than this is in use.
+    /// Disk usage, in percent, at which image garbage collection ends.
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub image_gc_low_threshold: u8,
-    /// An image is kept for this long after it came, however full the disk is.
+    /// Minimum age of an unused image before it is garbage collected.
     #[arg(long, default_value = "2m0s")]
     pub minimum_image_ttl_duration: String,
-    /// Where memory runs out, kill one process of a container and not all of them (cgroup v2).
+    /// When a container runs out of memory, kill one process instead of all (cgroup v2).
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     #[arg(action = clap::ArgAction::Set)]
     pub single_process_oom_kill: bool,
-    /// Hold containers that say nothing of system calls to the runtime's default seccomp profile.
+    /// Use the RuntimeDefault seccomp profile for containers that specify none.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true")]
     #[arg(action = clap::ArgAction::Set)]
     pub seccomp_default: bool,
-    /// Sysctls that pods may set beside the safe ones, e.g. kernel.msg*,net.core.somaxconn.
+    /// Unsafe sysctls or patterns that pods may set, e.g. kernel.msg*,net.core.somaxconn.
     #[arg(long, value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// A log file is rotated at this size.
+    /// Size at which a container's log file is rotated.
     #[arg(long, default_value = "10Mi")]
     pub container_log_max_size: String,
-    /// Files of a container's log, the current one among them.
+    /// Maximum number of log files of a container, including the current one.
     #[arg(long, default_value_t = 5)]
     pub container_log_max_files: u32,
-    /// Do not run pods: end those that run, each within its grace period but at most so many seconds, and exit. For a node that
-    /// shuts down, after its agent has ended.
+    /// Terminate all running pods, each within its grace period but at most this many seconds, and exit. For a node that shuts
+    /// down, after its agent has stopped.
     #[arg(long, value_name = "SECONDS")]
     pub end_pods: Option<u32>,
     /// Seconds between renewals of the node's Lease.

@@ -9,48 +9,48 @@ use keelson_process::TelemetryOptions;
 
 use crate::dns::StubDomain;
 
-/// Makes the addresses and the names of Services work on this node.
+/// Implements Services, NetworkPolicies and the cluster DNS on this node.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "nodeproxy", version)]
 #[group(skip)]
 pub struct Options {
-    /// A YAML file of flag names and their values. The command line wins.
+    /// YAML file of flag names and their values. The command line takes precedence.
     #[arg(long)]
     pub config: Option<PathBuf>,
-    /// The kubeconfig by which the proxy reaches the API server's gRPC door.
+    /// Path to the kubeconfig for the API server's gRPC port.
     #[arg(long)]
     pub kubeconfig: PathBuf,
-    /// The node's name, as its agent registers it.
+    /// Name of the Node, as its agent registers it.
     #[arg(long)]
     pub hostname_override: String,
-    /// The node's address, as its agent registers it.
+    /// IP address of the node, as its agent registers it.
     #[arg(long)]
     pub node_ip: IpAddr,
-    /// The addresses of all pods of the cluster.
+    /// CIDR range of the cluster's pods.
     #[arg(long, default_value = "10.244.0.0/16")]
     pub cluster_cidr: IpNet,
-    /// Addresses at which pods of this node ask for names. The proxy gives them to the node and answers there.
+    /// IP addresses of the cluster DNS. The proxy adds them to the node's loopback interface and serves DNS on them.
     #[arg(long, value_delimiter = ',')]
     pub cluster_dns: Vec<IpAddr>,
-    /// The domain of the cluster's names.
+    /// DNS domain of the cluster.
     #[arg(long, default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// The servers that are asked for all other names.
+    /// Resolver configuration with the upstream name servers. If it is left at its default, the agent's --resolv-conf is used.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
-    /// A domain that has servers of its own, e.g. corp.example=10.0.0.53,10.0.0.54; may be given again.
+    /// A domain with name servers of its own, e.g. corp.example=10.0.0.53,10.0.0.54. May be repeated.
     #[arg(long, value_name = "DOMAIN=ADDRESS,…")]
     pub stub_domain: Vec<StubDomain>,
-    /// What the proxy knows is kept here, for a start without an API server.
+    /// Directory in which DNS records are saved, for a start without an API server.
     #[arg(long, default_value = "/var/lib/keelson/proxy")]
     pub state_dir: PathBuf,
-    /// Sockets to the node's agent, which looks for them in `proxy` below its own --runtime-dir.
+    /// Directory shared with the node's agent: `proxy` below the agent's --runtime-dir.
     #[arg(long, default_value = "/run/keelson/node/proxy")]
     pub runtime_dir: PathBuf,
-    /// Where health and metrics are served.
+    /// IP address on which health checks and metrics are served.
     #[arg(long, default_value = "127.0.0.1")]
     pub healthz_bind_address: IpAddr,
-    /// /healthz, /livez, /readyz and /metrics; 0 for none.
+    /// Port for /healthz, /livez, /readyz and /metrics; 0 disables it.
     #[arg(long, default_value_t = 10256)]
     pub healthz_port: u16,
     #[command(flatten)]
