@@ -173,19 +173,32 @@ pub fn ensure(network: &str, container_id: &str, address: IpNet, mappings: &[Por
         return Ok(());
     }
     change(|| maps.addition(address.trunc(), &wanted)).map_err(refused("setting up host ports"))?;
-    // A datagram has no beginning: who goes on sending would go on reaching the pod before this one.
-    let ports: HashSet<u16> = mappings.iter().map(|mapping| mapping.host_port).collect();
+    // UDP has no handshake: who goes on sending would go on reaching the pod before this one, or the node itself.
+    let udp = mappings.iter().filter(|mapping| mapping.protocol.eq_ignore_ascii_case("udp"));
+    let ports: HashSet<u16> = udp.map(|mapping| mapping.host_port).collect();
+    if ports.is_empty() {
+        return Ok(());
+    }
+    let own = node_addresses().map_err(|error| Error::netlink(format!("listing the node's addresses: {error}")))?;
     let is_stale = |flow: &conntrack::Flow| {
+        let (destination, server) = (flow.destination.ip(), flow.server.ip());
         flow.protocol == libc::IPPROTO_UDP as u8
             && ports.contains(&flow.destination.port())
-            && flow.server.ip() != address.addr()
-            && address.trunc().contains(&flow.server.ip())
+            && server != address.addr()
+            && (own.contains(&destination) || destination.is_loopback())
     };
-    if mappings.iter().any(|mapping| mapping.protocol.eq_ignore_ascii_case("udp")) {
-        conntrack::forget(maps.table.family, conntrack::Which::All, is_stale)
-            .map_err(refused("forgetting what an earlier pod was sent"))?;
-    }
+    conntrack::forget(maps.table.family, conntrack::Which::All, is_stale)
+        .map_err(refused("forgetting where earlier datagrams went"))?;
     Ok(())
+}
+
+fn node_addresses() -> nix::Result<HashSet<IpAddr>> {
+    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|interface| interface.address);
+    let ip = |address: nix::sys::socket::SockaddrStorage| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+        (Some(four), _) => Some(IpAddr::from(four.ip())),
+        (_, six) => six.map(|six| IpAddr::from(six.ip())),
+    };
+    Ok(addresses.filter_map(ip).collect())
 }
 
 /// The pod is gone. One that had no ports is no error.
