@@ -9,6 +9,18 @@ use super::Error;
 
 /// Files past this size are no network configurations.
 const FILE_LIMIT: u64 = 1 << 20;
+/// The file that the agent writes on a node that has no other.
+pub const OWN_CONFIGURATION: &str = "10-keelson.conflist";
+
+fn is_configuration(path: &Path) -> bool {
+    matches!(path.extension().and_then(|extension| extension.to_str()), Some("conf" | "conflist" | "json"))
+}
+
+/// Whether somebody else has put a configuration into the directory.
+pub fn has_foreign_configuration(directory: &Path) -> std::io::Result<bool> {
+    let mut files = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
+    Ok(files.any(|file| is_configuration(&file) && !file.ends_with(OWN_CONFIGURATION)))
+}
 
 #[derive(Clone, Debug)]
 pub struct NetworkList {
@@ -34,7 +46,7 @@ impl NetworkList {
         let missing = || Error::NoConfiguration { directory: directory.to_path_buf() };
         for entry in fs::read_dir(directory).map_err(|_| missing())? {
             let path = entry.map_err(Error::io("listing", directory))?.path();
-            if matches!(path.extension().and_then(|extension| extension.to_str()), Some("conf" | "conflist" | "json")) {
+            if is_configuration(&path) {
                 files.push(path);
             }
         }

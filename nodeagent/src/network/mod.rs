@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tracing::{debug, warn};
 
+pub(crate) use config::{OWN_CONFIGURATION, has_foreign_configuration};
 pub use error::Error;
 pub use namespace::NetworkNamespaces;
 

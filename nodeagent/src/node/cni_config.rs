@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-const NAME: &str = "10-keelson.conflist";
+use crate::network::{self, OWN_CONFIGURATION};
 
 /// Where the CNI configuration belongs.
 #[derive(Clone, Debug)]
@@ -66,15 +66,9 @@ pub enum Outcome {
 pub fn keep(network: &Network, subnet: IpNet, mtu: Option<u32>) -> io::Result<Outcome> {
     let directory = &network.cni_conf_dir;
     std::fs::create_dir_all(directory)?;
-    let path = directory.join(NAME);
-    for entry in std::fs::read_dir(directory)? {
-        let other = entry?.path();
-        let is_configuration = other
-            .extension()
-            .is_some_and(|extension| ["conf", "conflist", "json"].iter().any(|known| extension == *known));
-        if is_configuration && other != path {
-            return Ok(Outcome::Foreign);
-        }
+    let path = directory.join(OWN_CONFIGURATION);
+    if network::has_foreign_configuration(directory)? {
+        return Ok(Outcome::Foreign);
     }
     let text = serde_json::to_vec_pretty(&document(network, subnet, mtu))?;
     if std::fs::read(&path).is_ok_and(|known| known == text) {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::{Event, Runtime};
+use crate::network::has_foreign_configuration;
 
 impl Runtime {
     /// Traffic for `subnet`, and for no other, comes to this node. Sandboxes with an address outside are no longer ready:
@@ -19,8 +20,13 @@ impl Runtime {
     pub(super) fn retire_misplaced(&self) {
         let Some(subnet) = *self.inner.pod_subnet.lock() else { return };
         let table = &self.inner.table;
-        for sandbox in table.sandboxes().into_iter().filter(|sandbox| sandbox.ready && leads_out(&sandbox.ips, &subnet))
-        {
+        let mut misplaced = table.sandboxes();
+        misplaced.retain(|sandbox| sandbox.ready && leads_out(&sandbox.ips, &subnet));
+        // Another network's plugins give out addresses as they like, and it may have been installed a moment ago.
+        if misplaced.is_empty() || has_foreign_configuration(&self.inner.options.cni_conf_dir).unwrap_or(false) {
+            return;
+        }
+        for sandbox in misplaced {
             tracing::info!(pod = sandbox.pod.name, ips = ?sandbox.ips, %subnet, "its address leads to another node now");
             table.change_sandbox(&sandbox.id, |sandbox| sandbox.ready = false);
             table.announce(Event::SandboxExited { pod_uid: sandbox.pod.uid, sandbox_id: sandbox.id });
