@@ -106,6 +106,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         let ended = crate::pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
         return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
     }
+    share_resolv_conf(&options)?;
     let Some(runtime) = connect(&options, &process).await? else { return Ok(()) };
     let version = runtime.version().await?;
     // Nothing is being made yet: what no sandbox claims was left by an agent that died.
@@ -224,6 +225,20 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         async { meter.run(&context).await.map_err(part("the measuring of usage")) },
     )?;
     Ok(())
+}
+
+/// Tells the cluster DNS, which runs in the proxy, whom to ask for names outside the cluster. Upstream's CoreDNS learns that from
+/// the kubelet's `--resolv-conf` too.
+fn share_resolv_conf(options: &Options) -> std::io::Result<()> {
+    let directory = options.runtime_dir.join("proxy");
+    std::fs::create_dir_all(&directory)?;
+    let fresh = directory.join("resolv.conf.new");
+    crate::untrusted::remove_tree(&fresh)?;
+    std::os::unix::fs::symlink(
+        std::path::absolute(&options.resolv_conf).unwrap_or_else(|_| "/dev/null".into()),
+        &fresh,
+    )?;
+    std::fs::rename(fresh, directory.join("resolv.conf"))
 }
 
 fn image_policy(options: &Options) -> Result<collector::Policy, Error> {

@@ -49,6 +49,18 @@ impl Rule {
         self.immediate(REGISTER, &value.into(), field.length()).store(field)
     }
 
+    /// Writes `th::SPORT` or `th::DPORT` of a TCP or UDP packet and mends its checksum, without conntrack. The rule has to have
+    /// matched `protocol` before.
+    pub fn set_port(self, protocol: u8, port: Field, value: u16) -> Rule {
+        /// `NFT_PAYLOAD_CSUM_INET`
+        const INTERNET_CHECKSUM: u32 = 1;
+        let Field::Payload { base, offset, length } = port else { return self.set(port, value) };
+        let checksum_offset = if protocol == libc::IPPROTO_TCP as u8 { 16 } else { 6 };
+        let list = Attributes::default().number(5, REGISTER).number(2, base as u32).number(3, offset).number(4, length);
+        let list = list.number(6, INTERNET_CHECKSUM).number(7, checksum_offset).number(8, 0);
+        self.immediate(REGISTER, &value.into(), port.length()).push("payload", list)
+    }
+
     fn store(self, field: Field) -> Rule {
         let list = Attributes::default();
         match field {

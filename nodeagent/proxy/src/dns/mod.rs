@@ -9,25 +9,25 @@ mod cluster;
 mod datagrams;
 mod domain;
 mod follow;
+mod listening;
 mod others;
 mod question;
 mod records;
+mod rules;
 mod server;
 mod shares;
 mod streams;
 #[cfg(test)]
 mod tests;
-mod untracked;
 
-use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use keelson_process::BoxError;
-use keelson_process::health::HealthCheck;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
+use crate::Options;
 use crate::context::Context;
 use cluster::zone::Zone;
 pub use others::StubDomain;
@@ -35,9 +35,6 @@ use others::{Others, Servers};
 use server::Server;
 
 pub const PORT: u16 = 53;
-/// How often the node is looked at whether it still has the address.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-const AFTER_ERROR: Duration = Duration::from_secs(1);
 
 /// Serves until the process stops.
 pub async fn run(context: Context) -> Result<(), BoxError> {
@@ -50,59 +47,27 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let serial = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as u32;
     let domain = &options.cluster_domain;
     let zone = Zone::new(domain, addresses.clone(), serial).ok_or_else(|| format!("{domain:?} is no domain"))?;
-    let servers = Servers::new(options.resolv_conf.clone(), addresses.clone(), options.stub_domain.clone());
+    let servers = Servers::new(resolv_conf(options), addresses, options.stub_domain.clone());
     let others = Arc::new(Others::new(servers, Handle::current()));
     let index = follow::load(&options.state_dir);
     let server = Arc::new(Server::new(zone, index, others, &context.process.metrics));
-    if let Err(error) = untracked::ensure(&addresses) {
-        tracing::warn!(%error, "questions take up places in the kernel's table of connections");
-    }
-    for address in addresses {
-        let health = context.process.health.check(format!("dns-{address}"));
-        tokio::spawn(serve_at(context.clone(), server.clone(), address, health));
-    }
-    follow::run(&context, &server).await;
-    Ok(())
+    let following = async {
+        follow::run(&context, &server).await;
+        Ok(())
+    };
+    tokio::try_join!(listening::run(context.clone(), server.clone()), following).map(drop)
 }
 
-async fn serve_at(context: Context, server: Arc<Server>, address: IpAddr, health: HealthCheck) {
-    let mut is_open = false;
-    let mut last_error = String::new();
-    loop {
-        let opened = open(&context, &server, address, &mut is_open).await;
-        let pause = match opened {
-            Ok(()) => {
-                health.set_ok();
-                last_error.clear();
-                LOOK_EVERY
-            }
-            Err(error) => {
-                let error = error.to_string();
-                if error != last_error {
-                    tracing::warn!(%address, %error, "the cluster DNS cannot be served, trying again");
-                }
-                health.set_failed(&error);
-                last_error = error;
-                AFTER_ERROR
-            }
-        };
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = context.process.shutdown.begun() => return,
+/// The proxy's own `--resolv-conf`, or else the agent's, to which the agent keeps a symlink in the proxy's runtime directory.
+fn resolv_conf(options: &Options) -> PathBuf {
+    let link = options.runtime_dir.join("resolv.conf");
+    if options.resolv_conf == Path::new("/etc/resolv.conf") {
+        // For the time until the agent has started. It fails where the agent was first.
+        let _ = std::fs::create_dir_all(&options.runtime_dir)
+            .and_then(|()| std::os::unix::fs::symlink(&options.resolv_conf, &link));
+        if link.is_symlink() {
+            return link;
         }
     }
-}
-
-/// Does what is left to do until the server answers at the address.
-async fn open(context: &Context, server: &Arc<Server>, address: IpAddr, is_open: &mut bool) -> Result<(), BoxError> {
-    address::ensure(address).await?;
-    if !*is_open {
-        // Only one process can have the listener, while sockets for datagrams are shared with whoever wants to.
-        let listener = TcpListener::bind((address, PORT)).await?;
-        datagrams::serve(server.clone(), datagrams::bind(address, PORT)?)?;
-        tokio::spawn(streams::serve(server.clone(), listener, context.process.shutdown.clone()));
-        *is_open = true;
-        tracing::info!(%address, "serving the cluster DNS");
-    }
-    Ok(())
+    options.resolv_conf.clone()
 }

@@ -1,62 +1,114 @@
-//! Questions and their answers pass the kernel's tracking of connections by.
+//! The packet rules of the cluster DNS.
 //!
-//! Each would be an entry in a table that all pods of the node share; when a storm of questions has filled it, no new
-//! connection comes through. Nothing is lost by it: who asks this server is neither balanced nor masqueraded.
+//! Queries and responses bypass conntrack. Each would be an entry in a table that all pods of the node share, and when a storm of
+//! queries has filled it, no new connection comes through. Clients of this server are neither balanced nor masqueraded.
+//!
+//! The server holds no port 53, which would conflict with every process that binds `0.0.0.0:53`: dnsmasq, Pi-hole, a hostNetwork
+//! pod. It listens on other ports, and each packet's port is rewritten, after firewalls and network policies have seen it as 53.
 
 use std::net::IpAddr;
 
-use keelson_nftables::fields::{ip, ip6, th};
-use keelson_nftables::{Batch, Chain, Error, Family, Hook, Rule, Table, priority};
+use keelson_nftables::fields::{ip, ip6, meta, th};
+use keelson_nftables::{Batch, Chain, Connection, Error, Family, Hook, Rule, Table, priority};
 
-const TABLE: &str = "keelson-dns";
-/// Where packets come from pods, and from the node itself.
-const CHAINS: [(&str, Hook); 2] = [("prerouting", Hook::Prerouting), ("output", Hook::Output)];
+use super::PORT;
 
-pub fn ensure(addresses: &[IpAddr]) -> Result<(), Error> {
+pub const TABLE: &str = "keelson-dns";
+/// Later than any filter.
+const DELIVERY: i32 = 300;
+
+/// An address of the cluster DNS, and the ports on which the server really listens there.
+#[derive(Clone, Copy, Debug)]
+pub struct Ports {
+    pub address: IpAddr,
+    pub tcp: u16,
+    pub udp: u16,
+}
+
+/// Replaces what an earlier run has left.
+pub fn write(connection: &mut Connection, servers: &[Ports]) -> Result<(), Error> {
     let mut batch = Batch::default();
     for (family, is_ipv4) in [(Family::Ipv4, true), (Family::Ipv6, false)] {
-        let mut of_family = addresses.iter().filter(|address| address.is_ipv4() == is_ipv4).peekable();
+        let mut of_family = servers.iter().filter(|server| server.address.is_ipv4() == is_ipv4).peekable();
         if of_family.peek().is_none() {
             continue;
         }
         let table = Table::new(family, TABLE);
-        // An earlier run may have left one.
         batch.clear_table(&table);
         batch.add_table(&table);
-        for (chain, hook) in CHAINS {
-            batch.add_chain(&table, &Chain::filter(chain, hook, priority::RAW));
-        }
-        for address in of_family {
-            let (source, destination) = if is_ipv4 { (ip::SADDR, ip::DADDR) } else { (ip6::SADDR, ip6::DADDR) };
-            for (chain, _) in CHAINS {
-                let question = Rule::new().is(destination, *address).is(th::DPORT, super::PORT);
-                let answer = Rule::new().is(source, *address).is(th::SPORT, super::PORT);
-                batch.add_rule(&table, chain, &question.notrack());
-                batch.add_rule(&table, chain, &answer.notrack());
+        batch.add_chain(&table, &Chain::filter("prerouting", Hook::Prerouting, priority::RAW));
+        batch.add_chain(&table, &Chain::filter("output", Hook::Output, priority::RAW));
+        batch.add_chain(&table, &Chain::filter("input", Hook::Input, DELIVERY));
+        let (source, destination) = if is_ipv4 { (ip::SADDR, ip::DADDR) } else { (ip6::SADDR, ip6::DADDR) };
+        for server in of_family {
+            let query = || Rule::new().is(destination, server.address).is(th::DPORT, PORT);
+            let response = |port: u16| Rule::new().is(source, server.address).is(th::SPORT, port);
+            for (protocol, port) in [(libc::IPPROTO_TCP as u8, server.tcp), (libc::IPPROTO_UDP as u8, server.udp)] {
+                if port != PORT {
+                    batch.add_rule(
+                        &table,
+                        "input",
+                        &query().is(meta::L4PROTO, protocol).set_port(protocol, th::DPORT, port),
+                    );
+                    let from_server = response(port).is(meta::L4PROTO, protocol);
+                    batch.add_rule(&table, "output", &from_server.set_port(protocol, th::SPORT, PORT));
+                }
+            }
+            // Where packets come from pods, and from the node itself.
+            for chain in ["prerouting", "output"] {
+                batch.add_rule(&table, chain, &query().notrack());
+                batch.add_rule(&table, chain, &response(PORT).notrack());
             }
         }
     }
-    batch.commit()
+    connection.commit(&batch)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::{TcpListener, TcpStream, UdpSocket};
+    use std::time::Duration;
+
     use keelson_nftables::dump;
     use nix::sched::{CloneFlags, unshare};
 
     use super::*;
 
     #[test]
-    fn the_rules_stand_once_however_often_they_are_made() {
+    fn port_53_of_the_address_leads_to_the_server_while_another_process_holds_the_port() {
         let own_namespace = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).expect("run as root");
+            assert!(std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip").success());
+            let _others = (
+                TcpListener::bind(("0.0.0.0", PORT)).expect("free"),
+                UdpSocket::bind(("0.0.0.0", PORT)).expect("free"),
+            );
+            let address = IpAddr::from([127, 0, 0, 10]);
+            let (tcp, udp) =
+                (TcpListener::bind((address, 1053)).expect("free"), UdpSocket::bind((address, 1054)).expect("free"));
+            let servers = [address, "fd00::a".parse().expect("an address")].map(|address| Ports {
+                address,
+                tcp: 1053,
+                udp: 1054,
+            });
             for _ in 0..2 {
-                ensure(&["10.96.0.10".parse().expect("an address"), "fd00::a".parse().expect("an address")])
-                    .expect("the kernel takes them");
+                write(&mut Connection::open().expect("netlink"), &servers).expect("the kernel takes them");
             }
             for family in [Family::Ipv4, Family::Ipv6] {
-                assert_eq!(dump::rules(&Table::new(family, TABLE)).expect("readable").len(), 2 * CHAINS.len());
+                assert_eq!(dump::rules(&Table::new(family, TABLE)).expect("readable").len(), 8);
             }
+
+            let client = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+            for socket in [&client, &udp] {
+                socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+            }
+            client.send_to(b"query", (address, PORT)).expect("sent");
+            let (_, sender) = udp.recv_from(&mut [0; 16]).expect("the query");
+            udp.send_to(b"response", sender).expect("sent");
+            assert_eq!(client.recv_from(&mut [0; 16]).expect("the response"), (8, (address, PORT).into()));
+            let stream = TcpStream::connect((address, PORT)).expect("connected");
+            tcp.set_nonblocking(true).expect("set");
+            assert_eq!(tcp.accept().expect("it came here").1, stream.local_addr().expect("an address"));
         });
         own_namespace.join().expect("no panic");
     }
