@@ -20,7 +20,8 @@ use crate::{
         self,
         gate::{self, Gate},
     },
-    encryption, kinds,
+    encryption::{self, Encryption, StoredResource},
+    kinds,
     metrics::Metrics,
     options::Options,
     pipeline::{Limits, Pipeline},
@@ -98,8 +99,9 @@ pub(crate) async fn serve(
         let shutdown = process.shutdown.clone();
         move |cause: String| shutdown.fail(cause)
     };
-    let store = Store::start(Endpoints::new(&options.etcd_servers, &store_tls)?, fail(&process));
     let registry = Registry::new(kinds::all());
+    let encryption = Encryption::start(security.encryption, stored_resources(&registry), &process).await;
+    let store = Store::start(Endpoints::new(&options.etcd_servers, &store_tls)?, fail(&process)).encrypted(encryption);
     let (filled, fill) = tokio::sync::oneshot::channel();
     let ready = move || {
         let _ = filled.send(());
@@ -228,6 +230,15 @@ impl Parts {
             reach: Reach::default(),
         }
     }
+}
+
+fn stored_resources(registry: &Registry) -> Vec<StoredResource> {
+    let mut resources = Vec::new();
+    for kind in registry.kinds().iter().filter(|kind| kind.translation.is_none()) {
+        let [group, resource, prefix] = [&kind.group, &kind.resource, &kind.storage_prefix].map(ToString::to_string);
+        resources.push(StoredResource { group, resource, prefix });
+    }
+    resources
 }
 
 fn audiences(options: &Options) -> Vec<String> {

@@ -5,9 +5,11 @@ use keelson_objects::meta;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{cache::Cache, registry::Registry, user::User};
+use crate::user::User;
 
 pub(super) const ISSUER: &str = "kubernetes/serviceaccount";
+/// The label by which a token Secret is set aside without being deleted.
+const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LegacyClaims {
@@ -37,11 +39,10 @@ impl LegacyClaims {
     }
 }
 
-/// Whether the Secret is there, is not about to go, and holds this very token.
-pub(super) fn is_held(token: &str, namespace: &str, secret: &str, registry: &Registry, cache: &Cache) -> bool {
-    let secret =
-        registry.served_resource("", "secrets").and_then(|kind| cache.get(&kind, namespace, secret)?.value().ok());
-    secret.is_some_and(|secret| {
-        meta::deletion_timestamp(&secret).is_none() && secret["data"]["token"] == STANDARD.encode(token)
-    })
+/// Whether the Secret is not about to go, is not marked invalid, and holds this very token.
+pub(super) fn is_held(token: &str, secret: &Value) -> bool {
+    let held = secret["data"]["token"].as_str().unwrap_or_default();
+    meta::deletion_timestamp(secret).is_none()
+        && secret["metadata"]["labels"][INVALID_SINCE].as_str().is_none_or(str::is_empty)
+        && aws_lc_rs::constant_time::verify_slices_are_equal(held.as_bytes(), STANDARD.encode(token).as_bytes()).is_ok()
 }

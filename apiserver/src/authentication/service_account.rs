@@ -1,9 +1,13 @@
 //! Service-account tokens: JWTs that this cluster signed, for accounts (and pods) that still exist.
 //!
 //! A token's signature is checked once and remembered; whether its account and the pod it is bound to still
-//! exist, with the same uid, is asked of the watch cache for every request. The cache may be some milliseconds behind:
+//! exist, with the same uid and not deleted more than a minute ago, is asked of the watch cache for every request. The cache may be some milliseconds behind:
 //! a token outlives its pod by as much (upstream's informers lag alike), but before one is refused the store is
 //! asked, because what it is bound to may just have been made.
+
+mod bound;
+pub(super) mod key_files;
+pub(super) mod public_keys;
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,43 +16,40 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use base64::{
-    Engine,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation, jwk::Jwk};
+use jsonwebtoken::{Algorithm, Validation, jwk::Jwk};
 use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use super::{
     Error, User,
     legacy::{self, LegacyClaims},
 };
 use crate::{cache::Cache, registry::Registry, storage::Store};
+use bound::{BoundObject, LEEWAY, Requirement};
+use key_files::KeyFiles;
+use public_keys::Key;
 
 /// Verified tokens that are remembered.
 const REMEMBERED: usize = 4096;
 const PREFIX: &str = User::SERVICE_ACCOUNT;
 
-struct Key {
-    id: String,
-    key: DecodingKey,
-    algorithms: Vec<Algorithm>,
-}
-
 pub struct Verifier {
-    keys: Vec<Key>,
+    keys: KeyFiles<Keys>,
     issuer: String,
     audiences: Vec<String>,
+}
+
+/// Tokens are remembered with the keys that verified them, so they are forgotten when a key is retired.
+struct Keys {
+    all: Vec<Key>,
     remembered: RwLock<HashMap<String, Arc<Verified>>>,
 }
 
-#[derive(Debug)]
 struct Verified {
     user: Arc<User>,
     claims: Claims,
+    bound: Vec<BoundObject>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -59,6 +60,8 @@ struct Claims {
     #[serde(default)]
     jti: Option<String>,
     exp: u64,
+    #[serde(default)]
+    iat: u64,
     #[serde(rename = "kubernetes.io")]
     private: Private,
     /// The Secret in which a legacy token lives.
@@ -103,14 +106,10 @@ struct Reference {
 }
 
 impl Verifier {
-    /// Reads `--service-account-key-file`s: public keys, or private ones whose public half is meant.
+    /// Reads `--service-account-key-file`s, each with one or more keys: public ones, or private ones whose public half is meant.
+    /// Later changes of the files count within a second.
     pub fn load(paths: &[PathBuf], issuer: String, audiences: Vec<String>) -> Result<Verifier, Error> {
-        let mut keys = Vec::new();
-        for path in paths {
-            let pem = std::fs::read_to_string(path).map_err(|error| Error::Read(path.clone(), error))?;
-            keys.push(key_of(&pem).map_err(|error| Error::Key(path.clone(), error))?);
-        }
-        Ok(Verifier { keys, issuer, audiences, remembered: RwLock::default() })
+        Ok(Verifier { keys: KeyFiles::load(paths, Keys::parse)?, issuer, audiences })
     }
 
     pub async fn authenticate(
@@ -140,7 +139,8 @@ impl Verifier {
 
     /// The public keys as a JSON Web Key Set, for those who check tokens themselves.
     pub fn key_set(&self) -> Value {
-        let keys = self.keys.iter().filter_map(|key| {
+        let keys = self.keys.current();
+        let keys = keys.all.iter().filter_map(|key| {
             let jwk = Jwk::from_decoding_key(&key.key, key.algorithms.first().copied()).ok()?;
             let mut jwk = serde_json::to_value(jwk).ok()?;
             jwk["use"] = "sig".into();
@@ -153,7 +153,7 @@ impl Verifier {
     /// What tokens may be signed with, as their headers say it.
     pub fn algorithms(&self) -> Vec<Algorithm> {
         let mut algorithms: Vec<Algorithm> = Vec::new();
-        for first in self.keys.iter().filter_map(|key| key.algorithms.first()) {
+        for first in self.keys.current().all.iter().filter_map(|key| key.algorithms.first()) {
             if !algorithms.contains(first) {
                 algorithms.push(*first);
             }
@@ -169,25 +169,32 @@ impl Verifier {
         cache: &Cache,
         store: &Store,
     ) -> Option<Arc<Verified>> {
-        let verified = self.verified(token)?;
-        let private = &verified.claims.private;
-        let is_held = |secret: &String| legacy::is_held(token, &private.namespace, secret, registry, cache);
-        let stands =
-            || bound_objects_exist(private, registry, cache) && verified.claims.home.as_ref().is_none_or(is_held);
-        let valid = verified.claims.exp > now()
+        let now = now();
+        let verified = self.verified(token, now)?;
+        let namespace = &verified.claims.private.namespace;
+        let stands = || verified.bound.iter().all(|object| object.upholds(token, namespace, now, registry, cache));
+        let valid = verified.claims.exp > now
+            && verified.claims.iat <= now + LEEWAY
             && audiences.iter().any(|audience| verified.claims.aud.contains(audience))
             && (stands() || (cache.caught_up(store).await.is_ok() && stands()));
         valid.then_some(verified)
     }
 
     /// What a token with a good signature says.
-    fn verified(&self, token: &str) -> Option<Arc<Verified>> {
-        let known = self.remembered.read().get(token).cloned();
+    fn verified(&self, token: &str, now: u64) -> Option<Arc<Verified>> {
+        let mut keys = self.keys.recent(now);
+        let known = keys.remembered.read().get(token).cloned();
         if known.is_some() {
             return known;
         }
-        let verified = Arc::new(self.verify(token)?);
-        let mut remembered = self.remembered.write();
+        let key_id = jsonwebtoken::decode_header(token).ok()?.kid.filter(|id| !id.is_empty());
+        // Another server may sign with a key already that came into the file within this second.
+        if key_id.as_ref().is_some_and(|id| keys.all.iter().all(|key| key.id != *id)) {
+            keys = self.keys.current();
+        }
+        let named = keys.all.iter().filter(|key| key_id.as_ref().is_none_or(|id| *id == key.id));
+        let verified = Arc::new(self.verify(token, named)?);
+        let mut remembered = keys.remembered.write();
         if remembered.len() >= REMEMBERED {
             remembered.clear();
         }
@@ -195,13 +202,12 @@ impl Verifier {
         Some(verified)
     }
 
-    fn verify(&self, token: &str) -> Option<Verified> {
-        let header = jsonwebtoken::decode_header(token).ok()?;
-        let named = |key: &&Key| header.kid.as_ref().is_none_or(|id| *id == key.id);
-        for key in self.keys.iter().filter(named) {
+    fn verify<'k>(&self, token: &str, keys: impl Iterator<Item = &'k Key>) -> Option<Verified> {
+        for key in keys {
             let mut validation = Validation::new(*key.algorithms.first()?);
             validation.algorithms = key.algorithms.clone();
             validation.set_issuer(&[&self.issuer]);
+            validation.set_required_spec_claims(&["iss", "exp"]);
             // Who asks may be another audience each time.
             validation.validate_aud = false;
             validation.validate_nbf = true;
@@ -211,7 +217,7 @@ impl Verifier {
             if claims.sub != format!("{PREFIX}{}:{}", private.namespace, private.serviceaccount.name) {
                 return None;
             }
-            return Some(Verified { user: Arc::new(user_of(&claims)), claims });
+            return Some(Verified { user: Arc::new(user_of(&claims)), bound: bound_objects(&claims), claims });
         }
         None
     }
@@ -227,9 +233,20 @@ impl Verifier {
             aud: Audiences::Several(self.audiences.clone()),
             jti: None,
             exp: u64::MAX,
+            iat: 0,
             private: Private { namespace: said.namespace, serviceaccount, pod: None, secret: None, node: None },
             home: Some(said.secret),
         })
+    }
+}
+
+impl Keys {
+    fn parse(paths: &[PathBuf], texts: &[String]) -> Result<Keys, Error> {
+        let mut all = Vec::new();
+        for (path, text) in paths.iter().zip(texts) {
+            all.extend(public_keys::parse(text).map_err(|error| Error::Key(path.clone(), error))?);
+        }
+        Ok(Keys { all, remembered: RwLock::default() })
     }
 }
 
@@ -237,7 +254,9 @@ fn user_of(claims: &Claims) -> User {
     let private = &claims.private;
     let mut extra = BTreeMap::new();
     let mut add = |name: &str, value: &str| {
-        extra.insert(format!("authentication.kubernetes.io/{name}"), vec![value.to_owned()]);
+        if !value.is_empty() {
+            extra.insert(format!("authentication.kubernetes.io/{name}"), vec![value.to_owned()]);
+        }
     };
     if let Some(id) = &claims.jti {
         add("credential-id", &format!("JTI={id}"));
@@ -253,50 +272,26 @@ fn user_of(claims: &Claims) -> User {
     User { name: claims.sub.clone(), uid: private.serviceaccount.uid.clone(), groups, extra }
 }
 
-fn bound_objects_exist(private: &Private, registry: &Registry, cache: &Cache) -> bool {
-    let exists = |resource: &str, reference: &Reference| {
-        let Some(kind) = registry.served_resource("", resource) else { return false };
-        let namespace = if kind.namespaced() { private.namespace.as_str() } else { "" };
-        let Some(entry) = cache.get(&kind, namespace, &reference.name) else { return false };
-        // The uid is a long random text; finding it in the object's bytes in quotes is as good as parsing them.
-        let quoted = format!("\"{}\"", reference.uid);
-        entry.json().windows(quoted.len()).any(|window| window == quoted.as_bytes())
-    };
-    exists("serviceaccounts", &private.serviceaccount)
-        && private.pod.as_ref().is_none_or(|pod| exists("pods", pod))
-        && private.secret.as_ref().is_none_or(|secret| exists("secrets", secret))
+fn bound_objects(claims: &Claims) -> Vec<BoundObject> {
+    let private = &claims.private;
+    // A legacy token ends as soon as its account is being deleted.
+    let grace = claims.home.is_none().then_some(LEEWAY);
+    let references = [
+        ("serviceaccounts", Some(&private.serviceaccount)),
+        ("pods", private.pod.as_ref()),
+        ("secrets", private.secret.as_ref()),
         // A pod's token only tells of its node.
-        && private.node.as_ref().is_none_or(|node| private.pod.is_some() || exists("nodes", node))
+        ("nodes", private.node.as_ref().filter(|_| private.pod.is_none())),
+    ];
+    let mut objects = Vec::new();
+    for (resource, reference) in references {
+        let Some(Reference { name, uid }) = reference else { continue };
+        objects.push(BoundObject::new(resource, name, Requirement::Uid { uid: uid.clone(), grace }));
+    }
+    objects.extend(claims.home.as_ref().map(|secret| BoundObject::new("secrets", secret, Requirement::HoldsToken)));
+    objects
 }
 
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
-}
-
-/// Upstream's key id: the hash of the public key in DER.
-pub(super) fn key_id(public_key: &[u8]) -> String {
-    URL_SAFE_NO_PAD.encode(Sha256::digest(public_key))
-}
-
-fn key_of(pem: &str) -> Result<Key, String> {
-    let public = if pem.contains("PRIVATE KEY") {
-        let pair = rcgen::KeyPair::from_pem(pem).map_err(|error| error.to_string())?;
-        rcgen::PublicKeyData::subject_public_key_info(&pair)
-    } else {
-        der_of(pem)?
-    };
-    let text = format!("-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n", STANDARD.encode(&public));
-    let key = DecodingKey::from_ec_pem(text.as_bytes())
-        .or_else(|_| DecodingKey::from_rsa_pem(text.as_bytes()))
-        .map_err(|error| error.to_string())?;
-    let algorithms = match key.family() {
-        AlgorithmFamily::Ec => vec![Algorithm::ES256, Algorithm::ES384],
-        _ => vec![Algorithm::RS256, Algorithm::RS384, Algorithm::RS512],
-    };
-    Ok(Key { id: key_id(&public), key, algorithms })
-}
-
-fn der_of(pem: &str) -> Result<Vec<u8>, String> {
-    let body: String = pem.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
-    STANDARD.decode(body).map_err(|error| format!("bad base64 in PEM: {error}"))
 }

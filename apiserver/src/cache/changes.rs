@@ -11,6 +11,8 @@ use super::{Cache, Event, Snapshot, entry::Slot, kind_cache::KindCache};
 pub(super) struct Changes {
     /// By the kind's number.
     of_kinds: HashMap<usize, (Arc<KindCache>, Snapshot, Vec<Event>)>,
+    /// The kinds with a change that cannot be decrypted, and so has no event.
+    interrupted: Vec<usize>,
 }
 
 impl Changes {
@@ -22,6 +24,12 @@ impl Changes {
         let present = || (place.clone(), Snapshot::clone(&place.current()), Vec::new());
         let (_, snapshot, events) = self.of_kinds.entry(place.kind.index).or_insert_with(present);
         snapshot.revision = revision;
+        if stored.is_some_and(|stored| snapshot.note_undecryptable(&place.kind, key, stored, revision)) {
+            return self.interrupted.push(place.kind.index);
+        }
+        if !snapshot.undecryptable.is_empty() {
+            snapshot.undecryptable.remove(key);
+        }
         let entry = stored.and_then(|stored| place.entry(key, stored, revision)).map(Arc::new);
         let previous = match &entry {
             Some(entry) => snapshot.slots.insert(Slot(entry.clone())),
@@ -45,7 +53,13 @@ impl Changes {
 
     fn publish_by(self, cache: &Cache, reached: i64, publish: impl Fn(&KindCache, Snapshot, Vec<Event>)) {
         for (place, snapshot, events) in self.of_kinds.into_values() {
-            publish(&place, snapshot, events);
+            if self.interrupted.contains(&place.kind.index) {
+                // Watchers must not miss a change silently. They are told to list again, which shows them the error.
+                let revision = snapshot.revision;
+                place.reset(snapshot, revision);
+            } else {
+                publish(&place, snapshot, events);
+            }
         }
         cache.advance(reached);
     }

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming, metadata::MetadataValue, transport::Channel};
 
-use super::{Cache, Snapshot, changes::Changes, entry::Slot, pages};
+use super::{Cache, Snapshot, changes::Changes, pages, undecryptable};
 use crate::storage::{Connection, Error, Store};
 
 const ROOT: &str = "/registry/";
@@ -47,9 +47,12 @@ pub(super) async fn run(cache: Arc<Cache>, store: Store, check: HealthCheck, rea
                 if let Some(ready) = ready.take() {
                     ready();
                 }
-                follow(&cache, &store, &check).await;
+                let reason = tokio::select! {
+                    () = follow(&cache, &store, &check) => "the store has compacted past its position",
+                    () = undecryptable::until_one_recovers(&cache, &store) => "an object can be decrypted again",
+                };
                 cache.feed.lock().is_filled = false;
-                tracing::warn!("the store has compacted past the watch cache's position, listing anew");
+                tracing::warn!(reason, "the watch cache lists anew");
             }
             Err(error) => {
                 check.set_failed(error.to_string());
@@ -69,12 +72,18 @@ async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
         let Ok(key) = std::str::from_utf8(&pair.key) else { return };
         let (found, key) = places.find(key);
         for index in found {
-            let entry = places.all()[*index].entry(key, &pair.value, pair.mod_revision);
-            snapshots[*index].slots.extend(entry.map(|entry| Slot(Arc::new(entry))));
+            snapshots[*index].take_listed(&places.all()[*index], key, &pair.value, pair.mod_revision);
         }
     })
     .await?;
     let mut feed = cache.feed.lock();
+    if feed.listings == 0 {
+        places
+            .all()
+            .iter()
+            .zip(&snapshots)
+            .try_for_each(|(place, snapshot)| snapshot.require_for_start(&place.kind))?;
+    }
     for (place, mut snapshot) in places.all().iter().zip(snapshots) {
         snapshot.revision = revision;
         // Whatever came meanwhile is in the list, or comes again.
@@ -143,10 +152,11 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
             Ok(Some(response)) if response.canceled => {
                 return End::Broken(Error::Lost(format!("cancelled: {}", response.cancel_reason)));
             }
-            Ok(Some(response)) => {
+            Ok(Some(mut response)) => {
                 if response.created {
                     check.set_ok();
                 }
+                store.decrypt_events(&mut response).await;
                 apply(cache, response);
             }
             Ok(None) => return End::Broken(Error::Lost("the stream ended".to_owned())),

@@ -6,7 +6,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Cache, Snapshot, changes::Changes, entry::Slot, kind_cache::KindCache, pages, places::Places};
+use super::{Cache, Snapshot, changes::Changes, kind_cache::KindCache, pages, places::Places};
 use crate::{
     registry::Kind,
     storage::{Error, Store},
@@ -47,8 +47,7 @@ impl Cache {
                 let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&**prefix));
                 let Some(key) = key else { return };
                 for (place, snapshot) in places.iter().zip(&mut snapshots) {
-                    let entry = place.entry(key, &pair.value, pair.mod_revision);
-                    snapshot.slots.extend(entry.map(|entry| Slot(Arc::new(entry))));
+                    snapshot.take_listed(place, key, &pair.value, pair.mod_revision);
                 }
             })
             .await?;

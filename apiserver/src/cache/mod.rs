@@ -35,6 +35,7 @@ mod texts;
 mod token;
 mod trace;
 mod translated;
+mod undecryptable;
 mod watch;
 
 use std::{

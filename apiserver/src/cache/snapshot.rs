@@ -2,14 +2,16 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use imbl::OrdSet;
+use imbl::{OrdMap, OrdSet};
 
-use super::{Entry, entry::Slot};
+use super::{Entry, entry::Slot, undecryptable::Undecryptable};
 
 /// Immutable, and cheap to keep: snapshots share what did not change between them.
 #[derive(Clone, Default)]
 pub struct Snapshot {
     pub(super) slots: OrdSet<Slot>,
+    /// By the same keys. Of such an object, `slots` has the last state that was known, if any.
+    pub(super) undecryptable: OrdMap<String, Undecryptable>,
     /// The revision of the last change in it. It holds all changes of its kind up to here and none after.
     pub revision: i64,
 }
@@ -24,7 +26,7 @@ impl Snapshot {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.slots.is_empty() && self.undecryptable.is_empty()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Entry>> {

@@ -25,7 +25,7 @@ pub(super) struct Current {
     trace: Option<String>,
     /// Read from the store just now; the cache's may be some milliseconds old.
     pub exact: bool,
-    /// Stored in a version that objects are stored in no more: writing it unchanged moves it to the present one.
+    /// Stored in a version or under an encryption key that is not used for writes any more: an update rewrites it even unchanged.
     pub is_outdated: bool,
 }
 
@@ -60,8 +60,9 @@ impl Pipeline {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Current>, StatusError> {
-        let (stored, _) = self.store.get(&kind.storage_key(namespace, name)).await?;
-        Current::stored(kind, namespace, name, stored).await
+        let (stored, _, is_stale) = self.store.get_with_staleness(&kind.storage_key(namespace, name)).await?;
+        let current = Current::stored(kind, namespace, name, stored).await?;
+        Ok(current.map(|current| Current { is_outdated: current.is_outdated || is_stale, ..current }))
     }
 
     /// Writes `value` (None deletes) if the object is still as it was `before` (None: absent).

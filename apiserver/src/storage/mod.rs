@@ -5,11 +5,13 @@
 //!   door has a pump of its own (`per_thread`).
 //! - [`Write`] and [`Outcome`] are the one transaction that the pipeline makes: the key must still be at a known revision.
 //!   It commits at most once: a lost answer is resolved by asking again under the same condition.
+//! - Values are encrypted and decrypted on their way (`encrypted`): callers see plain ones.
 //! - Several endpoints are tried in turn, and one that hangs is left (`lookout`); a call
 //!   fails only when none has answered within its deadline.
 
 pub mod compaction;
 mod companion;
+mod encrypted;
 mod endpoints;
 mod error;
 mod leases;
@@ -24,12 +26,15 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use keelson_process::Eagerness;
 use keelson_wire::{
-    etcdserverpb::{RangeRequest, RangeResponse},
+    etcdserverpb::{RangeRequest, RangeResponse, WatchResponse},
+    mvccpb::event::EventType,
     store::{ReadIndexRequest, answer, call},
 };
 use tokio::sync::{mpsc, oneshot};
 
+use crate::encryption::Encryption;
 pub use companion::Companion;
+pub(crate) use encrypted::{decryption_error, undecryptable};
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
 pub use error::Error;
 use leases::Leases;
@@ -74,6 +79,7 @@ pub struct Store {
     queues: Arc<PerThread<Queue>>,
     endpoints: Arc<Endpoints>,
     leases: Arc<Leases>,
+    encryption: Encryption,
 }
 
 impl Store {
@@ -97,7 +103,11 @@ impl Store {
             let (reads, writes) = (Eagerness::new(READ_SOON), Eagerness::new(WRITE_SOON));
             Queue { calls: queue, reads: Arc::new(reads), writes: Arc::new(writes) }
         });
-        Store { queues: Arc::new(queues), endpoints, leases: Arc::default() }
+        Store { queues: Arc::new(queues), endpoints, leases: Arc::default(), encryption: Encryption::default() }
+    }
+
+    pub(crate) fn encrypted(self, encryption: Encryption) -> Store {
+        Store { encryption, ..self }
     }
 
     pub fn endpoints(&self) -> &Endpoints {
@@ -135,19 +145,46 @@ impl Store {
         tokio::time::timeout(DEADLINE, attempts).await.unwrap_or(Err(Error::TimedOut))
     }
 
+    /// A value that cannot be decrypted comes as a marker, which begins with `k8s:enc:`.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
-        match self.persistent(call::Request::Range(request)).await? {
-            answer::Response::Range(response) => Ok(response),
-            _ => Err(Error::Protocol("a range was answered with something else")),
-        }
+        Ok(self.decrypted_range(request).await?.0)
     }
 
-    /// The newest value of one key and the store's revision at that time.
+    /// Also whether any of the values would be written with another encryption key now.
+    async fn decrypted_range(&self, request: RangeRequest) -> Result<(RangeResponse, bool), Error> {
+        let answer::Response::Range(mut response) = self.persistent(call::Request::Range(request)).await? else {
+            return Err(Error::Protocol("a range was answered with something else"));
+        };
+        let is_stale = match self.encryption.rules() {
+            Some(rules) => encrypted::decrypt(&rules, &mut response.kvs).await,
+            None => false,
+        };
+        Ok((response, is_stale))
+    }
+
+    /// The newest value of one key and the store's revision at that time. A value that cannot be decrypted is an error.
     pub async fn get(&self, key: &str) -> Result<(Option<Stored>, i64), Error> {
-        let response =
-            self.range(RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..Default::default() }).await?;
+        self.get_with_staleness(key).await.map(|(stored, revision, _)| (stored, revision))
+    }
+
+    /// The same, and whether the value would be written with another encryption key now.
+    pub(crate) async fn get_with_staleness(&self, key: &str) -> Result<(Option<Stored>, i64, bool), Error> {
+        let request = RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..Default::default() };
+        let (response, is_stale) = self.decrypted_range(request).await?;
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        Ok((response.kvs.into_iter().next().map(Stored::from), revision))
+        let stored = response.kvs.into_iter().next().map(Stored::from);
+        if let Some(stored) = &stored {
+            encrypted::require_decrypted(key, &stored.value)?;
+        }
+        Ok((stored, revision, is_stale))
+    }
+
+    /// Does to the events of a watch what [`range`](Self::range) does to its values.
+    pub(crate) async fn decrypt_events(&self, response: &mut WatchResponse) {
+        let Some(rules) = self.encryption.rules() else { return };
+        for event in response.events.iter_mut().filter(|event| event.r#type != EventType::Delete as i32) {
+            encrypted::decrypt(&rules, event.kv.as_mut_slice()).await;
+        }
     }
 
     /// A revision that a read must have seen to be linearizable.
@@ -167,13 +204,22 @@ impl Store {
 
     /// Commits the write, or says what stood in its way. `Err` means that the outcome is unknown or the store is away.
     pub async fn commit(&self, write: &Write) -> Result<Outcome, Error> {
-        let request = write.to_request();
+        let mut request = write.to_request();
+        let rules = self.encryption.rules();
+        if let Some(rules) = &rules {
+            encrypted::encrypt_transaction(rules, &mut request)?;
+        }
         let mut doubtful = false;
         let mut pause = Duration::from_millis(10);
         let attempts = async {
             loop {
                 match self.call(call::Request::Txn(request.clone())).await {
-                    Ok(answer::Response::Txn(response)) => return write.outcome(response, doubtful),
+                    Ok(answer::Response::Txn(mut response)) => {
+                        if let Some(rules) = &rules {
+                            encrypted::decrypt_transaction(rules, &mut response).await;
+                        }
+                        return write.outcome(response, doubtful);
+                    }
                     Ok(_) => return Err(Error::Protocol("a transaction was answered with something else")),
                     Err(error) if error.is_transient() => {
                         tracing::debug!(%error, key = write.key, "transaction is tried again");

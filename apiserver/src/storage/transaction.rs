@@ -9,7 +9,7 @@ use keelson_wire::{
     mvccpb::KeyValue,
 };
 
-use super::{Companion, Error};
+use super::{Companion, Error, encrypted::require_decrypted};
 
 /// A value as it lies in the store.
 #[derive(Debug, Clone, PartialEq)]
@@ -111,6 +111,9 @@ impl Write {
         });
         let mut next = || ranges.next().unwrap_or(Err(Error::Protocol("a transaction's answer is too short")));
         let current = next()?;
+        if let Some(current) = &current {
+            require_decrypted(&self.key, &current.value)?;
+        }
         if doubtful && let Some(revision) = self.committed_before(current.as_ref()) {
             return Ok(Outcome::Committed { revision, is_certain: false });
         }

@@ -1,0 +1,74 @@
+//! The objects that a token is bound to, by the rules of upstream's `pkg/serviceaccount/{claims,legacy}.go`.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use serde::Deserialize;
+
+use crate::authentication::legacy;
+use crate::{cache::Cache, registry::Registry};
+
+/// Seconds for which a token holds after the deletionTimestamp of its object, and by which clocks may differ.
+pub(super) const LEEWAY: u64 = 60;
+
+pub(super) struct BoundObject {
+    resource: &'static str,
+    name: String,
+    requirement: Requirement,
+    /// A revision at which the object met the requirement and was not being deleted: it is parsed once for each change, not for
+    /// each request.
+    good_revision: AtomicI64,
+}
+
+pub(super) enum Requirement {
+    /// It has this uid, and its deletionTimestamp is at most `grace` seconds ago. None: it must not have one.
+    Uid { uid: String, grace: Option<u64> },
+    /// It is the Secret in which the legacy token lives.
+    HoldsToken,
+}
+
+#[derive(Deserialize)]
+struct Object {
+    metadata: Metadata,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    uid: String,
+    deletion_timestamp: Option<String>,
+}
+
+impl BoundObject {
+    pub fn new(resource: &'static str, name: &str, requirement: Requirement) -> BoundObject {
+        BoundObject { resource, name: name.to_owned(), requirement, good_revision: AtomicI64::new(0) }
+    }
+
+    /// Whether the cached object lets the token hold at `now`, in seconds since 1970.
+    pub fn upholds(&self, token: &str, namespace: &str, now: u64, registry: &Registry, cache: &Cache) -> bool {
+        let Some(kind) = registry.served_resource("", self.resource) else { return false };
+        let namespace = if kind.namespaced() { namespace } else { "" };
+        let Some(entry) = cache.get(&kind, namespace, &self.name) else { return false };
+        if entry.revision() == self.good_revision.load(Ordering::Relaxed) {
+            return true;
+        }
+        let is_good = match &self.requirement {
+            Requirement::HoldsToken => entry.value().is_ok_and(|secret| legacy::is_held(token, &secret)),
+            Requirement::Uid { uid, grace } => {
+                let Ok(Object { metadata }) = serde_json::from_slice(entry.json()) else { return false };
+                if let Some(deleted) = &metadata.deletion_timestamp {
+                    return metadata.uid == *uid && grace.is_some_and(|grace| is_within(deleted, grace, now));
+                }
+                metadata.uid == *uid
+            }
+        };
+        if is_good {
+            self.good_revision.store(entry.revision(), Ordering::Relaxed);
+        }
+        is_good
+    }
+}
+
+fn is_within(deleted: &str, grace: u64, now: u64) -> bool {
+    let deleted = deleted.parse::<jiff::Timestamp>().ok().and_then(|time| u64::try_from(time.as_second()).ok());
+    deleted.is_some_and(|deleted| now < deleted + grace)
+}

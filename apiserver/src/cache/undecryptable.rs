@@ -1,0 +1,99 @@
+//! Objects that are in the store and cannot be decrypted: their key is not configured, or a KMS plugin is down.
+//!
+//! Such an object is never taken for absent. A read that would include it fails, as upstream's does. The server's own decisions go
+//! on with its last known state, as upstream's informers do. When it can be decrypted again, the cache is listed anew.
+
+use std::{sync::Arc, time::Duration};
+
+use keelson_objects::status::StatusError;
+
+use super::{Cache, Selection, Snapshot, entry::Slot, kind_cache::KindCache};
+use crate::registry::Kind;
+use crate::storage::{self, Error, Store};
+
+/// Built-in resources that the server can start without. Without a webhook configuration, say, it would admit what it must not.
+const DISPENSABLE: [&str; 3] = ["secrets", "configmaps", "events"];
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Objects that are tried in one round.
+const RETRIED: usize = 32;
+
+#[derive(Clone)]
+pub(super) struct Undecryptable {
+    revision: i64,
+    reason: Arc<str>,
+}
+
+impl Snapshot {
+    /// Notes the object if its value could not be decrypted, and returns whether that is so. `key` is the key below the kind's prefix.
+    pub(super) fn note_undecryptable(&mut self, kind: &Kind, key: &str, stored: &[u8], revision: i64) -> bool {
+        let Some(reason) = storage::undecryptable(stored) else { return false };
+        tracing::error!(key, prefix = %kind.storage_prefix, reason, "a stored object cannot be decrypted");
+        self.undecryptable.insert(key.into(), Undecryptable { revision, reason: reason.into() });
+        true
+    }
+
+    /// Takes in an object of a list of the store, from which `cached` is going to be filled.
+    pub(super) fn take_listed(&mut self, cached: &KindCache, key: &str, stored: &[u8], revision: i64) {
+        let entry = match self.note_undecryptable(&cached.kind, key, stored, revision) {
+            true => cached.current().get(key),
+            false => cached.entry(key, stored, revision).map(Arc::new),
+        };
+        self.slots.extend(entry.map(Slot));
+    }
+
+    /// Fails if this object cannot be decrypted.
+    pub(crate) fn require_object(&self, kind: &Kind, namespace: &str, name: &str) -> Result<(), StatusError> {
+        if self.undecryptable.is_empty() {
+            return Ok(());
+        }
+        Ok(first_error(kind, self.undecryptable.get_key_value(kind.relative_key(namespace, name).as_str()))?)
+    }
+
+    /// Fails if the selection may include an object that cannot be decrypted, whose labels nobody knows.
+    pub(super) fn require_selection(&self, kind: &Kind, selection: &Selection) -> Result<(), StatusError> {
+        if self.undecryptable.is_empty() {
+            return Ok(());
+        }
+        let (only, namespace) = (selection.single_key(kind), selection.namespace.as_str());
+        let is_included = |key: &str| match &only {
+            Some(only) => key == only,
+            None => namespace.is_empty() || key.split_once('/').is_some_and(|(own, _)| own == namespace),
+        };
+        Ok(first_error(kind, self.undecryptable.iter().find(|(key, _)| is_included(key)))?)
+    }
+
+    /// Fails if the server must not start with this snapshot.
+    pub(super) fn require_for_start(&self, kind: &Kind) -> Result<(), Error> {
+        first_error(kind, self.undecryptable.iter().next().filter(|_| !DISPENSABLE.contains(&&*kind.resource)))
+    }
+}
+
+fn first_error(kind: &Kind, found: Option<(&String, &Undecryptable)>) -> Result<(), Error> {
+    let Some((key, Undecryptable { reason, .. })) = found else { return Ok(()) };
+    Err(storage::decryption_error(&format!("{}{key}", kind.storage_prefix), reason))
+}
+
+/// Resolves when an object can be decrypted that could not before.
+pub(super) async fn until_one_recovers(cache: &Cache, store: &Store) {
+    // Where the next round goes on, so that objects whose key is lost for good do not hide the others.
+    let mut skipped = 0;
+    loop {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        let round = next_round(cache, skipped);
+        skipped = if round.len() < RETRIED { 0 } else { skipped + RETRIED };
+        for (key, revision) in round {
+            // A newer revision comes by the watch.
+            if matches!(store.get(&key).await, Ok((Some(stored), _)) if stored.revision == revision) {
+                return;
+            }
+        }
+    }
+}
+
+/// Whole store keys, with their revisions.
+fn next_round(cache: &Cache, skipped: usize) -> Vec<(String, i64)> {
+    let kinds = cache.places.load();
+    let snapshots: Vec<_> = kinds.all().iter().map(|cached| (&cached.kind.storage_prefix, cached.current())).collect();
+    let all = snapshots.iter().flat_map(|(prefix, all)| all.undecryptable.iter().map(move |one| (prefix, one)));
+    all.skip(skipped).take(RETRIED).map(|(prefix, (key, it))| (format!("{prefix}{key}"), it.revision)).collect()
+}

@@ -1,0 +1,110 @@
+//! Calls to a KMS v2 plugin (`k8s.io/kms/apis/v2`): gRPC on a Unix socket.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use http::uri::PathAndQuery;
+use hyper_util::rt::TokioIo;
+use prost::Message;
+use tokio::net::UnixStream;
+use tonic::transport::Endpoint;
+
+pub type Annotations = BTreeMap<String, Vec<u8>>;
+
+/// Of a response, whose parts have far lower limits.
+const MESSAGE_LIMIT: usize = 1 << 20;
+
+#[derive(Message)]
+pub struct StatusResponse {
+    #[prost(string, tag = "1")]
+    pub version: String,
+    #[prost(string, tag = "2")]
+    pub healthz: String,
+    #[prost(string, tag = "3")]
+    pub key_id: String,
+}
+
+#[derive(Message)]
+struct EncryptRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    plaintext: Vec<u8>,
+    #[prost(string, tag = "2")]
+    uid: String,
+}
+
+/// A data key as the plugin has encrypted it: its `EncryptResponse`.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct WrappedKey {
+    #[prost(bytes = "vec", tag = "1")]
+    pub ciphertext: Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub key_id: String,
+    #[prost(btree_map = "string, bytes", tag = "3")]
+    pub annotations: Annotations,
+}
+
+#[derive(Message)]
+struct DecryptRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    ciphertext: Vec<u8>,
+    #[prost(string, tag = "2")]
+    uid: String,
+    #[prost(string, tag = "3")]
+    key_id: String,
+    #[prost(btree_map = "string, bytes", tag = "4")]
+    annotations: Annotations,
+}
+
+#[derive(Message)]
+struct DecryptResponse {
+    #[prost(bytes = "vec", tag = "1")]
+    plaintext: Vec<u8>,
+}
+
+pub struct Plugin {
+    pub socket: String,
+    pub timeout: Duration,
+}
+
+impl Plugin {
+    pub async fn status(&self) -> Result<StatusResponse, String> {
+        self.call("/v2.KeyManagementService/Status", ()).await
+    }
+
+    pub async fn encrypt(&self, key: &[u8]) -> Result<WrappedKey, String> {
+        let request = EncryptRequest { plaintext: key.to_vec(), uid: uuid::Uuid::new_v4().to_string() };
+        self.call("/v2.KeyManagementService/Encrypt", request).await
+    }
+
+    pub async fn decrypt(&self, WrappedKey { ciphertext, key_id, annotations }: WrappedKey) -> Result<Vec<u8>, String> {
+        let request = DecryptRequest { ciphertext, uid: uuid::Uuid::new_v4().to_string(), key_id, annotations };
+        let response: DecryptResponse = self.call("/v2.KeyManagementService/Decrypt", request).await?;
+        Ok(response.plaintext)
+    }
+
+    /// Calls are rare, so each has a connection of its own, and a plugin may restart at any time.
+    async fn call<Response: Message + Default + 'static>(
+        &self,
+        method: &'static str,
+        request: impl Message + 'static,
+    ) -> Result<Response, String> {
+        let call = async {
+            let connected = UnixStream::connect(&self.socket).await;
+            let mut stream = Some(connected.map_err(|error| format!("cannot connect to {:?}: {error}", self.socket))?);
+            let connector = tower::service_fn(move |_| {
+                std::future::ready(stream.take().map(TokioIo::new).ok_or("the connection was lost"))
+            });
+            let channel = Endpoint::from_static("http://localhost").connect_with_connector(connector).await;
+            let channel = channel.map_err(|error| error.to_string())?;
+            let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
+            client.ready().await.map_err(|error| error.to_string())?;
+            let (path, codec) = (PathAndQuery::from_static(method), tonic_prost::ProstCodec::default());
+            match client.unary(tonic::Request::new(request), path, codec).await {
+                Ok(response) => Ok(response.into_inner()),
+                Err(status) => Err(format!("{method} failed with {:?}: {}", status.code(), status.message())),
+            }
+        };
+        let timed_out = |_| Err(format!("{method} timed out after {:?}", self.timeout));
+        tokio::time::timeout(self.timeout, call).await.unwrap_or_else(timed_out)
+    }
+}
