@@ -36,6 +36,7 @@ async fn holds(admin: &mut Rest, token: &str) -> bool {
 
 fn plant(cluster: &Cluster, key: &str, kind: &str, mut metadata: Value) {
     metadata["name"] = "x".into();
+    metadata["namespace"] = key.split_once('/').map(|(_, namespace)| namespace).into();
     let object = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": {"serviceAccountName": "x"}});
     cluster.plant(&format!("/registry/{key}/x"), &object);
 }
