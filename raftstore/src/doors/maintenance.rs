@@ -20,6 +20,10 @@ use crate::mvcc::hash_kv;
 /// kube-apiserver asks that a watch tell its progress.
 const API_VERSION: &str = "3.5.13";
 
+/// Metadata of a defragmentation that also erases what was compacted from the Raft log. The response repeats it, by which a client
+/// tells a member that has done so from one that does not know it.
+const ERASE_COMPACTED: &str = "keelson-erase-compacted";
+
 pub struct Maintenance(pub Arc<Requests>);
 
 fn failed(error: impl std::fmt::Display) -> Status {
@@ -93,7 +97,13 @@ impl maintenance_server::Maintenance for Maintenance {
         }))
     }
 
-    async fn defragment(&self, _request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
+    async fn defragment(&self, request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
+        if let Some(asked) = request.metadata().get(ERASE_COMPACTED).cloned() {
+            self.0.consensus().erase_compacted().await.map_err(failed)?;
+            let mut response = Response::new(DefragmentResponse { header: self.0.header_now() });
+            response.metadata_mut().insert(ERASE_COMPACTED, asked);
+            return Ok(response);
+        }
         let machine = self.0.machine().clone();
         let done = tokio::task::spawn_blocking(move || machine.defragment()).await.map_err(failed)?;
         done.map_err(failed)?;

@@ -69,6 +69,8 @@ pub struct Journal {
     active: Option<(Arc<Segment>, u64)>,
     next_sequence: u64,
     has_spare: bool,
+    /// So many of the oldest segments are from before [`Journal::start_new_file`], and are not used again.
+    old_files: usize,
     buffer: Vec<u8>,
 }
 
@@ -142,6 +144,22 @@ impl Journal {
         self.reclaim_step().map(drop)
     }
 
+    /// The next frame begins a file that never held anything, and all earlier files are removed once they are purged.
+    pub fn start_new_file(&mut self) -> Result<()> {
+        if self.has_spare {
+            self.files.remove(SPARE).map_err(self.failed("remove the spare file of"))?;
+            self.has_spare = false;
+        }
+        self.active = None;
+        self.old_files = self.index.read().segments.len();
+        Ok(())
+    }
+
+    /// How many files from before [`start_new_file`](Self::start_new_file) are left.
+    pub fn old_files(&self) -> usize {
+        self.old_files
+    }
+
     /// A new file, or the spare one, under the name of the next frame.
     fn begin_segment(&mut self, needed: u64) -> Result<Arc<Segment>> {
         let name = segment_name(self.next_sequence);
@@ -167,7 +185,11 @@ impl Journal {
         let Some(segment) = self.index.write().take_unused() else { return Ok(false) };
         // Whoever still reads it shall not see it change.
         let is_spare = !self.has_spare && segment.size == self.segment_bytes && Arc::strong_count(&segment) == 1;
-        if is_spare {
+        if self.old_files > 0 {
+            self.files.remove(&segment.name).map_err(self.failed("remove a file of"))?;
+            self.files.sync_directory().map_err(self.failed("sync"))?;
+            self.old_files -= 1;
+        } else if is_spare {
             self.files.rename(&segment.name, SPARE).map_err(self.failed("rename a file of"))?;
             self.has_spare = true;
         } else {

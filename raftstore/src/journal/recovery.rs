@@ -32,6 +32,7 @@ impl Journal {
             active: None,
             next_sequence: 0,
             has_spare,
+            old_files: 0,
             buffer: Vec::new(),
         };
         let mut index = Index::default();

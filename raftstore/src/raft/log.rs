@@ -103,6 +103,11 @@ impl Log {
         self.tail.lock().purged.map_or(0, |purged| purged.index)
     }
 
+    /// See [`Journal::start_new_file`].
+    pub async fn start_new_file(&self) -> io::Result<()> {
+        self.durably(|done| Job::NewFile { done }).await
+    }
+
     async fn durably(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
         let (done, outcome) = oneshot::channel();
         self.writer.send(job(done))?;

@@ -65,6 +65,10 @@ pub enum Job {
         upto: wire::LogId,
         done: Done,
     },
+    /// See [`Journal::start_new_file`].
+    NewFile {
+        done: Done,
+    },
 }
 
 /// What the writer tells others while it works.
@@ -80,6 +84,8 @@ pub struct Progress {
     pub entries: Counter,
     /// The last entry that is gone from the log.
     pub purged: Gauge,
+    /// See [`Journal::old_files`].
+    pub old_files: AtomicUsize,
     /// What the writer is told: whether anybody would be kept waiting.
     pub solitude: Arc<Solitude>,
 }
@@ -131,6 +137,7 @@ struct Space {
 struct Group {
     /// Without the entries.
     frame: JournalFrame,
+    starts_new_file: bool,
     runs: Vec<Run>,
     bytes: usize,
     flushed: Vec<IOFlushed<TypeConfig>>,
@@ -256,7 +263,9 @@ impl Writer {
         if self.failed.is_some() {
             return false;
         }
-        self.journal.reclaim_step().unwrap_or_else(|error| {
+        let reclaimed = self.journal.reclaim_step();
+        self.progress.old_files.store(self.journal.old_files(), Ordering::Release);
+        reclaimed.unwrap_or_else(|error| {
             self.fail(error.to_string());
             false
         })
@@ -284,6 +293,10 @@ impl Writer {
                 }
                 Job::Purge { upto, done } => {
                     group.frame.purged = Some(upto);
+                    group.done.push(done);
+                }
+                Job::NewFile { done } => {
+                    group.starts_new_file = true;
                     group.done.push(done);
                 }
                 Job::Truncate { from, done } if group.is_empty() => {
@@ -326,6 +339,9 @@ impl Writer {
 
     /// Mostly one frame; more if one job brought more than a frame should hold.
     fn write(&mut self, group: &mut Group) -> disk::Result<()> {
+        if group.starts_new_file {
+            self.journal.start_new_file()?;
+        }
         let mut frame = std::mem::take(&mut group.frame);
         let mut bytes = 0;
         for run in group.runs.drain(..) {
@@ -346,6 +362,7 @@ impl Writer {
         frame.committed = self.progress.committed.lock().take_if(|committed| committed.index <= reached);
         let entries = frame.runs.iter().map(|run| run.count).sum();
         self.journal.write(frame)?;
+        self.progress.old_files.store(self.journal.old_files(), Ordering::Release);
         self.progress.syncs.inc();
         self.progress.entries.inc_by(entries);
         if let Some(last) = last {

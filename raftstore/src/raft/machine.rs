@@ -41,6 +41,9 @@ pub struct Machine {
     states: Mutex<Box<dyn States>>,
     applied: watch::Sender<u64>,
     pin: Pin,
+    /// Held, before the permit, for a step of a compaction and for a defragmentation: a copy of the database that is made in the
+    /// middle of a step would keep that step's records for ever.
+    maintenance: Mutex<()>,
 }
 
 /// The right to change what is visible; held by one at a time.
@@ -90,6 +93,7 @@ impl Machine {
             states: Mutex::new(states),
             applied,
             pin: Pin::default(),
+            maintenance: Mutex::default(),
         })
     }
 
@@ -151,6 +155,7 @@ impl Machine {
 
     /// One step of taking compacted history off the disk; false when there is none left to take.
     pub fn compact_step(&self) -> disk::Result<bool> {
+        let _maintenance = self.maintenance.lock();
         if self.pin.is_held() {
             return Ok(false);
         }
@@ -185,13 +190,23 @@ impl Machine {
 
     /// Rewrites the database into a fresh one: sled keeps the space of what was removed.
     pub fn defragment(&self) -> disk::Result<()> {
+        let _maintenance = self.maintenance.lock();
         let mut permit = self.permit();
         let next = self.begin_state()?;
         Self::copy(permit.state(), &next)?;
-        self.states.lock().adopt(&next)?;
+        self.adopt(&permit, &next)?;
         let state = State { storage: next.storage.clone(), ..permit.state().clone() };
         permit.writer.replace(state);
         permit.publish()
+    }
+
+    /// Removes the old database's directory. What is still on its way there is written first: after a write that fails for lack of
+    /// the directory, sled never finishes closing, and the permit would be held for ever.
+    fn adopt(&self, permit: &WriterPermit<'_>, next: &NextState) -> disk::Result<()> {
+        if let Err(error) = permit.state().storage.sync() {
+            tracing::warn!(%error, "the database that is being replaced cannot be synced");
+        }
+        self.states.lock().adopt(next)
     }
 
     fn copy(state: &State, next: &NextState) -> disk::Result<()> {
@@ -230,7 +245,7 @@ impl Machine {
         let state = State::load(next.storage.clone())?;
         let mut permit = self.permit();
         reached(Point::BeforeInstall);
-        self.states.lock().adopt(next)?;
+        self.adopt(&permit, next)?;
         reached(Point::AfterInstall);
         permit.writer.replace(state);
         self.hub.reset(permit.state().revision);

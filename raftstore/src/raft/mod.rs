@@ -7,6 +7,7 @@ mod codec;
 mod consensus;
 mod departure;
 mod entrance;
+mod erasure;
 mod following;
 mod forward;
 mod gate;

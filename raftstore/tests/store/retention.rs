@@ -207,3 +207,39 @@ async fn the_log_keeps_what_one_needs_that_was_away_shortly() {
     cluster.members[away].start();
     assert_eq!(catches_up(&cluster.members[away], newest).await, 1, "the log no longer had what it lacked");
 }
+
+fn holds_the_word(directory: &Path) -> bool {
+    let found = std::process::Command::new("grep").args(["-rqaF", "plain-text"]).arg(directory).status();
+    found.expect("grep").success()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_was_compacted_can_be_erased_from_every_file() {
+    let mut cluster = Cluster::new(3);
+    for member in &mut cluster.members {
+        member.flags.extend(["--snapshot-count=8", "--snapshot-catchup-entries=2"].map(str::to_owned));
+        member.start();
+    }
+    let mut kv = cluster.members[cluster.leader().await].kv().await;
+    // Enough for files of the log to be used a second time.
+    for _ in 0..28 {
+        kv.put(put("key", "plain-text".repeat(100_000))).await.expect("put");
+    }
+    let revision = written(&mut kv, "key", 10).await;
+    kv.compact(etcd::CompactionRequest { revision, physical: false }).await.expect("compacted");
+    for member in &cluster.members {
+        let mut maintenance = etcd::maintenance_client::MaintenanceClient::new(member.channel().await);
+        maintenance.defragment(etcd::DefragmentRequest {}).await.expect("defragmented");
+        assert!(holds_the_word(&member.data_dir), "a defragmentation alone leaves it in the log");
+        let mut request = tonic::Request::new(etcd::DefragmentRequest {});
+        request.metadata_mut().insert("keelson-erase-compacted", "true".parse().expect("ASCII"));
+        let response = maintenance.defragment(request).await.expect("erased");
+        assert!(response.metadata().contains_key("keelson-erase-compacted"));
+        assert!(!holds_the_word(&member.data_dir), "{}", member.name);
+    }
+    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members.iter_mut().for_each(Member::start);
+    let mut kv = cluster.members[cluster.leader().await].kv().await;
+    assert!(is_there(&mut kv, revision).await);
+    assert_eq!(written(&mut kv, "key", 10).await, revision + 1);
+}
