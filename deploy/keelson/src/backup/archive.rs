@@ -12,9 +12,11 @@ use nix::fcntl::Flock;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::pki::Pairs;
-use crate::{files, seal, store};
+use crate::{files, keys, seal, store};
 
 pub const SNAPSHOT: &str = "store.db";
+/// More than a rotation of keys has steps.
+const ATTEMPTS: usize = 6;
 
 /// A backup that is whole. It goes when this is dropped, and no other is taken until then.
 pub struct Taken {
@@ -35,15 +37,27 @@ pub async fn take(layout: &Layout, passphrase: Option<&str>) -> Result<Taken> {
     let directory = place.join("draft");
     let mut taken = Taken { _alone: files::lock(&place)?, file: directory.join("plain"), directory };
     files::directory(&taken.directory, 0o700)?;
-    let snapshot = taken.directory.join(SNAPSHOT);
-    store::download(&store::Access::new(layout, store::Endpoints::default())?, &snapshot).await?;
-    pack(layout, &snapshot, &taken.file).map_err(|error| Error::file("write", &taken.file, error))?;
+    save_with_matching_keys(layout, &taken.directory.join(SNAPSHOT), &taken.file).await?;
     if let Some(passphrase) = passphrase {
         let plain = std::mem::replace(&mut taken.file, taken.directory.join("sealed"));
         let sealed = || seal::seal(File::open(&plain)?, File::create(&taken.file)?, passphrase, seal::MANY_ROUNDS);
         sealed().map_err(|error| Error::file("write", &taken.file, error))?;
     }
     Ok(taken)
+}
+
+/// A rotation between the snapshot and the copy of the keys could drop the key that the snapshot's Secrets need.
+async fn save_with_matching_keys(layout: &Layout, snapshot: &Path, file: &Path) -> Result<()> {
+    for _ in 0..ATTEMPTS {
+        let generation = keys::load(layout)?.generation;
+        files::remove(snapshot)?;
+        store::download(&store::Access::new(layout, store::Endpoints::default())?, snapshot).await?;
+        pack(layout, snapshot, file).map_err(|error| Error::file("write", file, error))?;
+        if keys::load(layout)?.generation == generation {
+            return Ok(());
+        }
+    }
+    Err(Error::new("the cluster's keys keep changing").hint("take the backup when `keelson keys` has finished"))
 }
 
 fn pack(layout: &Layout, snapshot: &Path, file: &Path) -> io::Result<()> {

@@ -1,22 +1,14 @@
 //! The change of the CA in steps, on which servers agree by one key in the store.
-//!
-//! The key lies outside of what the API serves. It is sealed with a secret that all servers share, so that a snapshot of the store
-//! gives no CA away.
 
-use std::time::Duration;
-
-use keelson_wire::etcdserverpb::kv_client::KvClient;
-use keelson_wire::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, compare, request_op};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result, in_time};
+use crate::error::{Error, Result};
+use crate::keys::sealing_secret;
 use crate::layout::Layout;
 use crate::pki::{Authority, Pair, Pairs};
-use crate::store::{Access, Endpoints};
-use crate::{files, seal};
+use crate::store::SealedKey;
 
-const KEY: &str = "/keelson/authorities";
-const PATIENCE: Duration = Duration::from_secs(15);
+const RECORD: SealedKey = SealedKey { key: "/keelson/authorities", what: "the cluster's CAs" };
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub enum Step {
@@ -76,46 +68,20 @@ impl Authorities {
     }
 }
 
-fn secret(layout: &Layout) -> Result<String> {
-    files::text(&layout.pki_file("sa", "key"))
-}
-
-async fn store(layout: &Layout) -> Result<KvClient<tonic::transport::Channel>> {
-    Ok(KvClient::new(Access::new(layout, Endpoints::default())?.any().await?))
-}
-
 /// With the revision at which it was stored.
 pub async fn agreed(layout: &Layout) -> Result<(Authorities, i64)> {
-    let what = "read the cluster's CAs from the store";
-    let request = RangeRequest { key: KEY.into(), ..RangeRequest::default() };
-    let found = in_time(what, PATIENCE, store(layout).await?.range(request)).await?.into_inner().kvs.pop();
+    let (stored, revision) = RECORD.read::<Authorities>(layout, &sealing_secret(layout)?).await?;
     let signer = Pairs::lock(layout)?.read("ca")?;
-    let Some(found) = found else { return Ok((Authorities::One { signer }, 0)) };
-    let mut text = Vec::new();
-    seal::open(&found.value[..], &mut text, &secret(layout)?).map_err(|error| Error::tried(what, error))?;
-    let stored: Authorities = serde_json::from_slice(&text).map_err(|error| Error::tried(what, error))?;
     // A store that went back to an old snapshot must not bring back a CA that was retired.
-    let is_trusted = signer.certificate.contains(&stored.signer().certificate);
-    Ok((if is_trusted { stored } else { Authorities::One { signer } }, found.mod_revision))
+    let trusted = stored.filter(|stored| signer.certificate.contains(&stored.signer().certificate));
+    Ok((trusted.unwrap_or(Authorities::One { signer }), revision))
 }
 
 /// Stores a step, unless another was taken since `revision`.
 pub async fn agree(layout: &Layout, authorities: &Authorities, revision: i64) -> Result<()> {
-    let what = "write the cluster's CAs to the store";
-    let (text, mut value) = (serde_json::to_vec(authorities).expect("texts are always JSON"), Vec::new());
-    seal::seal(&text[..], &mut value, &secret(layout)?, 1).map_err(|error| Error::tried(what, error))?;
-    let unchanged = Compare {
-        target: compare::CompareTarget::Mod.into(),
-        key: KEY.into(),
-        target_union: Some(compare::TargetUnion::ModRevision(revision)),
-        ..Compare::default()
-    };
-    let put = PutRequest { key: KEY.into(), value: value.into(), ..PutRequest::default() };
-    let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }];
-    let request = TxnRequest { compare: vec![unchanged], success, failure: Vec::new() };
-    match in_time(what, PATIENCE, store(layout).await?.txn(request)).await?.into_inner().succeeded {
-        true => Ok(()),
-        false => Err(Error::new("somebody else changes the CA just now").hint("see `keelson certs`")),
+    match RECORD.write(layout, &sealing_secret(layout)?, authorities, revision).await? {
+        Some(_) => Ok(()),
+        None => Err(Error::new("somebody else changes the CA just now").hint("see `keelson certs`")),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::output::say;
 use crate::pki::{self, Certificate, Pair, Pairs, SigningRequest};
-use crate::{files, kubeconfig, machine};
+use crate::{files, keys, kubeconfig, machine};
 
 /// Short, and by the monotonic clock, so that a step in the change of the CA or a jump of the wall clock is seen soon.
 const ROUND: Duration = Duration::from_secs(3);
@@ -60,7 +60,7 @@ async fn rounds(layout: &Layout) {
             tokio::time::sleep(ROUND).await;
             let error = round(layout, &mut reported).await.err().map(|error| error.to_string());
             if error.is_some() && error != logged {
-                tracing::warn!(error, "cannot look after the certificates");
+                tracing::warn!(error, "cannot keep the certificates and keys up to date");
             }
             logged = error;
         }
@@ -70,7 +70,9 @@ async fn rounds(layout: &Layout) {
 async fn round(layout: &Layout, reported: &mut Option<Report>) -> Result<()> {
     // Read anew, or names that an `up` has just put into a certificate would be taken out again.
     let cluster = Cluster::demand(layout)?;
-    renew(layout, &cluster, false).await?;
+    // Neither may hold up the other.
+    let renewed = renew(layout, &cluster, false).await;
+    keys::follow(layout, &cluster).await.and(renewed)?;
     let report = report::of_this_machine(layout, &cluster)?;
     if reported.as_ref() != Some(&report) {
         report::send(layout, &cluster, &report).await?;

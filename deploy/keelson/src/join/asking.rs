@@ -13,6 +13,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::pinned::fingerprint;
+use super::shared::KNOWS_KEYRING;
 use super::token::Token;
 use super::{Answer, PATIENCE, PROTOCOL, Request, Welcome, pinned, reach, receive, send};
 use crate::error::{Error, Result};
@@ -51,7 +52,7 @@ pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, 
     let request = SigningRequest::new(name)?;
     let question = Request {
         protocol: PROTOCOL,
-        version: VERSION.to_owned(),
+        version: format!("{VERSION}{KNOWS_KEYRING}"),
         id: token.id.clone(),
         secret: token.secret.clone(),
         node: name.to_owned(),

@@ -106,8 +106,9 @@ async fn judge(
         );
     };
     may_be_called(&request.node, request.address, peer, &api_names(cluster))?;
-    if request.protocol != PROTOCOL || !are_neighbours(&request.version, VERSION) {
-        let why = format!("this machine has keelson {}, and the cluster {VERSION}", request.version);
+    let version = request.version.trim_end_matches(shared::KNOWS_KEYRING);
+    if request.protocol != PROTOCOL || !are_neighbours(version, VERSION) {
+        let why = format!("this machine has keelson {version}, and the cluster {VERSION}");
         return refuse(why, "install the cluster's version here: only versions next to each other work together");
     }
     let apart = Timestamp::now().as_second().abs_diff(request.now);
@@ -146,7 +147,12 @@ async fn judge(
     if role == Role::Worker {
         return Ok(None);
     }
-    Ok(Some(ForServer { keys: shared::keys(layout).map_err(not_well)?, members, tls_sans: cluster.tls_sans.clone() }))
+    let keys = shared::keys(layout).map_err(not_well)?;
+    if keys.contains_key(crate::keys::KEYRING) && !request.version.ends_with(shared::KNOWS_KEYRING) {
+        let why = format!("this machine's keelson {version} cannot use the cluster's encryption and signing keys");
+        return refuse(why, "install the cluster's version here");
+    }
+    Ok(Some(ForServer { keys, members, tls_sans: cluster.tls_sans.clone() }))
 }
 
 /// The node whose member of the store has this name or address. Who asks has no data: a server that has does not ask.

@@ -17,7 +17,7 @@ use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::servers::{self, Server};
 use crate::standing::Mark;
-use crate::{machine, slot, store, up};
+use crate::{keys, machine, pki, plan, slot, store, up};
 
 #[derive(Args)]
 pub struct Options {
@@ -138,6 +138,11 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
 
 async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     progress.left(6);
+    // A rotation waits only for servers with a member of the store, and one may have run since this machine was sent the keys.
+    if !store::has_data(layout, cluster) {
+        pki::ensure(layout, cluster, &[plan::host_address(cluster, facts)])?;
+        keys::follow(layout, cluster).await?;
+    }
     up::serve(layout, cluster, facts, progress).await?;
     say!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));
     if let Some(advice) = store::advice(store::voters(layout).await?) {

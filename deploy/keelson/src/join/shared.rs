@@ -8,12 +8,17 @@
 use std::collections::BTreeMap;
 
 use crate::error::{Error, Result};
+use crate::keys::KEYRING;
 use crate::layout::Layout;
+use crate::pki::Pairs;
 
 /// Files of the cluster's `pki`: name and extension.
 const KEYS: [(&str, &str); 3] = [("ca", "key"), ("sa", "key"), ("sa", "pub")];
 
-/// In PEM, by the names of their files.
+/// Build metadata in the version of a machine that joins: it takes the keyring over. Earlier releases ignore both.
+pub const KNOWS_KEYRING: &str = "+keyring";
+
+/// By the names of their files.
 pub type Keys = BTreeMap<String, String>;
 
 pub fn keys(layout: &Layout) -> Result<Keys> {
@@ -22,7 +27,12 @@ pub fn keys(layout: &Layout) -> Result<Keys> {
         let text = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
         Ok((format!("{name}.{extension}"), text))
     };
-    KEYS.into_iter().map(read).collect()
+    let _pairs = Pairs::lock(layout)?;
+    let mut keys: Keys = KEYS.into_iter().map(read).collect::<Result<_>>()?;
+    if crate::keys::load(layout)?.is_in_use() {
+        keys.insert(KEYRING.to_owned(), crate::files::text(&layout.pki().join(KEYRING))?);
+    }
+    Ok(keys)
 }
 
 pub fn take_over(layout: &Layout, keys: &Keys) -> Result<()> {
@@ -31,7 +41,12 @@ pub fn take_over(layout: &Layout, keys: &Keys) -> Result<()> {
         let text = keys.get(&file).ok_or_else(|| Error::new(format!("the cluster did not send its {file}")))?;
         crate::files::write(&layout.pki_file(name, extension), text.as_bytes(), 0o600)?;
     }
-    Ok(())
+    // A join that was cut short may have left the keys of another cluster.
+    crate::files::remove(&layout.encryption_config())?;
+    match keys.get(KEYRING) {
+        Some(text) => crate::files::write(&layout.pki().join(KEYRING), text.as_bytes(), 0o600),
+        None => crate::files::remove(&layout.pki().join(KEYRING)),
+    }
 }
 
 #[cfg(test)]

@@ -2,11 +2,16 @@
 
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
-use keelson_wire::etcdserverpb::{CompactionRequest, DefragmentRequest, MoveLeaderRequest, StatusResponse};
+use keelson_wire::etcdserverpb::{
+    CompactionRequest, DefragmentRequest, MoveLeaderRequest, RangeRequest, StatusResponse,
+};
 
 use super::access::{Access, refused};
 use crate::error::{Error, Result};
 use crate::output::say;
+
+/// The gRPC metadata by which a defragmentation is asked to empty the Raft log too, and by which the member confirms it.
+const ERASE_COMPACTED: &str = "keelson-erase-compacted";
 
 fn mebibytes(bytes: i64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
@@ -79,6 +84,30 @@ pub async fn defragment(access: &Access) -> Result<()> {
         let mut client = MaintenanceClient::new(access.connect(url).await?);
         client.defragment(DefragmentRequest {}).await.map_err(|status| refused("defragment", &status))?;
         say!("{url}: {} before, {} now", mebibytes(before), mebibytes(access.status(url).await?.db_size));
+    }
+    Ok(())
+}
+
+/// Compacts the store at its present revision, and has one member after the other erase what that leaves in its files.
+pub async fn erase_history(access: &Access) -> Result<()> {
+    let mut kv = KvClient::new(access.any().await?);
+    // A linearizable read, so that the revision includes every write that was acknowledged.
+    let now = kv.range(RangeRequest { key: "/".into(), ..RangeRequest::default() }).await;
+    let revision =
+        now.map_err(|status| refused("read the store", &status))?.into_inner().header.unwrap_or_default().revision;
+    match kv.compact(CompactionRequest { revision, physical: false }).await {
+        Err(status) if !status.message().contains("has been compacted") => return Err(refused("compact", &status)),
+        _ => {}
+    }
+    for member in access.members_now().await? {
+        let what = format!("erase the history of the store member {}", member.name);
+        let url = member.client_ur_ls.first().ok_or_else(|| Error::tried(&what, "it has not started yet"))?;
+        let mut request = tonic::Request::new(DefragmentRequest {});
+        request.metadata_mut().insert(ERASE_COMPACTED, tonic::metadata::MetadataValue::from_static("true"));
+        let response = MaintenanceClient::new(access.connect(url).await?).defragment(request).await;
+        if !response.map_err(|status| refused(&what, &status))?.metadata().contains_key(ERASE_COMPACTED) {
+            return Err(Error::tried(what, "its version cannot do that").hint("run `keelson upgrade` on its server"));
+        }
     }
     Ok(())
 }

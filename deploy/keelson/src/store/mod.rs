@@ -9,6 +9,7 @@ mod files;
 mod maintenance;
 mod members;
 mod own;
+mod sealed;
 
 use std::path::PathBuf;
 
@@ -19,9 +20,10 @@ use crate::layout::Layout;
 
 pub use access::{Access, Report};
 pub use files::{download, restore_alone};
-pub use maintenance::move_leader;
+pub use maintenance::{erase_history, move_leader};
 pub use members::remove;
-pub use own::{advice, members, settle, voters};
+pub use own::{advice, has_data, members, settle, voters};
+pub use sealed::SealedKey;
 
 /// How the store is reached when it is not the one of the cluster below --root.
 #[derive(Args, Default)]

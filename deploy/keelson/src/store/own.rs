@@ -48,6 +48,11 @@ fn id_of_data(layout: &Layout, name: &str) -> Option<u64> {
     serde_json::from_slice::<serde_json::Value>(&text).ok()?["member_id"].as_u64()
 }
 
+/// Whether a member of this machine has ever started.
+pub fn has_data(layout: &Layout, cluster: &Cluster) -> bool {
+    cluster.member_names().iter().any(|name| layout.store(name).join("member.json").exists())
+}
+
 /// Returns when all members of this machine vote and can be reached by the others. What an earlier call left undone is taken up.
 pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
     let access = Access::new(layout, Endpoints::default())?;

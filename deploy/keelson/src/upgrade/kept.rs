@@ -11,7 +11,7 @@ use crate::layout::{COMPONENTS, Layout, program};
 use crate::output::say;
 use crate::plan::{self, Facts};
 use crate::supervisor::{self, Record};
-use crate::{backup, files};
+use crate::{backup, files, keys};
 
 /// Files in `previous`. The first: an upgrade has begun and not ended well, so what runs is nothing to go back to.
 const UNDER_WAY: &str = "under-way";
@@ -115,16 +115,27 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
             .hint("install the version that you want, and type `keelson upgrade`"));
     };
     let now = formats(layout, cluster);
-    if now != then {
-        return Err(Error::new(format!(
-            "the old programs cannot read what is stored: its formats were {then} and are {now}"
-        ))
-        .hint(format!(
+    let needs_keys = keys::load(layout)?.is_in_use() || keys::users_configuration(cluster).is_some();
+    let obstacle = if now != then {
+        Some(format!("the old programs cannot read what is stored: its formats were {then} and are {now}"))
+    } else if needs_keys && !can_decrypt(&previous(layout, "apiserver")) {
+        Some("the previous binaries cannot decrypt Secrets or use rotated keys, which this cluster has now".to_owned())
+    } else {
+        None
+    };
+    if let Some(obstacle) = obstacle {
+        return Err(Error::new(obstacle).hint(format!(
             "install the old version and restore {}; what was written since is lost",
             previous(layout, BACKUP).display()
         )));
     }
     [UNDER_WAY, RETURNED].iter().try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
+}
+
+/// Encryption at rest and the rotation of keys came with one release.
+fn can_decrypt(apiserver: &Path) -> bool {
+    let help = std::process::Command::new(apiserver).arg("--help").output();
+    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--encryption-provider-config"))
 }
 
 pub fn leave(layout: &Layout) -> Result<()> {
@@ -155,6 +166,8 @@ mod tests {
         }
         go_back(&layout, &cluster)?;
         leave(&layout)?;
+        keys::ensure(&layout, &cluster)?;
+        assert!(go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("cannot decrypt Secrets")));
         write(layout.store("member-1").join("member.json"), r#"{"format":5}"#)?;
         assert!(go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("store 5")));
         assert_eq!(returned_to(&layout), None);

@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use super::{IMAGE, assert_refused, container_after, load_image, path, start_pod};
+use super::{
+    IMAGE, MARKED, SECRETS, assert_refused, call, container_after, create_marked_secret, load_image, path, start_pod,
+    store_holds,
+};
 use crate::harness::{Fleet, Result, busybox, eventually, run};
 
 pub fn restored_on_a_bare_machine() -> Result<()> {
@@ -11,6 +14,8 @@ pub fn restored_on_a_bare_machine() -> Result<()> {
     lost.up()?;
     load_image(&lost)?;
     let container = start_pod(&lost, "node-1")?;
+    create_marked_secret(&lost, "kept")?;
+    assert!(!store_holds(&lost, MARKED)?, "a new cluster encrypts Secrets");
 
     let [file, cut, shelf, full, right, wrong] =
         ["all.backup", "cut", "shelf", "full", "right", "wrong"].map(|name| path(&lost, name));
@@ -50,6 +55,7 @@ pub fn restored_on_a_bare_machine() -> Result<()> {
     // By the kubeconfig of the lost machine, which names loopback.
     eventually("the pod is reached", || bare.within(|| lost.cluster.kubectl()?.run("exec steady -- true")))?;
     assert_eq!(fs::read(path(&bare, "etc/keelson/pki/sa.key"))?, fs::read(path(&lost, "etc/keelson/pki/sa.key"))?);
+    assert_eq!(call(&bare, "GET", &format!("{SECRETS}/kept"), None)?["data"]["password"], MARKED);
     assert!(bare.keelson("backup", &[])?.contains("No automatic backups"));
     Ok(())
 }

@@ -33,6 +33,8 @@ pub fn renewed_and_of_another_ca() -> Result<()> {
     first.up()?;
     second.join(&first, "server")?;
     worker.join(&first, "worker")?;
+    assert_eq!(pki(&second, "encryption.json")?, pki(&first, "encryption.json")?);
+    assert!(["keyring.json", "encryption.json"].iter().all(|file| pki(&worker, file).is_err()), "workers get no keys");
     let kubectl = first.cluster.kubectl()?;
     let watch = first.within(|| kubectl.background("get configmaps --watch"))?;
     watch.until("kube-root-ca.crt")?;
@@ -53,6 +55,8 @@ pub fn renewed_and_of_another_ca() -> Result<()> {
     assert_refused(worker.keelson("certs", &["ca", "add"]), "is a worker");
     let old_ca = pki(&first, "ca.crt")?;
     first.keelson("certs", &["ca", "add"])?;
+    // The first signing key goes on sealing the step that was just stored.
+    second.keelson("keys", &["rotate", "signing"])?;
     // It trusts both, and its own certificate is of the old one.
     let between = path(&first, "between.kubeconfig");
     fs::write(&between, first.keelson("kubeconfig", &[])?)?;

@@ -8,7 +8,7 @@ pub mod upgrades;
 use serde_json::{Value, json};
 
 use super::World;
-use crate::harness::{Machine, Result, Scenario, busybox, eventually};
+use crate::harness::{Machine, Result, Scenario, busybox, eventually, run};
 
 pub const SCENARIOS: [Scenario<World>; 8] = [
     Scenario::apart("years-certificates", certificates::renewed_and_of_another_ca),
@@ -24,10 +24,22 @@ pub const SCENARIOS: [Scenario<World>; 8] = [
 const IMAGE: &str = "offline:1";
 const POD: &str = "/api/v1/namespaces/default/pods/steady";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+/// The value of a Secret, in base64 as it is stored.
+pub const MARKED: &str = "cGxhaW4td29yZHMtb2YtYS1zZWNyZXQh";
 
 /// Asks the machine's own API server.
-fn call(machine: &Machine, method: &str, path: &str, body: Option<Value>) -> Result<Value> {
+pub fn call(machine: &Machine, method: &str, path: &str, body: Option<Value>) -> Result<Value> {
     machine.within(|| machine.cluster.kubectl()?.api.call(method, path, body.as_ref()))
+}
+
+pub fn create_marked_secret(server: &Machine, name: &str) -> Result<Value> {
+    call(server, "POST", SECRETS, Some(json!({ "metadata": { "name": name }, "data": { "password": MARKED } })))
+}
+
+/// Whether any file of the machine's store has these words in it.
+pub fn store_holds(machine: &Machine, words: &str) -> Result<bool> {
+    Ok(run("grep", &["-rqaF", "-e", words, &path(machine, "var/lib/keelson/store")], None)?.succeeded())
 }
 
 fn path(machine: &Machine, below: &str) -> String {
@@ -35,7 +47,7 @@ fn path(machine: &Machine, below: &str) -> String {
 }
 
 #[track_caller]
-fn assert_refused(outcome: Result<String>, words: &str) {
+pub fn assert_refused(outcome: Result<String>, words: &str) {
     assert!(outcome.as_ref().is_err_and(|error| error.to_string().contains(words)), "not {words:?}: {outcome:?}");
 }
 

@@ -1,0 +1,99 @@
+//! Waits until every API server works with the keys of a step.
+//!
+//! Each server has a member of the store, so the members say which servers there are, also those that are away. The API servers
+//! are asked themselves: a file on a server's disk does not show that its API server has read it.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keelson_process::identity::TlsFiles;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use x509_parser::pem::Pem;
+
+use super::keyring::{Encryption, Signing};
+use crate::error::{Error, Result};
+use crate::layout::Layout;
+use crate::servers::Server;
+use crate::store::{Access, Endpoints};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A machine has so many members at most, at ports that follow each other.
+const MEMBERS: u16 = 5;
+
+/// An API server shows the hash of its configuration once no write under the previous one is under way.
+pub async fn until_all_encrypt_as(layout: &Layout, encryption: &Encryption) -> Result<()> {
+    let label = format!("hash=\"sha256:{}\"", hex::encode(Sha256::digest(encryption.configuration())));
+    until_all(layout, "/metrics", &|metrics| metrics.contains(&label)).await
+}
+
+pub async fn until_all_sign_as(layout: &Layout, signing: &Signing) -> Result<()> {
+    let wanted = key_ids(&signing.public_keys());
+    let is_wanted = |text: &str| {
+        let set: Value = serde_json::from_str(text).unwrap_or_default();
+        set["keys"].as_array().is_some_and(|keys| keys.iter().map(|key| &key["kid"]).eq(&wanted))
+    };
+    until_all(layout, "/openid/v1/jwks", &is_wanted).await
+}
+
+/// The `kid` of each public key in a PEM text.
+pub fn key_ids(public_keys: &str) -> Vec<String> {
+    let blocks = Pem::iter_from_buffer(public_keys.as_bytes()).map_while(std::result::Result::ok);
+    blocks.map(|block| URL_SAFE_NO_PAD.encode(Sha256::digest(block.contents))).collect()
+}
+
+async fn until_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> Result<()> {
+    let started = Instant::now();
+    loop {
+        let Err(why) = check_all(layout, path, is_wanted).await else { return Ok(()) };
+        if started.elapsed() > TIMEOUT {
+            return Err(Error::new(why).hint(
+                "start that server, run `keelson upgrade` on it, or remove it with `keelson node remove`; \
+                 then run this command again, which goes on where it stopped",
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn check_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> std::result::Result<(), String> {
+    let members = async { Access::new(layout, Endpoints::default())?.members_now().await };
+    let mut checked = Vec::new();
+    for member in members.await.map_err(|error| error.to_string())? {
+        let server = member.peer_ur_ls.first().and_then(|url| api_server_beside(url));
+        let server = server.ok_or_else(|| format!("the store member {} belongs to no server", member.name))?;
+        if checked.contains(&server) {
+            continue;
+        }
+        match get(layout, server, path).await {
+            Ok(text) if is_wanted(&text) => checked.push(server),
+            Ok(_) => return Err(format!("the API server at {server} does not use the cluster's present keys")),
+            Err(error) => return Err(format!("cannot reach the API server at {server}: {error}")),
+        }
+    }
+    Ok(())
+}
+
+fn api_server_beside(peer_url: &str) -> Option<SocketAddr> {
+    let peer: SocketAddr = peer_url.strip_prefix("https://")?.parse().ok()?;
+    let mut slots = (0..=u8::MAX).map(|slot| Server { address: peer.ip(), slot }.ports());
+    let ports = slots.find(|ports| (ports.store_peer..ports.store_peer + MEMBERS).contains(&peer.port()))?;
+    Some(SocketAddr::new(peer.ip(), ports.api))
+}
+
+async fn get(
+    layout: &Layout,
+    server: SocketAddr,
+    path: &str,
+) -> std::result::Result<String, keelson_process::BoxError> {
+    let file = |name, extension| layout.pki_file(name, extension);
+    let tls = TlsFiles::new(file("ca", "crt"), file("operator", "crt"), file("operator", "key")).client_config()?;
+    let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT);
+    let request =
+        client.resolve("kubernetes", server).build()?.get(format!("https://kubernetes:{}{path}", server.port()));
+    Ok(request.send().await?.error_for_status()?.text().await?)
+}

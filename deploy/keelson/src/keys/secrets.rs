@@ -1,0 +1,79 @@
+//! The Secrets as they lie in the store: under which key each one is, and rewriting those that are under another.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt};
+use k8s_openapi::api::core::v1::Secret;
+use keelson_client::Patch;
+use keelson_wire::etcdserverpb::{RangeRequest, kv_client::KvClient};
+
+use super::keyring::EncryptionKey;
+use crate::api;
+use crate::error::{Error, Result, in_time};
+use crate::layout::Layout;
+use crate::store::{Access, Endpoints};
+
+const PREFIX: &str = "/registry/secrets/";
+/// '0' is the character after '/'.
+const PREFIX_END: &str = "/registry/secrets0";
+const PAGE: i64 = 64;
+const PAGE_BYTES: usize = 256 << 20;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const CONCURRENT_WRITES: usize = 8;
+/// One pass rewrites them all, and one finds nothing left.
+const PASSES: usize = 3;
+
+/// `namespace/name` of every Secret, by the prefix of its stored value. That of plain ones is empty.
+pub async fn by_prefix(layout: &Layout) -> Result<BTreeMap<String, Vec<String>>> {
+    let channel = Access::new(layout, Endpoints::default())?.any().await?;
+    let mut store = KvClient::new(channel).max_decoding_message_size(PAGE_BYTES);
+    let (mut found, mut start) = (BTreeMap::<String, Vec<String>>::new(), PREFIX.as_bytes().to_vec());
+    loop {
+        let key = start.clone().into();
+        let request = RangeRequest { key, range_end: PREFIX_END.into(), limit: PAGE, ..RangeRequest::default() };
+        let page = in_time("read the Secrets in the store", TIMEOUT, store.range(request)).await?.into_inner();
+        for pair in page.kvs {
+            let name = String::from_utf8_lossy(&pair.key[PREFIX.len()..]).into_owned();
+            found.entry(prefix_of(&pair.value)).or_default().push(name);
+            start = [&pair.key[..], &[0]].concat();
+        }
+        if !page.more {
+            return Ok(found);
+        }
+    }
+}
+
+/// `k8s:enc:PROVIDER:VERSION:NAME:`
+fn prefix_of(value: &[u8]) -> String {
+    let parts = value.split_inclusive(|byte| *byte == b':').take(if value.starts_with(b"k8s:enc:") { 5 } else { 0 });
+    parts.map(|part| part.escape_ascii().to_string()).collect()
+}
+
+/// Returns when the store shows every Secret under this key. Every API server must write with it already.
+pub async fn rewrite(layout: &Layout, key: &EncryptionKey) -> Result<()> {
+    let client = &api::client(layout)?;
+    for _ in 0..PASSES {
+        let mut stale = by_prefix(layout).await?;
+        stale.remove(&key.prefix());
+        if stale.is_empty() {
+            return Ok(());
+        }
+        let rewrite = |secret: String| async move {
+            let (namespace, name) = secret.split_once('/').unwrap_or_default();
+            // The API server writes an object that is under an old key even if nothing changes.
+            let patched = async {
+                match client.namespaced::<Secret>(namespace).patch(name, &Patch::Merge(serde_json::json!({}))).await {
+                    Err(error) if !error.is_not_found() => Err(error),
+                    _ => Ok(()),
+                }
+            };
+            let rewritten = in_time(&format!("rewrite the Secret {secret}"), TIMEOUT, patched).await;
+            rewritten.map_err(|error| error.hint("remove the cause and run this command again; no key was dropped"))
+        };
+        let writes = futures::stream::iter(stale.into_values().flatten()).map(rewrite);
+        writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
+    }
+    Err(Error::new("Secrets are still being written with another key")
+        .hint("stop API servers that use this store and do not belong to the cluster, and run this command again"))
+}
