@@ -1,25 +1,37 @@
-//! Who is it? Client certificates, service-account tokens and the static token file.
+//! Authentication: who sends a request.
 //!
-//! [`Authenticator`] answers without I/O: certificates were verified by the TLS layer, keys are in memory, and what a
-//! service-account token is bound to is looked up in the watch cache. Only before it refuses a token for what the cache
-//! does not hold does it ask the store.
+//! [`Authenticator`] asks its authenticators in upstream's order (`chain`): HTTP basic, the client certificate, then for a
+//! bearer token the token file, service accounts, bootstrap tokens, OIDC and the webhook. Certificates, static tokens and
+//! service account tokens that are valid need no I/O.
 
+mod basic;
+mod bootstrap;
+mod chain;
+mod csv;
+mod failure;
 pub(crate) mod flags;
 mod issuer;
 mod legacy;
+mod oidc;
+mod rate_limit;
+mod revocation;
 mod service_account;
 mod token_file;
+mod webhook;
+pub(crate) mod x509;
 
 use std::{collections::HashMap, path::PathBuf, sync::Arc};
 
 use keelson_process::identity::Identity;
 
+pub(crate) use chain::{Presented, Sources};
+pub(crate) use failure::Failure;
 pub use issuer::Issuer;
 pub use legacy::LegacyClaims;
 pub use service_account::Verifier;
 
 pub use crate::user::User;
-use crate::{cache::Cache, registry::Registry, storage::Store};
+use crate::{cache::Cache, cluster::Cluster, registry::Registry, storage::Store};
 
 /// A key or token file that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -45,35 +57,44 @@ pub struct Authenticator {
     anonymous: Arc<User>,
     tokens: HashMap<String, Arc<User>>,
     service_accounts: Option<Verifier>,
+    config: flags::Config,
+    pub(crate) revocations: revocation::Revocations,
+    pub(crate) failures: failure::Log,
 }
 
 impl Authenticator {
     pub fn new(token_file: Option<&PathBuf>, service_accounts: Option<Verifier>) -> Result<Authenticator, Error> {
-        let tokens = match token_file {
-            Some(path) => token_file::read(path)?,
-            None => HashMap::new(),
-        };
-        Ok(Authenticator { anonymous: Arc::new(User::anonymous()), tokens, service_accounts })
+        Ok(Authenticator {
+            anonymous: Arc::new(User::anonymous()),
+            tokens: token_file.map(|path| token_file::read(path)).transpose()?.unwrap_or_default(),
+            service_accounts,
+            config: flags::Config::default(),
+            revocations: revocation::Revocations::default(),
+            failures: failure::Log::default(),
+        })
     }
 
-    pub(crate) fn configured(self, _config: flags::Config) -> Authenticator {
-        self
+    pub(crate) fn configured(self, config: flags::Config) -> Authenticator {
+        Authenticator { config, ..self }
     }
 
     /// Runs for as long as the server serves.
-    pub(crate) async fn keep(&self, _cluster: &crate::cluster::Cluster) {
-        std::future::pending::<()>().await;
+    pub(crate) async fn keep(&self, cluster: &Cluster) {
+        let oidc = async {
+            if let Some(oidc) = &self.config.oidc {
+                oidc.keep(&cluster.settings().service_account_issuer).await;
+            }
+        };
+        let bootstrap_tokens = bootstrap::keep(cluster, self.config.has_bootstrap_tokens);
+        tokio::join!(self.revocations.keep(cluster.store()), bootstrap_tokens, oidc);
     }
 
     /// The user of a verified client certificate: CN is the name, O are the groups.
     pub fn certificate_user(identity: Identity) -> Arc<User> {
-        let mut groups = identity.organizations;
-        groups.push(User::AUTHENTICATED.to_owned());
-        Arc::new(User { name: identity.common_name, groups, ..User::default() })
+        authenticated(User { name: identity.common_name, groups: identity.organizations, ..User::default() })
     }
 
-    /// None: a token that is nobody's. Who shows nothing is anonymous. A good certificate is enough on its own, as upstream's
-    /// union of authenticators has it.
+    /// None: the token is not valid. A request without credentials is anonymous, and a certificate is enough on its own.
     pub async fn authenticate(
         &self,
         credentials: Credentials<'_>,
@@ -84,15 +105,11 @@ impl Authenticator {
         if let Some(user) = credentials.certificate {
             return Some(user.clone());
         }
-        let Some(token) = credentials.bearer else { return Some(self.anonymous.clone()) };
-        if let Some(user) = self.tokens.get(token) {
-            return Some(user.clone());
-        }
-        self.service_accounts.as_ref()?.authenticate(token, registry, cache, store).await
+        let presented = Presented { bearer: credentials.bearer, ..Presented::default() };
+        self.user_of(presented, Sources { registry, cache, store, audiences: &[] }).await.ok()
     }
 
-    /// Whose token it is, if it is meant for one of the audiences, and for which of them. `own` are those of this API,
-    /// which the static tokens are for.
+    /// Whose token it is, if it is meant for one of the audiences, and for which of them. `own` are those of this API.
     pub async fn review(
         &self,
         token: &str,
@@ -100,14 +117,21 @@ impl Authenticator {
         own: &[String],
         (registry, cache, store): (&Registry, &Cache, &Store),
     ) -> Option<(Arc<User>, Vec<String>)> {
-        if let Some(user) = self.tokens.get(token) {
-            let meant: Vec<String> = audiences.iter().filter(|audience| own.contains(audience)).cloned().collect();
-            return (!meant.is_empty()).then(|| (user.clone(), meant));
-        }
-        self.service_accounts.as_ref()?.review(token, audiences, registry, cache, store).await
+        self.review_token(token, audiences, Sources { registry, cache, store, audiences: own }).await.ok()
     }
 
     pub fn service_accounts(&self) -> Option<&Verifier> {
         self.service_accounts.as_ref()
     }
 }
+
+/// Adds `system:authenticated`, as upstream's AuthenticatedGroupAdder does.
+fn authenticated(mut user: User) -> Arc<User> {
+    if user.name != User::ANONYMOUS && !user.in_group(User::AUTHENTICATED) && !user.in_group(User::UNAUTHENTICATED) {
+        user.groups.push(User::AUTHENTICATED.to_owned());
+    }
+    Arc::new(user)
+}
+
+/// The key of a user's `extra` that says which certificate or token was used.
+const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";

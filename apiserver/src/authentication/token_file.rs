@@ -1,46 +1,19 @@
 //! `--token-auth-file`: lines of `token,user,uid,"group1,group2"`.
 
-use std::{collections::HashMap, path::PathBuf, sync::Arc};
+use std::{collections::HashMap, io, path::Path, sync::Arc};
 
-use super::{Error, User};
+use super::{Error, User, csv};
+use crate::config_file;
 
-pub(super) fn read(path: &PathBuf) -> Result<HashMap<String, Arc<User>>, Error> {
-    let text = std::fs::read_to_string(path).map_err(|error| Error::Read(path.clone(), error))?;
-    parse(&text).map_err(|line| Error::TokenFile { path: path.clone(), line })
-}
-
-/// `Err` is the number of the bad line.
-fn parse(text: &str) -> Result<HashMap<String, Arc<User>>, usize> {
+pub(super) fn read(path: &Path) -> Result<HashMap<String, Arc<User>>, Error> {
+    let unreadable = |error| Error::Read(path.to_owned(), error);
+    std::fs::metadata(path).map_err(unreadable)?;
+    let text = config_file::read_text(path).map_err(|error| unreadable(io::Error::other(error)))?;
     let mut users = HashMap::new();
-    for (index, line) in text.lines().enumerate() {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
+    for record in csv::records(&text).map_err(|line| Error::TokenFile { path: path.to_owned(), line })? {
+        if users.insert(record.secret, record.user).is_some() {
+            tracing::warn!(path = %path.display(), line = record.line, "a token is listed twice, and the last line counts");
         }
-        let mut parts = line.splitn(4, ',').map(|part| part.trim().trim_matches('"'));
-        let (Some(token), Some(name), Some(uid)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(index + 1);
-        };
-        if token.is_empty() || name.is_empty() {
-            return Err(index + 1);
-        }
-        let listed = parts.next().unwrap_or_default().split(',').map(str::trim).filter(|group| !group.is_empty());
-        let groups = listed.chain([User::AUTHENTICATED]).map(str::to_owned).collect();
-        let user = User { name: name.to_owned(), uid: uid.to_owned(), groups, ..User::default() };
-        users.insert(token.to_owned(), Arc::new(user));
     }
     Ok(users)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_become_users() {
-        let users = parse("# who\nt1,admin,1,\"system:masters,dev\"\n\nt2,bob,2\n").unwrap();
-        assert_eq!(users["t1"].groups, ["system:masters", "dev", "system:authenticated"]);
-        assert_eq!((users["t2"].name.as_str(), users["t2"].groups.len()), ("bob", 1));
-        assert_eq!(parse("t1,admin,1\nonly,two"), Err(2));
-    }
 }

@@ -101,6 +101,11 @@ impl<Stream: AsyncWrite + Unpin> Connection<Stream> {
 }
 
 impl Line {
+    /// None: the connection has ended.
+    pub fn with_stream<Found>(&self, read: impl FnOnce(&TlsStream) -> Found) -> Option<Found> {
+        self.0.upgrade().map(|shared| read(&shared.stream.borrow()))
+    }
+
     /// Of the connection that a request came on, if the answer's chunks may be written there: over HTTP/2 many answers share
     /// one connection, and HTTP/1.0 knows no chunks.
     pub fn of(request: &HttpRequest) -> Option<Self> {

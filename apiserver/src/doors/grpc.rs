@@ -1,5 +1,7 @@
 //! The gRPC listener: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside the messages.
 
+mod accepted;
+
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt};
@@ -8,12 +10,13 @@ use keelson_process::{
     identity::{self, ClientAuth, TlsFiles},
 };
 use keelson_wire::api::api_server::ApiServer;
-use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 use tonic::transport::{Server, server::TcpIncoming};
 
 use super::{calls::Door, gate::Gate};
 use crate::pipeline::{BODY_LIMIT, Pipeline};
+use accepted::Accepted;
 
 /// Streams of one connection at once.
 const STREAMS: u32 = 10_000;
@@ -25,9 +28,9 @@ const ANSWER_LIMIT: usize = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the gRPC door cannot listen at {0}: {1}")]
+    #[error("cannot listen for gRPC at {0}: {1}")]
     Bind(SocketAddr, std::io::Error),
-    #[error("the gRPC door's TLS is not usable: {0}")]
+    #[error("the TLS configuration of the gRPC port is not usable: {0}")]
     Tls(#[from] identity::Error),
 }
 
@@ -51,6 +54,7 @@ pub(crate) async fn serve_through(
     config.alpn_protocols = vec![b"h2".to_vec()];
     let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
     let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
+    let incoming = secured(listener, config, gate.pipeline.clone());
     let service = ApiServer::new(Door::new(gate))
         .max_decoding_message_size(2 * BODY_LIMIT)
         .max_encoding_message_size(ANSWER_LIMIT);
@@ -59,12 +63,13 @@ pub(crate) async fn serve_through(
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(15)))
+        .layer(tower::util::MapRequestLayer::new(accepted::with_addresses))
         .add_service(service);
     tokio::spawn(async move {
-        let ended = server.serve_with_incoming_shutdown(secured(listener, config), shutdown.begun_owned()).await;
+        let ended = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned()).await;
         if let Err(error) = ended {
-            tracing::error!(%error, "the gRPC door failed");
-            shutdown.fail(format!("the gRPC door failed: {error}"));
+            tracing::error!(%error, "the gRPC listener failed");
+            shutdown.fail(format!("the gRPC listener failed: {error}"));
         }
     });
     Ok(bound)
@@ -79,15 +84,17 @@ fn connections(listener: TcpListener) -> TcpIncoming {
 fn secured(
     listener: TcpListener,
     config: rustls::ServerConfig,
-) -> impl Stream<Item = std::io::Result<TlsStream<TcpStream>>> {
+    pipeline: Arc<Pipeline>,
+) -> impl Stream<Item = std::io::Result<Accepted>> {
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let handshakes = connections(listener).map(move |connection| {
-        let acceptor = acceptor.clone();
-        async move { tokio::time::timeout(HANDSHAKE, acceptor.accept(connection?)).await? }
+        let (acceptor, pipeline) = (acceptor.clone(), pipeline.clone());
+        let accepted = async move { Accepted::new(acceptor.accept(connection?).await?, pipeline).await };
+        async move { tokio::time::timeout(HANDSHAKE, accepted).await? }
     });
     handshakes.buffer_unordered(HANDSHAKES).filter(|shaken| {
         if let Err(error) = shaken {
-            tracing::debug!(%error, "a handshake at the gRPC door failed");
+            tracing::debug!(%error, "a handshake on the gRPC port failed");
         }
         std::future::ready(shaken.is_ok())
     })
@@ -95,6 +102,8 @@ fn secured(
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpStream;
+
     use super::*;
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use std::{
 
 use actix_http::{HttpService, Protocol};
 use actix_server::{Server, ServerHandle};
-use actix_service::{IntoServiceFactory, ServiceFactoryExt, map_config};
+use actix_service::{IntoServiceFactory, Service, ServiceFactoryExt, map_config};
 use actix_tls::accept::{TlsError, rustls_0_23::Acceptor};
 use actix_web::{
     App,
@@ -59,6 +59,7 @@ pub(crate) fn serve_through(
     workers: usize,
 ) -> std::io::Result<(SocketAddr, ServerHandle)> {
     tls.alpn_protocols = vec![HTTP_2.to_vec(), b"http/1.1".to_vec()];
+    let pipeline = gate.pipeline.clone();
     let door = web::Data::new(Door::new(gate, process));
     let mut builder =
         Server::build().workers(workers).max_concurrent_connections(CONNECTIONS).disable_signals().shutdown_timeout(2);
@@ -70,8 +71,12 @@ pub(crate) fn serve_through(
     let bound = listener.local_addr()?;
     builder = builder.listen("rest", listener, move || {
         let app = App::new().app_data(door.clone()).default_service(web::to(handle));
+        let app = app.wrap_fn(|mut request, service| {
+            credentials::take_protocol_token(&mut request);
+            service.call(request)
+        });
         let app = app.into_factory().map_err(|error: actix_web::Error| error.error_response());
-        let stopping = stopping.clone();
+        let (stopping, pipeline) = (stopping.clone(), pipeline.clone());
         let http = HttpService::<Connection, _, _, _, _>::build()
             .keep_alive(KEEP_ALIVE)
             .client_request_timeout(HEADER_TIMEOUT)
@@ -82,7 +87,10 @@ pub(crate) fn serve_through(
                 let stopping = stopping.clone();
                 async move { stopping.notified().await }
             })
-            .on_connect_ext(welcome)
+            .on_connect_ext(move |connection: &Connection, extensions: &mut Extensions| {
+                extensions.insert(connection.line());
+                credentials::of_connection(connection, extensions, &pipeline);
+            })
             .finish(map_config(app, |()| AppConfig::default()));
         let accepted = acceptor.clone().map_init_err(|_| ()).map_err(TlsError::into_service_error);
         accepted.and_then(|stream| async { Ok(connected(stream)) }).and_then(http.map_err(TlsError::Service))
@@ -104,9 +112,4 @@ fn connected(stream: TlsStream) -> (Connection, Protocol, Option<SocketAddr>) {
     }
     let peer = socket.peer_addr().ok();
     (Connection::new(stream), protocol, peer)
-}
-
-fn welcome(connection: &Connection, extensions: &mut Extensions) {
-    extensions.insert(connection.line());
-    credentials::of_connection(connection, extensions);
 }

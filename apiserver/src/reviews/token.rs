@@ -1,4 +1,4 @@
-//! TokenReview: whose token is this? What webhooks and other servers ask who were shown one.
+//! TokenReview: whose token is this? Webhooks and other servers ask it of tokens that they were shown.
 
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{answer, user::information};
 use crate::{
+    authentication::Sources,
     cluster::Cluster,
     fields::Fields,
     registry::Exchange,
@@ -26,11 +27,12 @@ impl Exchange for ReviewToken {
             [] => cluster.settings().api_audiences.clone(),
             _ => spec.strings("audiences").map(str::to_owned).collect(),
         };
-        let status = match cluster.user_of_token(token, &wanted).await {
-            Some((user, audiences)) => {
+        let ground = cluster.0.ground();
+        let status = match ground.authenticator.review_token(token, &wanted, Sources::of(ground)).await {
+            Ok((user, audiences)) => {
                 json!({ "authenticated": true, "user": information(&user), "audiences": audiences })
             }
-            None => json!({ "user": {}, "error": "invalid bearer token" }),
+            Err(failure) => json!({ "user": {}, "error": failure.to_string() }),
         };
         Ok(answer(review, status))
     }

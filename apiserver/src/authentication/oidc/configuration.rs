@@ -1,0 +1,112 @@
+//! The file of `--authentication-config`: apiserver.config.k8s.io's AuthenticationConfiguration, the same in all its versions.
+
+use serde::Deserialize;
+
+use crate::config_file;
+
+const VERSIONS: [&str; 3] =
+    ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Configuration {
+    pub api_version: String,
+    pub kind: String,
+    pub jwt: Vec<JwtAuthenticator>,
+    pub anonymous: Option<Anonymous>,
+}
+
+impl Configuration {
+    pub fn parse(text: &str) -> Result<Configuration, String> {
+        let parsed: Configuration = config_file::from_yaml(text)?;
+        match parsed.kind == "AuthenticationConfiguration" && VERSIONS.contains(&parsed.api_version.as_str()) {
+            true => Ok(parsed),
+            false => Err(format!(
+                "expected kind AuthenticationConfiguration of {}, got {:?} of {:?}",
+                VERSIONS[0], parsed.kind, parsed.api_version
+            )),
+        }
+    }
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Anonymous {
+    pub enabled: bool,
+    pub conditions: Vec<Condition>,
+}
+
+#[derive(Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Condition {
+    pub path: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct JwtAuthenticator {
+    pub issuer: Issuer,
+    pub claim_validation_rules: Vec<ClaimRule>,
+    pub claim_mappings: ClaimMappings,
+    pub user_validation_rules: Vec<UserRule>,
+}
+
+#[derive(Debug, Default, Clone, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Issuer {
+    pub url: String,
+    #[serde(rename = "discoveryURL")]
+    pub discovery_url: String,
+    /// In PEM.
+    pub certificate_authority: String,
+    pub audiences: Vec<String>,
+    pub audience_match_policy: String,
+    pub egress_selector_type: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct ClaimRule {
+    pub claim: String,
+    pub required_value: String,
+    pub expression: String,
+    pub message: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ClaimMappings {
+    pub username: Prefixed,
+    pub groups: Prefixed,
+    pub uid: Uid,
+    pub extra: Vec<Extra>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Prefixed {
+    pub claim: String,
+    pub prefix: Option<String>,
+    pub expression: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Uid {
+    pub claim: String,
+    pub expression: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Extra {
+    pub key: String,
+    pub value_expression: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct UserRule {
+    pub expression: String,
+    pub message: String,
+}
