@@ -1,7 +1,7 @@
 //! kubeconfig files: for people with keys inside, for components with the paths of keys.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,6 +29,57 @@ pub struct Options {
     /// A group that the user is in; may be given again
     #[arg(long = "group", value_name = "NAME", requires = "user")]
     groups: Vec<String>,
+
+    #[command(flatten)]
+    oidc: Oidc,
+}
+
+#[derive(Args)]
+struct Oidc {
+    /// Print one without a certificate, whose user logs in at this OpenID Connect issuer; it needs the kubelogin plugin
+    #[arg(long, value_name = "URL", requires = "oidc_client_id", conflicts_with = "user")]
+    oidc_issuer_url: Option<String>,
+
+    /// Client ID at that issuer
+    #[arg(long, value_name = "ID", requires = "oidc_issuer_url")]
+    oidc_client_id: Option<String>,
+
+    /// Client secret, if the issuer requires one; everybody who gets the kubeconfig can read it
+    #[arg(long, value_name = "SECRET", requires = "oidc_issuer_url")]
+    oidc_client_secret: Option<String>,
+
+    /// A scope beside openid, such as email or groups; may be given again
+    #[arg(long, value_name = "SCOPE", requires = "oidc_issuer_url")]
+    oidc_extra_scope: Vec<String>,
+
+    /// CA of the issuer's certificate [default: the CAs of the user's machine]
+    #[arg(long, value_name = "FILE", requires = "oidc_issuer_url")]
+    oidc_ca_file: Option<PathBuf>,
+}
+
+impl Oidc {
+    /// A kubeconfig's user that gets its tokens from kubelogin. None without an issuer.
+    fn user(&self) -> Result<Option<Value>> {
+        let Some(issuer) = &self.oidc_issuer_url else { return Ok(None) };
+        if !issuer.starts_with("https://") {
+            return Err(Error::new(format!("the issuer {issuer:?} does not begin with https://"))
+                .hint("give the URL that the API server has as --oidc-issuer-url"));
+        }
+        let mut arguments =
+            vec!["oidc-login".to_owned(), "get-token".to_owned(), format!("--oidc-issuer-url={issuer}")];
+        arguments.extend(self.oidc_client_id.iter().map(|id| format!("--oidc-client-id={id}")));
+        arguments.extend(self.oidc_client_secret.iter().map(|secret| format!("--oidc-client-secret={secret}")));
+        arguments.extend(self.oidc_extra_scope.iter().map(|scope| format!("--oidc-extra-scope={scope}")));
+        if let Some(file) = &self.oidc_ca_file {
+            arguments.push(format!("--certificate-authority-data={}", STANDARD.encode(read(file)?)));
+        }
+        Ok(Some(json!({ "exec": {
+            "apiVersion": "client.authentication.k8s.io/v1",
+            "command": "kubectl",
+            "args": arguments,
+            "interactiveMode": "IfAvailable",
+        } })))
+    }
 }
 
 /// Writes the kubeconfig `<name>.kubeconfig` of an identity for the API server at `server`. With `embedded` it holds
@@ -98,6 +149,9 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
         }
     };
     let ca = read(&layout.pki_file("ca", "crt"))?;
+    if let Some(user) = options.oidc.user()? {
+        return output::show(&document("oidc", with_ca(clusters, &ca), user));
+    }
     let text = match &options.user {
         None => {
             let [certificate, key] = ["crt", "key"].map(|extension| read(&layout.pki_file("admin", extension)));
@@ -122,12 +176,17 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| Error::file("read", path, error))
 }
 
-fn with_keys(name: &str, mut clusters: Vec<Value>, ca: &[u8], certificate: &[u8], key: &[u8]) -> String {
-    let encode = |content: &[u8]| STANDARD.encode(content);
+fn with_keys(name: &str, clusters: Vec<Value>, ca: &[u8], certificate: &[u8], key: &[u8]) -> String {
+    let user =
+        json!({ "client-certificate-data": STANDARD.encode(certificate), "client-key-data": STANDARD.encode(key) });
+    document(name, with_ca(clusters, ca), user)
+}
+
+fn with_ca(mut clusters: Vec<Value>, ca: &[u8]) -> Vec<Value> {
     for cluster in &mut clusters {
-        cluster["certificate-authority-data"] = encode(ca).into();
+        cluster["certificate-authority-data"] = STANDARD.encode(ca).into();
     }
-    document(name, clusters, json!({ "client-certificate-data": encode(certificate), "client-key-data": encode(key) }))
+    clusters
 }
 
 /// With a context for each cluster entry; the first is the current one.

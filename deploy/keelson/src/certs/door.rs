@@ -94,13 +94,14 @@ pub async fn serve(layout: &Layout, cluster: &Cluster) -> io::Result<()> {
 async fn converse(layout: &Layout, acceptor: &TlsAcceptor, stream: TcpStream) -> io::Result<()> {
     let peer = stream.peer_addr()?.ip().to_canonical();
     let mut stream = acceptor.accept(stream).await?;
-    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| Identity::of_certificate(chain.first()?));
+    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|der| der.to_vec());
     let question = hear(&mut stream).await?;
     let answer = answer(layout, &shown.unwrap_or_default(), peer, question).await;
     say(&mut stream, &answer.map_err(|error| error.to_string())).await
 }
 
-async fn answer(layout: &Layout, caller: &Identity, peer: IpAddr, question: Question) -> Result<Answer> {
+async fn answer(layout: &Layout, shown: &[u8], peer: IpAddr, question: Question) -> Result<Answer> {
+    let caller = Identity::of_certificate(shown).unwrap_or_default();
     let node = caller.common_name.strip_prefix("system:node:").filter(|_| caller.organizations == ["system:nodes"]);
     let node = node.ok_or_else(|| Error::new(format!("{} is no node", caller.common_name)))?;
     let mut certificate = None;
@@ -110,6 +111,8 @@ async fn answer(layout: &Layout, caller: &Identity, peer: IpAddr, question: Ques
             return Err(Error::new(format!("the cluster has no node {node}")).hint("join again with a new token"));
         }
         certificate = Some(Authority::ensure(layout)?.sign(&request, &Subject::of_node(node, peer))?);
+        // After signing: a revocation that comes between covers the new certificate, too.
+        super::revoked::refuse(layout, shown).await?;
         tracing::info!(node, %peer, "renewed a worker's certificate");
     }
     Ok(Answer { authorities: files::text(&layout.pki_file("ca", "crt"))?, certificate })

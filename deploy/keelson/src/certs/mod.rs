@@ -7,6 +7,8 @@ mod authorities;
 mod door;
 mod renewal;
 mod report;
+mod revoke;
+mod revoked;
 
 use clap::Subcommand;
 use jiff::Timestamp;
@@ -21,6 +23,7 @@ use crate::{files, machine, output, person};
 use authorities::Step;
 
 pub use renewal::{check, keep};
+pub use revoke::revoke_node;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -34,6 +37,8 @@ pub enum Action {
         #[arg(long)]
         force: bool,
     },
+    /// Make all servers refuse the certificates of a user or a node, and close their connections
+    Revoke(revoke::Options),
 }
 
 pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
@@ -41,6 +46,7 @@ pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
     let cluster = Cluster::demand(layout)?;
     match action {
         None => return list(layout).await,
+        Some(Action::Revoke(options)) => return revoke::act(layout, &cluster, options).await,
         Some(Action::Renew) => {
             renewal::renew(layout, &cluster, true).await?;
             say!("This machine has new keys and certificates, and its processes use them.");

@@ -22,7 +22,7 @@ use crate::output::say;
 use crate::progress::Progress;
 use crate::standing::REMOVED;
 use crate::store::{self, Access, Report};
-use crate::{api, machine};
+use crate::{api, certs, machine};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const REACH: Duration = Duration::from_secs(3);
@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
 pub enum Action {
-    /// Drain a node, stop its machine, and delete its member of the store and its Node. Type it on a server that stays
+    /// Drain a node, stop its machine, revoke its certificates, and delete its member of the store and its Node. Type it on a server that stays
     Remove(Removal),
 }
 
@@ -62,9 +62,9 @@ pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()>
     let client = api::client(layout)?;
     let node = in_time("read the node", PATIENCE, client.all::<Node>().find(name)).await?;
     if node.is_none() && leaving.is_empty() {
-        return Err(
-            Error::new(format!("the cluster has no node {name}")).hint("`keelson status` shows those that it has")
-        );
+        return Err(Error::new(format!("the cluster has no node {name}")).hint(format!(
+            "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {name}"
+        )));
     }
     if !removal.force {
         drain::refuse_losses(&client, name).await?;
@@ -88,8 +88,13 @@ pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()>
     if !leaving.is_empty() {
         progress.step("Removing its member of the store", remove_members(&access, name)).await?;
     }
-    progress.step("Deleting the node", delete(&client, name, agent.filter(|_| runs))).await?;
+    progress.step("Deleting the node", delete(layout, &client, name, agent.filter(|_| runs))).await?;
     say!("\n{name} has left the cluster. If the machine still exists, type there: sudo keelson down --purge");
+    if !leaving.is_empty() {
+        say!(
+            "As a server it had the key of the cluster's CA. If it is not trusted, change the CA: keelson certs ca add"
+        );
+    }
     Ok(())
 }
 
@@ -139,16 +144,20 @@ async fn remove_members(access: &Access, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// An agent that runs would register its node again, so its machine is told to stop first.
-async fn delete(client: &Client, name: &str, agent: Option<SocketAddr>) -> Result<()> {
+/// The machine needs its certificate to learn that it must stop. Whether it stops or not, the certificate is revoked before the
+/// Node is deleted, so that it cannot register again.
+async fn delete(layout: &Layout, client: &Client, name: &str, agent: Option<SocketAddr>) -> Result<()> {
     change(client, name, json!({ "metadata": { "annotations": { REMOVED: "true" } } })).await?;
     let stopped = async {
         while is_open(agent).await {
             sleep(PAUSE).await;
         }
     };
-    timeout(2 * PATIENCE, stopped).await.map_err(|_| {
-        Error::new(format!("{name} does not stop")).hint("type `keelson down --purge` there, and this command again")
+    let stopped = timeout(2 * PATIENCE, stopped).await;
+    certs::revoke_node(layout, name).await?;
+    stopped.map_err(|_| {
+        Error::new(format!("{name} is shut out, but does not stop"))
+            .hint("type `keelson down --purge` there, and this command again")
     })?;
     drain::delete_all(client, name).await?;
     drain::unless_gone("delete the node", client.all::<Node>().delete(name, &DeleteOptions::default()).await)

@@ -3,10 +3,24 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use x509_parser::prelude::{GeneralName, Pem};
+use sha2::{Digest, Sha256};
+use x509_parser::prelude::{GeneralName, Pem, parse_x509_certificate};
 
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+
+/// Certificates are backdated, so the time of issue, which a revocation by name needs, is in the serial number: this mark,
+/// the milliseconds since the epoch in 8 bytes, and 8 random bytes. API servers read it (apiserver/src/authentication/x509.rs).
+const SERIAL_MARK: &[u8] = b"KLS";
+
+pub(super) fn serial_number() -> Vec<u8> {
+    [SERIAL_MARK, &Timestamp::now().as_millisecond().to_be_bytes(), &rand::random::<[u8; 8]>()].concat()
+}
+
+fn time_in(serial_number: &[u8]) -> Option<Timestamp> {
+    let (time, _) = serial_number.strip_prefix(SERIAL_MARK)?.split_first_chunk().filter(|(_, rest)| rest.len() == 8)?;
+    Timestamp::from_millisecond(i64::from_be_bytes(*time)).ok()
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Certificate {
@@ -16,12 +30,16 @@ pub struct Certificate {
     pub addresses: Vec<IpAddr>,
     pub begins: Timestamp,
     pub ends: Timestamp,
+    /// When it begins, if its serial number does not say.
+    pub issued: Timestamp,
+    /// Of its public key, in hex.
+    pub key_sha256: String,
 }
 
 impl Certificate {
     /// All that can be read of a text in PEM.
     pub fn all(pem: &str) -> Vec<Self> {
-        Pem::iter_from_buffer(pem.as_bytes()).map_while(|block| Self::of(&block.ok()?)).collect()
+        Pem::iter_from_buffer(pem.as_bytes()).map_while(|block| Self::of_der(&block.ok()?.contents)).collect()
     }
 
     /// The first in `<name>.crt`. Of the CAs that is the one that signs.
@@ -32,8 +50,8 @@ impl Certificate {
             .ok_or_else(|| Error::new(format!("{} holds no certificate", file.display())).hint("take it from a backup"))
     }
 
-    fn of(block: &Pem) -> Option<Self> {
-        let certificate = block.parse_x509().ok()?;
+    pub fn of_der(der: &[u8]) -> Option<Self> {
+        let (_, certificate) = parse_x509_certificate(der).ok()?;
         let [name, issuer] = [certificate.subject(), certificate.issuer()].map(|name| {
             name.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned()
         });
@@ -43,11 +61,14 @@ impl Certificate {
             GeneralName::IPAddress(bytes) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
             _ => None,
         });
+        let begins = Timestamp::from_second(certificate.validity().not_before.timestamp()).ok()?;
         Some(Self {
             name,
             issuer,
             addresses: addresses.collect(),
-            begins: Timestamp::from_second(certificate.validity().not_before.timestamp()).ok()?,
+            begins,
+            issued: time_in(certificate.raw_serial()).unwrap_or(begins),
+            key_sha256: hex::encode(Sha256::digest(certificate.public_key().raw)),
             ends: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
         })
     }

@@ -7,6 +7,14 @@ use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 
+/// The user of the administrator's kubeconfig.
+pub const ADMINISTRATOR: &str = "kubernetes-admin";
+
+/// What the files of a server's own certificates are called, without the extension.
+pub fn file_names(cluster: &Cluster) -> Vec<String> {
+    table(cluster, &[]).into_iter().map(|(name, _)| name).collect()
+}
+
 /// By which everybody knows the API server: nobody else may have a certificate for one of them.
 pub fn api_names(cluster: &Cluster) -> Vec<String> {
     let whole = format!("kubernetes.default.svc.{}", cluster.domain());
@@ -60,7 +68,7 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         store_addresses.extend(host_addresses.iter().chain(&cluster.advertise_address));
     }
     let mut table = vec![
-        ("admin".to_owned(), client("kubernetes-admin", Some("system:masters"))),
+        ("admin".to_owned(), client(ADMINISTRATOR, Some("system:masters"))),
         ("operator".to_owned(), client("keelson:operator", Some("system:masters"))),
         (
             "apiserver".to_owned(),

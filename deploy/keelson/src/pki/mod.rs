@@ -7,5 +7,5 @@ mod pair;
 
 pub use authority::{Authority, SigningRequest, Subject};
 pub use certificate::Certificate;
-pub use identities::{api_names, ensure, renew};
+pub use identities::{ADMINISTRATOR, api_names, ensure, file_names, renew};
 pub use pair::{Pair, Pairs};

@@ -2,7 +2,7 @@
 
 mod compose;
 mod losses;
-mod means;
+pub(super) mod means;
 mod mistakes;
 mod stopping;
 mod writers;

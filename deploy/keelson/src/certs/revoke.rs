@@ -1,0 +1,199 @@
+//! `keelson certs revoke`.
+//!
+//! The list is written straight to the store, whose ports do not consult it: root on a server can always undo a mistake.
+
+use std::path::{Path, PathBuf};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use clap::{ArgGroup, Args};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::{renewal, revoked};
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::layout::Layout;
+use crate::output::{self, say};
+use crate::pki::{self, Certificate};
+use crate::{files, person};
+
+const NODE: &str = "system:node:";
+/// Of a common name (RFC 5280 allows 64; names of nodes and service accounts are longer).
+const LONGEST_NAME: usize = 320;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("which").required(true).args(["user", "node", "file", "list"]))]
+pub struct Options {
+    /// All certificates that have been issued to this user; those issued later are valid
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// All certificates that have been issued to this node; it can join again with a new token
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// One certificate: a PEM file, or a kubeconfig that holds it
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Show what is revoked
+    #[arg(long, conflicts_with_all = ["undo", "force"])]
+    list: bool,
+    /// Accept the certificates again
+    #[arg(long, conflicts_with = "force")]
+    undo: bool,
+    /// Also revoke the administrator's certificates, or one of a component that another server may be using
+    #[arg(long)]
+    force: bool,
+}
+
+/// What is revoked: a name's certificates for one key, or all of them.
+struct Target {
+    name: String,
+    key_sha256: Option<String>,
+}
+
+pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result<()> {
+    if !cluster.is_server() {
+        return Err(Error::new("this machine is a worker").hint("type the command on a server"));
+    }
+    let target = match (options.user, options.node, options.file) {
+        (Some(user), ..) => Target { name: user, key_sha256: None },
+        (_, Some(node), _) => Target { name: format!("{NODE}{node}"), key_sha256: None },
+        (.., Some(file)) => of_file(layout, &file)?,
+        (None, None, None) => return list(layout).await,
+    };
+    if options.undo {
+        return undo(layout, &target).await;
+    }
+    let own: Vec<Certificate> =
+        pki::file_names(cluster).iter().map(|name| Certificate::read(layout, name)).collect::<Result<_>>()?;
+    check(&target, &own, options.force)?;
+    revoked::add(layout, &target.name, target.key_sha256.clone()).await?;
+    match target.key_sha256 {
+        Some(_) => say!("This certificate of {:?} is revoked.", target.name),
+        None => say!("All certificates that {:?} has now are revoked.", target.name),
+    }
+    if is_in_use(&target, &own) {
+        renewal::renew(layout, cluster, true).await?;
+        person::give(layout, cluster)?;
+        say!("This machine has a new one, in {}.", layout.kubeconfig("admin").display());
+        say!("On the other servers, type: keelson certs renew");
+    }
+    Ok(())
+}
+
+/// Shuts out a node that leaves the cluster.
+pub async fn revoke_node(layout: &Layout, node: &str) -> Result<()> {
+    revoked::add(layout, &format!("{NODE}{node}"), None).await
+}
+
+fn is_in_use(target: &Target, own: &[Certificate]) -> bool {
+    own.iter().any(|own| own.name == target.name && target.key_sha256.as_ref().is_none_or(|key| *key == own.key_sha256))
+}
+
+/// Refuses what would lock out the cluster itself. `own` are the certificates that this server uses.
+fn check(target: &Target, own: &[Certificate], force: bool) -> Result<()> {
+    let name = &target.name;
+    if name.is_empty() || name == NODE || name.len() > LONGEST_NAME {
+        return Err(Error::new(format!("a name has 1 to {LONGEST_NAME} characters")));
+    }
+    let is_of_servers = own.iter().any(|own| own.name == *name) && !name.starts_with(NODE);
+    if name == pki::ADMINISTRATOR && !force {
+        return Err(Error::new("this would lock out the administrator's kubeconfigs")
+            .hint("add --force: this machine then gets a new one, and other servers do by `keelson certs renew`"));
+    }
+    if name != pki::ADMINISTRATOR && is_in_use(target, own) {
+        return Err(Error::new(format!("the cluster's own component {name} uses this certificate"))
+            .hint("copy its file, replace it with `keelson certs renew`, and revoke the copy with --file"));
+    }
+    if is_of_servers && !force {
+        return Err(Error::new(format!("the component {name} of another server may be using this certificate"))
+            .hint("type `keelson certs renew` on every server, and then add --force"));
+    }
+    Ok(())
+}
+
+fn of_file(layout: &Layout, file: &Path) -> Result<Target> {
+    let mut found = certificates_in(&files::text(file)?);
+    let authorities = Certificate::all(&files::text(&layout.pki_file("ca", "crt"))?);
+    found.retain(|found| found.name != found.issuer && authorities.iter().any(|ca| ca.name == found.issuer));
+    match &found[..] {
+        [only] => Ok(Target { name: only.name.clone(), key_sha256: Some(only.key_sha256.clone()) }),
+        _ => Err(Error::new(format!("{} holds {} client certificates of this cluster", file.display(), found.len()))
+            .hint("name a PEM file or a kubeconfig with exactly one, or revoke by --user or --node")),
+    }
+}
+
+/// Those of a kubeconfig's users, or of a PEM file.
+fn certificates_in(text: &str) -> Vec<Certificate> {
+    let text = text.trim_start_matches('\u{feff}');
+    let parsed = keelson_objects::schema::parse_yaml(text.as_bytes(), &Default::default());
+    let kubeconfig = parsed.map_or(Value::Null, |parsed| parsed.value);
+    let Some(users) = kubeconfig["users"].as_array() else { return Certificate::all(text) };
+    let encoded = users.iter().filter_map(|user| user["user"]["client-certificate-data"].as_str());
+    let decoded = encoded.filter_map(|data| BASE64_STANDARD.decode(data.trim()).ok());
+    decoded.flat_map(|pem| Certificate::all(&String::from_utf8_lossy(&pem))).collect()
+}
+
+async fn undo(layout: &Layout, Target { name, key_sha256 }: &Target) -> Result<()> {
+    if revoked::remove(layout, name, key_sha256.as_deref()).await? == 0 {
+        return Err(Error::new(format!("the list has no such entry for {name:?}"))
+            .hint("see `keelson certs revoke --list`; --user and --node undo all entries of a name"));
+    }
+    say!("The revocation for {name:?} is undone.");
+    Ok(())
+}
+
+async fn list(layout: &Layout) -> Result<()> {
+    let mut lines = vec![format!("{:<36} {:<21} CERTIFICATES", "NAME", "REVOKED")];
+    for entry in revoked::read(layout).await?.0 {
+        let time = format!("{:.0}", Timestamp::from_millisecond(entry.revoked_at).unwrap_or_default());
+        let which = entry.key_sha256.map_or("all issued until then".to_owned(), |key| format!("key SHA256={key}"));
+        lines.push(format!("{:<36} {time:<21} {which}", entry.name.escape_debug().to_string()));
+    }
+    output::show(&format!("{}\n", lines.join("\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pki::{Authority, SigningRequest, Subject};
+
+    #[test]
+    fn the_cluster_is_not_locked_out_by_accident() {
+        let own = [pki::ADMINISTRATOR, "keelson:operator", "system:node:here"].map(|name| Certificate {
+            name: name.to_owned(),
+            key_sha256: "own".to_owned(),
+            ..Certificate::default()
+        });
+        // Allowed without --force, and with it.
+        for (name, key, allowed) in [
+            ("ada", None, [true, true]),
+            ("system:node:there", None, [true, true]),
+            ("system:node:here", None, [false, false]),
+            ("system:node:here", Some("old"), [true, true]),
+            ("keelson:operator", None, [false, false]),
+            ("keelson:operator", Some("own"), [false, false]),
+            ("keelson:operator", Some("old"), [false, true]),
+            (pki::ADMINISTRATOR, None, [false, true]),
+            (pki::ADMINISTRATOR, Some("own"), [false, true]),
+            ("", None, [false, false]),
+        ] {
+            let target = Target { name: name.to_owned(), key_sha256: key.map(str::to_owned) };
+            assert_eq!([false, true].map(|force| check(&target, &own, force).is_ok()), allowed, "{name} {key:?}");
+        }
+    }
+
+    #[test]
+    fn certificates_are_found_in_files_and_know_when_they_were_issued() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let (authority, before) = (Authority::ensure(&Layout::new(root.path()))?, Timestamp::now().as_millisecond());
+        let pem = authority.sign(&SigningRequest::new("a")?.pem, &Subject::of_node("a", [192, 0, 2, 1].into()))?;
+        let kubeconfig =
+            format!("# a\nusers:\n- user:\n    client-certificate-data: {}\n", BASE64_STANDARD.encode(&pem));
+        for text in [pem, kubeconfig] {
+            let found = certificates_in(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
+            let entry = |revoked_at| revoked::Entry { name: "system:node:a".to_owned(), revoked_at, key_sha256: None };
+            assert!(!entry(before - 1).covers(&found[0]) && entry(Timestamp::now().as_millisecond()).covers(&found[0]));
+        }
+        Ok(())
+    }
+}
