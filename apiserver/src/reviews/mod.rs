@@ -1,6 +1,7 @@
 //! Questions in the form of objects: who am I, whose token is this, may they, what may I? Nothing of it is stored.
 
 mod access;
+mod revoked;
 mod rules;
 mod selectors;
 mod token;
@@ -33,7 +34,7 @@ pub fn kinds() -> Vec<Kind> {
             .answered_by(rules::ReviewRules),
         authorization("SubjectAccessReview", "subjectaccessreviews")
             .cluster_scoped()
-            .answered_by(ReviewAccess(Whose::Anybodys)),
+            .answered_by(revoked::UnlessRevoked(ReviewAccess(Whose::Anybodys))),
     ]
 }
 

@@ -147,9 +147,9 @@ async fn list(layout: &Layout) -> Result<()> {
     for entry in revoked::read(layout).await?.0 {
         let time = format!("{:.0}", Timestamp::from_millisecond(entry.revoked_at).unwrap_or_default());
         let which = entry.key_sha256.map_or("all issued until then".to_owned(), |key| format!("key SHA256={key}"));
-        lines.push(format!("{:<36} {time:<21} {which}", entry.name.escape_debug().to_string()));
+        lines.push(format!("{:<36} {time:<21} {which}", entry.name));
     }
-    output::show(&format!("{}\n", lines.join("\n")))
+    output::lines(lines)
 }
 
 #[cfg(test)]

@@ -36,6 +36,14 @@ fn is_shut_out(server: &Machine, flags: &str) {
     assert!(said.contains("Unauthorized"), "{said}");
 }
 
+fn is_shut_out_of_the_agent(server: &Machine, kubeconfig: &str) -> Result<()> {
+    let pods = format!("get --raw=/pods --server=https://{}:10250", server.address);
+    server.kubectl(&pods)?;
+    let said = format!("{:?}", server.kubectl(&format!("{pods} --kubeconfig={kubeconfig}")));
+    assert!(said.contains("Forbidden (user=ada"), "{said}");
+    Ok(())
+}
+
 fn of_users(server: &Machine) -> Result<()> {
     let issue =
         |name| kubeconfig(server, name, &server.keelson("kubeconfig", &["--user=ada", "--group=system:masters"])?);
@@ -49,6 +57,7 @@ fn of_users(server: &Machine) -> Result<()> {
     let state = format!("/proc/{}/status", watch.pid());
     until(1, "zombie", || Ok(std::fs::read_to_string(&state)?))?;
     works(&desktop)?;
+    is_shut_out_of_the_agent(server, &laptop)?;
 
     server.keelson("certs", &["revoke", "--user=ada"])?;
     is_shut_out(server, &format!("--kubeconfig={desktop}"));
