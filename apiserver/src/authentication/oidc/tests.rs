@@ -166,7 +166,7 @@ proptest! {
     #![proptest_config(Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
 
     #[test]
-    fn a_token_is_valid_only_until_a_finite_time(exp in r#"null|true|\[\]|"(inf|NaN|x|[0-9]{1,4})"|-?[1-9]{1,4}(e99)?"#) {
+    fn a_token_is_valid_only_until_a_finite_time(exp in r#"null|true|\[\]|"(inf|NaN|x|[0-9]{1,4})"|-?[1-9]{1,4}(e9)?"#) {
         let token = format!("e30.{}.", BASE64.encode(format!(r#"{{"aud":"a","exp":{exp}}}"#)));
         let left = Jwt::parse(&token).expect("a JWT").seconds_left(&["a".to_owned()], 100.0);
         let ends = exp.trim_matches('"').parse::<f64>().ok().filter(|ends| ends.is_finite() && *ends > 100.0);

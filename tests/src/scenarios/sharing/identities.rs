@@ -99,6 +99,13 @@ fn of_a_node(server: &Machine, worker: &Machine) -> Result<()> {
     for file in ["beta.crt", "beta.key"] {
         std::fs::copy(server.cluster.root().join(file), pki.join(file))?;
     }
-    refused(worker.keelson("certs", &["renew"]), "has been revoked");
-    Ok(())
+    let said = format!("{:?}", worker.keelson("certs", &["renew"]));
+    assert!(said.contains("has been revoked"), "{said}");
+
+    // A machine that runs on after a revocation comes back by a join.
+    server.keelson("certs", &["revoke", "--node=beta"])?;
+    let renewed = || server.kubectl("get lease beta --namespace=kube-node-lease --output=jsonpath={.spec.renewTime}");
+    let before = renewed()?;
+    worker.join(server, "worker")?;
+    until(0, &before, renewed)
 }
