@@ -1,5 +1,6 @@
 //! The names of images, and the credentials that go with them.
 
+pub(crate) mod go_json;
 pub mod providers;
 pub mod pull_secrets;
 pub mod reference;
@@ -9,12 +10,8 @@ pub mod reference;
 pub enum RegistryAuth {
     #[default]
     Anonymous,
-    Basic {
-        username: String,
-        password: String,
-    },
+    /// Without a user name, the password is an OAuth refresh token.
+    Basic { username: String, password: String },
     /// A registry token, sent as it is.
-    Bearer {
-        token: String,
-    },
+    Bearer { token: String },
 }

@@ -56,7 +56,7 @@ struct Answer {
 impl Providers {
     /// The programs that `file` names lie in `directory`.
     pub fn read(file: &Path, directory: &Path) -> Result<Providers, BoxError> {
-        let document: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(file)?)?;
+        let document: Value = serde_yaml_ng::from_str(std::fs::read_to_string(file)?.trim_start_matches('\u{feff}'))?;
         let all = Vec::<Provider>::deserialize(document.get("providers").ok_or("it names no providers")?)?;
         for provider in &all {
             durations::parse(&provider.default_cache_duration)?;

@@ -139,8 +139,8 @@ impl Runtime {
     fn oci_spec(&self, draft: Draft) -> Result<oci_spec::runtime::Spec, Error> {
         let inner = &self.inner;
         let mut spec = draft.spec;
-        let declared = draft.image.execution.declared_volumes();
-        let volumes = declared_volumes::make(&declared, &spec.mounts, &draft.root, &draft.volumes_home)?;
+        let declared = &draft.image.execution.volumes;
+        let volumes = declared_volumes::make(declared, &spec.mounts, &draft.root, &draft.volumes_home)?;
         spec.mounts.splice(..0, volumes);
         oci::container(&oci::ContainerInput {
             id: &draft.id,

@@ -15,7 +15,7 @@ use crate::runtime::Error;
 use crate::runtime::containerd::{Containerd, Lease, OURS, failed, missing_is_fine};
 
 /// Manifests and configs past this size are refused: they are read into memory.
-const DOCUMENT_LIMIT: usize = 8 << 20;
+pub const DOCUMENT_LIMIT: usize = 8 << 20;
 /// One message to containerd.
 const PIECE: usize = 512 << 10;
 

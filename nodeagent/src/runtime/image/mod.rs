@@ -2,16 +2,15 @@
 
 mod access;
 mod content;
-mod hosts_toml;
+mod documents;
 mod pause;
 mod platform;
 mod pull;
 mod reference;
-mod registry;
-mod steady;
+mod remote;
 mod store;
 mod unpack;
 
 #[cfg(test)]
-pub use platform::Execution;
+pub use documents::Execution;
 pub use store::{Images, Unpacked};

@@ -8,9 +8,9 @@ use sha2::Digest;
 use containerd_client::types::Descriptor as Target;
 
 use super::content::{Blob, Labels};
-use super::platform::MANIFEST_TYPES;
+use super::documents::{MANIFEST_TYPES, Manifest};
 use super::pull::references;
-use super::store::{Images, PAUSE, Unpacked, parse_manifest};
+use super::store::{Images, PAUSE, Unpacked};
 use crate::runtime::{Error, Image};
 
 const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
@@ -78,7 +78,7 @@ impl Images {
         {
             return Ok(());
         }
-        let labels = references(&parse_manifest(&manifest.digest, &manifest.data)?);
+        let labels = references(&Manifest::parse(&manifest.digest, &manifest.data)?);
         let target = Target {
             media_type: MANIFEST_TYPES[0].to_string(),
             digest: manifest.digest.clone(),

@@ -5,134 +5,81 @@
 //! fails for good.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
 
 use containerd_client::types::Descriptor as Target;
 use futures::stream::{self, TryStreamExt as _};
-use oci_client::manifest::OciDescriptor;
-use oci_client::{Client, Reference};
+use oci_client::Reference;
 
-use super::content::{Blob, Labels, WriteError};
-use super::platform::{Config, Descriptor, INDEX_TYPES, MANIFEST_TYPES, Manifest, chain_ids};
-use super::registry::{self, Candidate, Refusal};
-use super::store::{Images, describe, parse_manifest};
-use super::{Unpacked, access, reference, steady};
-
+use super::content::{Blob, DOCUMENT_LIMIT, Labels, WriteError};
+use super::documents::{Config, Descriptor, Manifest, Search, chain_ids};
+use super::remote::{self, RegistryError, Remote};
+use super::store::{Images, describe};
+use super::{Unpacked, access, reference};
 use crate::runtime::containerd::Lease;
 use crate::runtime::{Error, Image, RegistryAuth};
 
 /// Layers of one image fetched at once.
 const PARALLEL_LAYERS: usize = 3;
+/// So long a pull waits for pulls from other registries. One of those may be as slow as it likes, and any pod can name it.
+const LONGEST_QUEUE: Duration = Duration::from_secs(15);
 
 impl Images {
     /// `auths` in order; without any, anonymously.
     pub async fn pull(&self, text: &str, auths: &[RegistryAuth]) -> Result<(Image, Arc<Unpacked>), Error> {
         let reference = reference::parse(text)?;
         // Who comes second finds it here, and only asks the registry whether it still is the same.
-        let turn = self.turn(&reference::name(&reference));
-        let _turn = turn.lock().await;
-        let _permit = self.pulls.acquire().await.map_err(|_| Error::InvalidSpec("shutting down".into()))?;
+        let _turn = self.turns.acquire(&reference::name(&reference)).await;
+        let _of_registry = self.pulls_by_registry.acquire(reference.registry()).await;
+        let _of_node = tokio::time::timeout(LONGEST_QUEUE, self.pulls.acquire()).await;
         let lease = self.containerd.lease("pull").await?;
-        let outcome = self.pull_anywhere(&reference, auths, &lease).await;
+        let outcome = self.pull_leased(&reference, auths, &lease).await;
         self.containerd.release(lease).await;
         let name = reference::name(&reference);
         match outcome {
             Ok(pulled) => Ok(pulled),
             Err(Failure::Node(error)) => Err(Error::PullImage { reference: name, reason: error.to_string() }),
-            Err(Failure::Registry(refusal)) => Err(refused(name, refusal)),
+            Err(Failure::Registry(failure)) => Err(refused(name, failure)),
         }
     }
 
-    fn turn(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock();
-        turns.retain(|_, turn| turn.strong_count() > 0);
-        if let Some(turn) = turns.get(name).and_then(Weak::upgrade) {
-            return turn;
-        }
-        let turn = Arc::default();
-        turns.insert(name.to_owned(), Arc::downgrade(&turn));
-        turn
-    }
-
-    /// Mirrors are tried in order; what the registry itself says is what counts in the end.
-    async fn pull_anywhere(
+    async fn pull_leased(
         &self,
         reference: &Reference,
         auths: &[RegistryAuth],
         lease: &Lease,
     ) -> Result<(Image, Arc<Unpacked>), Failure> {
-        let anonymous = [RegistryAuth::Anonymous];
-        let auths = if auths.is_empty() { &anonymous } else { auths };
-        let mut last = Refusal::NotFound;
-        for candidate in registry::candidates(reference, &self.registries) {
-            let candidate = candidate.with_protocol().await;
-            // Credentials are for the registry that they were given for; for a mirror the node has its own, if any.
-            let of_node = match candidate.is_mirror {
-                true => self.registries.credentials(&candidate.repository()).await,
-                false => Vec::new(),
-            };
-            let auths = match (candidate.is_mirror, of_node.is_empty()) {
-                (false, _) => auths,
-                (true, true) => &anonymous,
-                (true, false) => &of_node,
-            };
-            for auth in auths {
-                match self.pull_from(reference, &candidate, auth, lease).await {
-                    Ok(pulled) => return Ok(pulled),
-                    Err(Failure::Registry(refusal @ Refusal::Unauthorized(_))) => last = refusal,
-                    Err(Failure::Registry(refusal)) => {
-                        last = refusal;
-                        break;
-                    }
-                    Err(failure) => return Err(failure),
-                }
-            }
-        }
-        Err(Failure::Registry(last))
-    }
-
-    async fn pull_from(
-        &self,
-        reference: &Reference,
-        candidate: &Candidate,
-        auth: &RegistryAuth,
-        lease: &Lease,
-    ) -> Result<(Image, Arc<Unpacked>), Failure> {
-        let (client, source) = (registry::client(candidate), &candidate.reference);
-        let secret = registry::secret(auth);
-        // Asked first, so that refused credentials are known as such.
-        client.auth(source, &secret, oci_client::RegistryOperation::Pull).await?;
-        // A look costs nothing where downloads are counted.
-        if let Ok(digest) = client.fetch_manifest_digest(source, &secret).await
-            && let Some(present) = self.take_present(reference, &digest, auth).await?
-        {
+        let remote = Remote::new(reference.registry(), reference.repository(), auths, &self.registries).await;
+        let (digest, auth) = remote.resolve(reference.digest().or(reference.tag()).unwrap_or("latest")).await?;
+        let auth = &auth;
+        if let Some(present) = self.take_present(reference, &digest, auth).await? {
             return Ok(present);
         }
-        let accepted: Vec<&str> = INDEX_TYPES.into_iter().chain(MANIFEST_TYPES).collect();
-        let (document, digest) = client.pull_manifest_raw(source, &secret, &accepted).await?;
-        let top = parse_manifest(&digest, &document)?;
-        let target = Target {
-            media_type: media_type(&top).to_string(),
-            digest: digest.clone(),
-            size: document.len() as i64,
-            annotations: HashMap::new(),
+        let mut search = Search::new(&digest);
+        let manifest = loop {
+            let Some(next) = search.next_digest() else {
+                let why = "no match for platform in manifest: not found".to_owned();
+                return Err(Failure::Registry(RegistryError::Other(why).into()));
+            };
+            let document = remote.manifest(&next).await?;
+            if let Some(manifest) = search.read(next, document)? {
+                break manifest;
+            }
         };
-
-        let (manifest_digest, manifest, manifest_document) = if top.is_index() {
-            let chosen = top.for_this_machine().cloned().ok_or_else(|| {
-                Failure::Registry(Refusal::Other("no match for platform in manifest: not found".to_string()))
-            })?;
-            let of_platform = source.clone_with_digest(chosen.digest.clone());
-            let (inner, inner_digest) = client.pull_manifest_raw(&of_platform, &secret, &MANIFEST_TYPES).await?;
-            let manifest = parse_manifest(&inner_digest, &inner)?;
-            let label = ("containerd.io/gc.ref.content.m.0".to_string(), inner_digest.clone());
-            self.store_document(&digest, &document, [label].into(), lease).await?;
-            (inner_digest, manifest, inner)
-        } else {
-            (digest.clone(), top, document)
-        };
-        self.store_document(&manifest_digest, &manifest_document, references(&manifest), lease).await?;
-        let unpacked = self.fetch_and_unpack(&client, source, &manifest, lease).await?;
+        // From the manifest up: each index points to the document below it, and the top one is the image.
+        let (mut labels, mut target) = (references(&manifest), Target::default());
+        for document in search.chain.into_iter().rev() {
+            self.store_document(&document.digest, &document.content, labels, lease).await?;
+            labels = [("containerd.io/gc.ref.content.m.0".to_owned(), document.digest.clone())].into();
+            target = Target {
+                media_type: document.parsed.media_type().to_owned(),
+                digest: document.digest,
+                size: document.content.len() as i64,
+                annotations: HashMap::new(),
+            };
+        }
+        let unpacked = self.fetch_and_unpack(&remote, &manifest, lease).await?;
 
         let name = reference::name(reference);
         self.name_it(reference, &target, auth).await?;
@@ -172,57 +119,43 @@ impl Images {
     }
 
     /// The digest of the config.
-    async fn fetch_and_unpack(
-        &self,
-        client: &Client,
-        source: &Reference,
-        manifest: &Manifest,
-        lease: &Lease,
-    ) -> Result<String, Failure> {
-        self.fetch(client, source, &manifest.config, lease).await?;
+    async fn fetch_and_unpack(&self, remote: &Remote, manifest: &Manifest, lease: &Lease) -> Result<String, Failure> {
+        if manifest.config.size > DOCUMENT_LIMIT as i64 {
+            return Err(Error::InvalidSpec(format!("the image's config is larger than {DOCUMENT_LIMIT} bytes")).into());
+        }
+        self.fetch(remote, &manifest.config, lease).await?;
         let digest = &manifest.config.digest;
         let missing = || Error::InvalidSpec(format!("config {digest} went away"));
         let document = self.containerd.read_document(digest).await?.ok_or_else(missing)?;
-        let config: Config = serde_json::from_slice(&document)
-            .map_err(|error| Error::InvalidSpec(format!("image config {digest}: {error}")))?;
-        let chain = chain_ids(&config.rootfs.diff_ids);
+        let config = Config::parse(digest, &document)?;
+        let chain = chain_ids(&config.diff_ids);
         let unpacked_already = match chain.last() {
             Some(top) => self.containerd.has_snapshot(&self.snapshotter, top).await?,
             None => true,
         };
         if !unpacked_already {
             stream::iter(manifest.layers.iter().map(Ok))
-                .try_for_each_concurrent(PARALLEL_LAYERS, |layer| self.fetch(client, source, layer, lease))
+                .try_for_each_concurrent(PARALLEL_LAYERS, |layer| self.fetch(remote, layer, lease))
                 .await?;
         }
         self.unpack(manifest, &config, &chain, lease).await?;
         Ok(digest.clone())
     }
 
-    async fn fetch(
-        &self,
-        client: &Client,
-        source: &Reference,
-        blob: &Descriptor,
-        lease: &Lease,
-    ) -> Result<(), Failure> {
+    async fn fetch(&self, remote: &Remote, blob: &Descriptor, lease: &Lease) -> Result<(), Failure> {
         if self.containerd.blob_info(&blob.digest).await?.is_some() {
             return Ok(());
         }
-        let descriptor = OciDescriptor {
-            media_type: blob.media_type.clone(),
-            digest: blob.digest.clone(),
-            size: blob.size,
-            ..OciDescriptor::default()
-        };
-        let stream = client.pull_blob_stream(source, &descriptor).await?;
+        let stream = remote.blob(blob).await.map_err(|mut failure| {
+            failure.notes.push(format!("while fetching {}", blob.digest));
+            failure
+        })?;
         let target = Blob { digest: &blob.digest, size: blob.size, labels: Labels::new() };
-        let stream = steady::steady(client.clone(), source.clone(), descriptor, stream);
         match self.containerd.write_blob_stream(target, stream, lease).await {
             Ok(()) => Ok(()),
             Err(WriteError::Store(error)) => Err(Failure::Node(error)),
             Err(WriteError::Source(error)) => {
-                Err(Failure::Registry(Refusal::Unavailable(format!("reading {}: {error}", blob.digest))))
+                Err(Failure::Registry(RegistryError::Unavailable(format!("reading {}: {error}", blob.digest)).into()))
             }
         }
     }
@@ -245,18 +178,9 @@ pub(super) fn references(manifest: &Manifest) -> Labels {
     labels
 }
 
-fn media_type(manifest: &Manifest) -> &str {
-    match (manifest.media_type.as_str(), manifest.is_index()) {
-        ("", true) => INDEX_TYPES[0],
-        ("", false) => MANIFEST_TYPES[0],
-        (stated, _) => stated,
-    }
-}
-
 enum Failure {
-    /// The registry's answer: another one, or other credentials, may do better.
-    Registry(Refusal),
-    /// Of our own store: nothing else will.
+    Registry(remote::Failure),
+    /// Of our own store.
     Node(Error),
 }
 
@@ -266,26 +190,19 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<oci_client::errors::OciDistributionError> for Failure {
-    fn from(error: oci_client::errors::OciDistributionError) -> Self {
-        Failure::Registry(error.into())
+impl From<remote::Failure> for Failure {
+    fn from(failure: remote::Failure) -> Self {
+        Failure::Registry(failure)
     }
 }
 
 /// In the words of upstream's runtimes, which is what people look for in events.
-fn refused(name: String, refusal: Refusal) -> Error {
-    let resolving = |reason: &str| format!("failed to resolve reference {name:?}: {reason}");
-    match refusal {
-        Refusal::NotFound => Error::PullImage { reason: resolving(&format!("{name}: not found")), reference: name },
-        Refusal::Unauthorized(why) => {
-            let reason = resolving(&format!(
-                "pull access denied, repository does not exist or may require authorization: authorization failed: {why}"
-            ));
-            Error::PullImage { reason, reference: name }
-        }
-        Refusal::Unavailable(why) => {
-            Error::RegistryUnavailable { reason: resolving(&format!("failed to do request: {why}")), reference: name }
-        }
-        Refusal::Other(why) => Error::PullImage { reason: resolving(&why), reference: name },
+fn refused(name: String, remote::Failure { error, notes }: remote::Failure) -> Error {
+    let subject = if matches!(error, RegistryError::NotFound) { format!("{name}: ") } else { String::new() };
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+    let reason = format!("failed to resolve reference {name:?}: {subject}{error}{notes}");
+    match error {
+        RegistryError::Unavailable(_) => Error::RegistryUnavailable { reason, reference: name },
+        _ => Error::PullImage { reason, reference: name },
     }
 }

@@ -1,7 +1,7 @@
 //! Images that are here: what a reference stands for, and the snapshot and settings that containers start from.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use containerd_client::services::v1::{
     CreateImageRequest, DeleteImageRequest, GetImageRequest, Image as Record, ListImagesRequest, UpdateImageRequest,
@@ -12,13 +12,16 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tonic::Code;
 
-use super::platform::{Config, Execution, Manifest, chain_ids};
+use super::documents::{Config, Execution, Manifest, Search, chain_ids};
 use super::{access, reference};
+use crate::fairness::KeyedSemaphore;
 use crate::runtime::containerd::{Containerd, Lease, failed, missing_is_fine};
 use crate::runtime::{Error, Image, Registries, RegistryAuth};
 
 /// Bound of the cache of understood images; each is a few hundred bytes.
 const CACHE_LIMIT: usize = 512;
+/// An image whose settings take more bytes is read anew each time.
+const CACHED_WEIGHT: usize = 64 << 10;
 /// The image that is made here and never pulled.
 pub const PAUSE: &str = "keelson.dev/pause:1";
 
@@ -27,8 +30,9 @@ pub struct Images {
     pub(super) snapshotter: String,
     pub(super) registries: Registries,
     pub(super) pulls: Semaphore,
+    pub(super) pulls_by_registry: KeyedSemaphore,
     /// Of those who want the same image, one downloads it.
-    pub(super) turns: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    pub(super) turns: KeyedSemaphore,
     pub(super) pause: OnceLock<(Image, Arc<Unpacked>)>,
     /// By digest of what a reference names: content never changes, so neither does what is known of it.
     cache: Mutex<HashMap<String, Arc<Unpacked>>>,
@@ -51,7 +55,8 @@ impl Images {
             snapshotter,
             registries,
             pulls: Semaphore::new(parallel_pulls.max(1)),
-            turns: Mutex::default(),
+            pulls_by_registry: KeyedSemaphore::new(parallel_pulls.max(1)),
+            turns: KeyedSemaphore::new(1),
             pause: OnceLock::new(),
             cache: Mutex::new(HashMap::new()),
         }
@@ -87,9 +92,8 @@ impl Images {
         }
         let Some(manifest) = self.manifest(&target.digest).await? else { return Ok(None) };
         let Some(config) = self.containerd.read_document(&manifest.config.digest).await? else { return Ok(None) };
-        let config: Config = serde_json::from_slice(&config)
-            .map_err(|error| Error::InvalidSpec(format!("image config {}: {error}", manifest.config.digest)))?;
-        let chain = chain_ids(&config.rootfs.diff_ids);
+        let config = Config::parse(&manifest.config.digest, &config)?;
+        let chain = chain_ids(&config.diff_ids);
         let chain_id = chain.last().cloned().unwrap_or_default();
         if !chain_id.is_empty() && !self.containerd.has_snapshot(&self.snapshotter, &chain_id).await? {
             for layer in &manifest.layers {
@@ -103,28 +107,33 @@ impl Images {
             outcome?;
         }
         let unpacked = Arc::new(Unpacked {
-            size: [&manifest.config].into_iter().chain(&manifest.layers).map(|blob| blob.size.max(0) as u64).sum(),
+            size: [&manifest.config]
+                .into_iter()
+                .chain(&manifest.layers)
+                .fold(0, |sum: u64, blob| sum.saturating_add(blob.size.max(0) as u64)),
             config_digest: manifest.config.digest,
             chain_id,
-            execution: config.config,
+            execution: config.execution,
         });
         let mut cache = self.cache.lock();
         if cache.len() >= CACHE_LIMIT {
             cache.clear();
         }
-        cache.insert(target.digest.clone(), unpacked.clone());
+        if unpacked.execution.weight() <= CACHED_WEIGHT {
+            cache.insert(target.digest.clone(), unpacked.clone());
+        }
         Ok(Some(unpacked))
     }
 
     async fn manifest(&self, digest: &str) -> Result<Option<Manifest>, Error> {
-        let Some(document) = self.containerd.read_document(digest).await? else { return Ok(None) };
-        let manifest = parse_manifest(digest, &document)?;
-        if !manifest.is_index() {
-            return Ok(Some(manifest));
+        let mut search = Search::new(digest);
+        while let Some(digest) = search.next_digest() {
+            let Some(document) = self.containerd.read_document(&digest).await? else { continue };
+            if let Some(manifest) = search.read(digest, document)? {
+                return Ok(Some(manifest));
+            }
         }
-        let Some(chosen) = manifest.for_this_machine() else { return Ok(None) };
-        let Some(document) = self.containerd.read_document(&chosen.digest).await? else { return Ok(None) };
-        parse_manifest(&chosen.digest, &document).map(Some)
+        Ok(None)
     }
 
     /// Applies what is not there yet, in order; the config's label keeps the snapshots from the garbage collector.
@@ -135,11 +144,11 @@ impl Images {
         chain: &[String],
         lease: &Lease,
     ) -> Result<(), Error> {
-        if manifest.layers.len() != config.rootfs.diff_ids.len() {
+        if manifest.layers.len() != config.diff_ids.len() {
             return Err(Error::InvalidSpec("mismatched image rootfs and manifest layers".into()));
         }
         let mut parent = "";
-        for ((layer, diff_id), chain_id) in manifest.layers.iter().zip(&config.rootfs.diff_ids).zip(chain) {
+        for ((layer, diff_id), chain_id) in manifest.layers.iter().zip(&config.diff_ids).zip(chain) {
             if !self.containerd.has_snapshot(&self.snapshotter, chain_id).await? {
                 self.containerd.unpack_layer(&self.snapshotter, layer, diff_id, parent, chain_id, lease).await?;
             }
@@ -222,10 +231,6 @@ impl Images {
         self.cache.lock().remove(&image.digest);
         Ok(())
     }
-}
-
-pub(super) fn parse_manifest(digest: &str, document: &[u8]) -> Result<Manifest, Error> {
-    serde_json::from_slice(document).map_err(|error| Error::InvalidSpec(format!("manifest {digest}: {error}")))
 }
 
 pub(super) fn describe(reference: &Reference, digest: &str, unpacked: &Unpacked) -> Image {

@@ -9,7 +9,7 @@ use containerd_client::services::v1::snapshots::{
 use containerd_client::types;
 use tonic::Code;
 
-use super::platform::Descriptor;
+use super::documents::Descriptor;
 use crate::runtime::Error;
 use crate::runtime::containerd::{Containerd, Lease, failed, missing_is_fine};
 

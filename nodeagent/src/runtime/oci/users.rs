@@ -37,7 +37,7 @@ struct Account {
 pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<Identity, Error> {
     let security = &spec.security;
     let (image_name, image_group) = match image_user.split_once(':') {
-        Some((name, group)) => (name, Some(group)),
+        Some((name, group)) => (name, Some(group).filter(|group| !group.is_empty())),
         None => (image_user, None),
     };
     let accounts = accounts(&read(root, "/etc/passwd")?);
@@ -78,6 +78,10 @@ pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<
     }
     let mut seen = HashSet::new();
     additional.retain(|group| seen.insert(*group));
+    // To the kernel the highest id means "no change", and the process would stay root (CVE-2024-40635).
+    if let Some(large) = additional.iter().chain([&account.uid]).find(|id| i32::try_from(**id).is_err()) {
+        return Err(Error::InvalidSpec(format!("user or group id {large} is out of range")));
+    }
     let home = (!account.home.is_empty()).then_some(account.home);
     Ok(Identity { uid: account.uid, gid, additional_gids: additional, home })
 }
@@ -98,7 +102,7 @@ fn accounts(passwd: &str) -> Vec<Account> {
     passwd
         .lines()
         .filter_map(|line| {
-            let fields: Vec<&str> = line.split(':').collect();
+            let fields: Vec<&str> = line.trim().split(':').collect();
             Some(Account {
                 name: fields.first()?.to_string(),
                 uid: fields.get(2)?.parse().ok()?,
@@ -111,14 +115,14 @@ fn accounts(passwd: &str) -> Vec<Account> {
 
 fn group_id(groups: &str, name: &str) -> Option<u32> {
     groups.lines().find_map(|line| {
-        let mut fields = line.split(':');
+        let mut fields = line.trim().split(':');
         (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
     })
 }
 
 fn memberships<'a>(groups: &'a str, name: &'a str) -> impl Iterator<Item = u32> + 'a {
     groups.lines().filter(|_| !name.is_empty()).filter_map(move |line| {
-        let fields: Vec<&str> = line.split(':').collect();
+        let fields: Vec<&str> = line.trim().split(':').collect();
         let member = fields.get(3)?.split(',').any(|member| member == name);
         member.then(|| fields.get(2)?.parse().ok()).flatten()
     })
@@ -173,6 +177,7 @@ mod tests {
             );
         }
         assert!(resolve(&spec(Security::default()), "nobody-here", &root).is_err());
+        assert!(resolve(&spec(Security::default()), "4294967295", &root).is_err());
         assert!(resolve(&spec(Security::default()), "web:nogroup", &root).is_err());
     }
 

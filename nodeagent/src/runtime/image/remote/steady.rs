@@ -1,40 +1,37 @@
 //! A blob from a registry that comes whole although connections break.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt as _};
-use oci_client::client::{BlobResponse, SizedStream};
-use oci_client::manifest::OciDescriptor;
-use oci_client::{Client, Reference};
+use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
+use http::{Method, StatusCode};
+
+use super::error::RegistryError;
+use super::session::Session;
 
 /// Breaks after each other without a single byte between them.
-const PATIENCE: u32 = 5;
+const MAX_BREAKS: u32 = 5;
 const FIRST_WAIT: Duration = Duration::from_millis(200);
 
-/// Goes on where `first` breaks off. Whether the whole is right is for whoever stores it to tell.
-pub fn steady(
-    client: Client,
-    source: Reference,
-    blob: OciDescriptor,
-    first: SizedStream,
-) -> BoxStream<'static, io::Result<Bytes>> {
-    let size = u64::try_from(blob.size).unwrap_or_default();
+pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
+
+/// Goes on where a connection breaks off. Whether the whole is right is for whoever stores it to tell.
+pub async fn download(session: Arc<Session>, path: String, size: u64) -> Result<Pieces, RegistryError> {
+    let first = open(&session, &path, 0).await?;
     let reopen = move |from| {
-        let (client, source, blob) = (client.clone(), source.clone(), blob.clone());
-        async move {
-            let again = client.pull_blob_stream_partial(&source, &blob, from, None).await;
-            match again.map_err(io::Error::other)? {
-                BlobResponse::Partial(rest) => Ok(rest.stream),
-                BlobResponse::Full(whole) => Ok(skip(whole.stream, from)),
-            }
-        }
+        let (session, path) = (session.clone(), path.clone());
+        async move { open(&session, &path, from).await.map_err(io::Error::other) }
     };
-    resuming(size, first.stream, reopen).boxed()
+    Ok(resuming(size, first, reopen).boxed())
 }
 
-type Pieces = BoxStream<'static, io::Result<Bytes>>;
+async fn open(session: &Session, path: &str, from: u64) -> Result<Pieces, RegistryError> {
+    let response = session.request(Method::GET, path, from).await?;
+    let unwanted = if response.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
+    Ok(skip(response.bytes_stream().map_err(|error| io::Error::other(RegistryError::from(error))).boxed(), unwanted))
+}
 
 /// `reopen` answers what follows so many bytes.
 fn resuming<Opening>(
@@ -53,7 +50,14 @@ where
             let broken = match pieces.next().await {
                 Some(Ok(piece)) => {
                     got += piece.len() as u64;
-                    failures = 0;
+                    if got > size {
+                        yield Err(io::Error::other(format!("it is larger than the {size} bytes that its manifest says")));
+                        return;
+                    }
+                    // What is skipped after a break is no progress.
+                    if !piece.is_empty() {
+                        failures = 0;
+                    }
                     yield Ok(piece);
                     continue;
                 }
@@ -68,7 +72,7 @@ where
             };
             loop {
                 failures += 1;
-                if failures > PATIENCE {
+                if failures > MAX_BREAKS {
                     yield Err(broken);
                     return;
                 }

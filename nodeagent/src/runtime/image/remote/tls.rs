@@ -1,0 +1,164 @@
+//! Whom a pull trusts, and which certificate it shows.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::hosts::Host;
+
+/// Reads the host's files. Blocks.
+pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let mut configured = Vec::new();
+    for file in &host.ca {
+        configured.extend(certificates(file)?);
+    }
+    let mut identities = Vec::new();
+    for client in &host.client {
+        let unreadable =
+            |error: &dyn std::fmt::Display| format!("cannot use the key {}: {error}", client.key.display());
+        let key = PrivateKeyDer::from_pem_file(&client.key).map_err(|error| unreadable(&error))?;
+        let identity = CertifiedKey::from_der(certificates(&client.certificate)?, key, &provider);
+        identities.push(Arc::new(identity.map_err(|error| unreadable(&error))?));
+    }
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Verifier { skip_verify: host.skip_verify, configured, algorithms };
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|error| error.to_string())?.dangerous();
+    Ok(builder
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_cert_resolver(Arc::new(Identities(identities))))
+}
+
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_file_iter(file).and_then(|all| all.collect::<Result<Vec<_>, _>>()) {
+        Ok(all) if all.is_empty() => Err(format!("{} holds no certificate in PEM", file.display())),
+        all => all.map_err(|error| format!("cannot read the certificate {}: {error}", file.display())),
+    }
+}
+
+#[derive(Debug)]
+struct Identities(Vec<Arc<CertifiedKey>>);
+
+impl ResolvesClientCert for Identities {
+    /// The first whose issuer the server names, or else the first.
+    fn resolve(&self, issuers: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let names = |certificate: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(certificate)
+                .is_ok_and(|(_, parsed)| issuers.contains(&parsed.issuer().as_raw()))
+        };
+        self.0.iter().find(|identity| identity.cert.iter().any(names)).or(self.0.first()).cloned()
+    }
+
+    fn has_certs(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+#[derive(Debug)]
+struct Verifier {
+    skip_verify: bool,
+    /// Trusted beside the system's CAs.
+    configured: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.skip_verify {
+            return Ok(ServerCertVerified::assertion());
+        }
+        // Read only now: plain HTTP needs none, and they take no memory between pulls.
+        let mut trusted = rustls_native_certs::load_native_certs().certs;
+        trusted.extend(self.configured.iter().cloned());
+        if trusted.is_empty() {
+            let advice = "this machine has no CA certificates: install the package ca-certificates";
+            return Err(rustls::Error::General(advice.to_owned()));
+        }
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        if trusted.contains(leaf) {
+            // `openssl req -x509` marks its certificate as a CA. Go takes that as a server's own, and webpki does not.
+            check_validity(leaf, now)?;
+        } else {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(trusted);
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
+        }
+        verify_server_name(&parsed, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if self.skip_verify {
+            // Its certificate may be one that webpki cannot even read, of version 1 say.
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if self.skip_verify {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
+        now if now < parsed.validity().not_before.timestamp() => Err(CertificateError::NotValidYet),
+        now if now > parsed.validity().not_after.timestamp() => Err(CertificateError::Expired),
+        _ => Ok(()),
+    }
+}
+
+/// Such a server responds to plain HTTP with an alert or with 400. Without a port, it is one that listens on 443.
+pub async fn is_spoken_at(address: &str) -> bool {
+    let probe = async {
+        if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
+            return TcpStream::connect(format!("{address}:443")).await.map(|_| true);
+        }
+        let mut stream = TcpStream::connect(address).await?;
+        stream
+            .write_all(format!("GET /v2/ HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
+            .await?;
+        let mut response = Vec::new();
+        // A TLS server may also just break the connection off.
+        let _ = stream.take("HTTP/1.1 400".len() as u64).read_to_end(&mut response).await;
+        Ok(!response.starts_with(b"HTTP/") || response.ends_with(b" 400"))
+    };
+    matches!(tokio::time::timeout(Duration::from_secs(5), probe).await, Ok(Ok(true)))
+}
