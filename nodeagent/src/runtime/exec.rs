@@ -30,6 +30,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 /// Commands that are being started in one container. A container can make a start hang for ever, with a named pipe as its
 /// /etc/passwd, and its probes would pile up.
 pub(super) const PARALLEL_STARTS: usize = 8;
+/// Sent along as the call's deadline, at which the shim kills runc. Until then the container cannot be stopped.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Ends the exec when it is dropped before its end.
 pub(crate) struct Control {
@@ -269,8 +271,9 @@ impl Runtime {
         containerd.tasks().exec(containerd.request(request)).await.map_err(exec_failure)?;
         // Opened for both: the shim opens its reading end on start, in its own time.
         let stdin = stdin.map(|path| open_writer(&path)).transpose()?;
-        let start = StartRequest { container_id: spec.container_id.clone(), exec_id };
-        containerd.tasks().start(containerd.request(start)).await.map_err(exec_failure)?;
+        let mut start = containerd.request(StartRequest { container_id: spec.container_id.clone(), exec_id });
+        start.set_timeout(START_TIMEOUT);
+        containerd.tasks().start(start).await.map_err(exec_failure)?;
         Ok((guard, Pipes { stdin, stdout, stderr }))
     }
 
