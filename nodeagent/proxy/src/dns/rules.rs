@@ -8,7 +8,7 @@
 
 use std::net::IpAddr;
 
-use keelson_nftables::fields::{ip, ip6, meta, th};
+use keelson_nftables::fields::{Base, Field, ip, ip6, meta, th};
 use keelson_nftables::{Batch, Chain, Connection, Error, Family, Hook, Rule, Table, priority};
 
 use super::PORT;
@@ -16,6 +16,7 @@ use super::PORT;
 pub const TABLE: &str = "keelson-dns";
 /// Later than any filter.
 const DELIVERY: i32 = 300;
+const UDP_CHECKSUM: Field = Field::Payload { base: Base::Transport, offset: 6, length: 2 };
 
 /// An address of the cluster DNS, and the ports on which the server really listens there.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,11 @@ pub fn write(connection: &mut Connection, servers: &[Ports]) -> Result<(), Error
         for server in of_family {
             let query = || Rule::new().is(destination, server.address).is(th::DPORT, PORT);
             let response = |port: u16| Rule::new().is(source, server.address).is(th::SPORT, port);
+            if server.udp != PORT {
+                // Zero says that the sender has computed no checksum, and has to stay zero.
+                let unchecked = query().is(meta::L4PROTO, libc::IPPROTO_UDP as u8).is(UDP_CHECKSUM, 0_u16);
+                batch.add_rule(&table, "input", &unchecked.set(th::DPORT, server.udp));
+            }
             for (protocol, port) in [(libc::IPPROTO_TCP as u8, server.tcp), (libc::IPPROTO_UDP as u8, server.udp)] {
                 if port != PORT {
                     batch.add_rule(
@@ -95,7 +101,7 @@ mod tests {
                 write(&mut Connection::open().expect("netlink"), &servers).expect("the kernel takes them");
             }
             for family in [Family::Ipv4, Family::Ipv6] {
-                assert_eq!(dump::rules(&Table::new(family, TABLE)).expect("readable").len(), 8);
+                assert_eq!(dump::rules(&Table::new(family, TABLE)).expect("readable").len(), 9);
             }
 
             let client = UdpSocket::bind("127.0.0.1:0").expect("a socket");
