@@ -1,5 +1,6 @@
 //! The cluster as it was first made: written once, taken up by every later `keelson up`.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -7,21 +8,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::ranges::Ranges;
 
 /// The version of `cluster.json`; a newer one is refused.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// Of a cluster that has the default ranges and node names, which are all that a release of that format knows.
+const FIRST_FORMAT: u32 = 1;
 
-/// The tenth address of the Services' range, by custom that of the cluster's DNS.
-pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 pub const DOMAIN: &str = "cluster.local";
 
 /// How the nodes of this machine stand in the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Network {
-    /// The one node is the machine itself.
+    /// The machine is the only node and uses its own network.
     Host,
-    /// Each node has a network namespace on a bridge of the cluster's.
+    /// Each node has its own network namespace, attached to a bridge.
     Namespaces,
 }
 
@@ -51,13 +53,24 @@ pub struct Cluster {
     /// Further names and addresses in the API server's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tls_sans: Vec<String>,
-    /// Flags that the user gave for single components, such as `apiserver: ["--v=4"]`.
-    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub extra_flags: std::collections::BTreeMap<String, Vec<String>>,
+    /// The user's flags for components that are in force, from the configuration file and from `--flag`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extra_flags: Flags,
+    /// None if an earlier release wrote this file last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Settings>,
+    /// What worked before a change that has not been seen to work yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_good: Option<LastGood>,
     /// Whether the API server's binary has an audit log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_audit_log: bool,
-    /// Where pods ask for names, if not at [`DNS_ADDRESS`].
+    #[serde(default, skip_serializing_if = "Ranges::is_default")]
+    pub ranges: Ranges,
+    /// Of the first machine's one node and store member, if they are not `node-1` and `member-1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_name: Option<String>,
+    /// The address of the cluster DNS, if it is not the default of the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_dns: Option<Ipv4Addr>,
     /// Of the names of Services, if it is not [`DOMAIN`].
@@ -71,6 +84,31 @@ pub struct Cluster {
     pub joined: Option<Joined>,
     /// The directory of the component binaries.
     pub binaries: PathBuf,
+}
+
+/// By component, such as `apiserver: ["--v=4"]`.
+pub type Flags = BTreeMap<String, Vec<String>>;
+
+/// What the configuration and the command line said at the last `up`, beside the flags in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// The configuration file, if it is not the default one.
+    pub file: Option<PathBuf>,
+    /// By `--flag`.
+    pub given: Flags,
+    /// For each flag that names a file, the digest of its content.
+    pub digests: BTreeMap<String, String>,
+    /// Of the node agents.
+    pub environment: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+    pub taints: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastGood {
+    pub flags: Flags,
+    pub settings: Option<Settings>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,7 +154,7 @@ pub struct Ports {
 impl Cluster {
     pub fn new(slot: u8, network: Network, nodes: u8, members: u8, binaries: PathBuf) -> Self {
         Self {
-            format: FORMAT,
+            format: FIRST_FORMAT,
             slot,
             network,
             nodes,
@@ -128,7 +166,11 @@ impl Cluster {
             advertise_address: None,
             tls_sans: Vec::new(),
             extra_flags: Default::default(),
+            settings: None,
+            last_good: None,
             writes_audit_log: false,
+            ranges: Ranges::default(),
+            node_name: None,
             cluster_dns: None,
             cluster_domain: None,
             open_store: false,
@@ -169,7 +211,8 @@ impl Cluster {
     }
 
     pub fn save(&self, layout: &Layout) -> Result<()> {
-        let text = serde_json::to_vec_pretty(self).expect("a cluster is always JSON");
+        let format = if self.ranges.is_default() && self.node_name.is_none() { self.format } else { FORMAT };
+        let text = serde_json::to_vec_pretty(&Self { format, ..self.clone() }).expect("a cluster is always JSON");
         crate::files::write(&layout.cluster_file(), &text, 0o600)
     }
 
@@ -208,9 +251,14 @@ impl Cluster {
         }
     }
 
+    /// Of a machine that is one node with a name of its own.
+    fn own_name(&self) -> Option<&String> {
+        self.joined.as_ref().map(|joined| &joined.node).or(self.node_name.as_ref())
+    }
+
     pub fn node_names(&self) -> Vec<String> {
-        match &self.joined {
-            Some(joined) => vec![joined.node.clone()],
+        match self.own_name() {
+            Some(name) => vec![name.clone()],
             None => (1..=self.nodes).map(|number| format!("node-{number}")).collect(),
         }
     }
@@ -227,8 +275,8 @@ impl Cluster {
 
     /// Of the store's members on this machine. One that joined has the name of its machine.
     pub fn member_names(&self) -> Vec<String> {
-        match &self.joined {
-            Some(joined) => (0..self.members).map(|_| joined.node.clone()).collect(),
+        match self.own_name() {
+            Some(name) => (0..self.members).map(|_| name.clone()).collect(),
             None => (1..=self.members).map(|number| format!("member-{number}")).collect(),
         }
     }
@@ -259,7 +307,7 @@ impl Cluster {
 
     /// Where pods ask for names.
     pub fn dns_address(&self) -> Ipv4Addr {
-        self.cluster_dns.unwrap_or(DNS_ADDRESS)
+        self.cluster_dns.unwrap_or(self.ranges.dns_address())
     }
 
     /// Of the names of Services.
@@ -316,7 +364,7 @@ mod tests {
     fn a_file_from_before_address_and_domain_could_be_chosen_is_read() {
         let old = r#"{"format":1,"slot":0,"network":"host","nodes":1,"members":1,"binaries":"/opt/keelson"}"#;
         let cluster: Cluster = serde_json::from_str(old).expect("readable");
-        assert_eq!((cluster.dns_address(), cluster.domain()), (DNS_ADDRESS, DOMAIN));
+        assert_eq!((cluster.dns_address(), cluster.domain()), (Ipv4Addr::new(10, 96, 0, 10), DOMAIN));
     }
 
     #[test]

@@ -25,10 +25,10 @@ const LONGEST_GRACE: u32 = 3600;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Remove every trace of the cluster too: data, mounts, namespaces, cgroups, links, nft tables
+    /// Also delete the cluster: its data, configuration, mounts, namespaces, cgroups, links, nft tables
     #[arg(long)]
     purge: bool,
-    /// Give each pod its own grace period, but no more than this; 0 kills at once [default: 3600, with --purge 10]
+    /// Upper limit for each pod's termination grace period; 0 kills pods at once [default: 3600, with --purge 10]
     #[arg(long, value_name = "SECONDS")]
     grace_period: Option<u32>,
 }

@@ -12,7 +12,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug)]
 pub struct Error {
     what: String,
-    /// What another process printed.
+    /// Details, such as what another process printed.
     quoted: Vec<String>,
     hint: Option<String>,
 }
@@ -30,6 +30,12 @@ impl Error {
     /// Adds the output of another process, which may have several lines.
     pub fn quoting(mut self, output: &str) -> Self {
         self.quoted.extend(output.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));
+        self
+    }
+
+    /// Adds a line for each item.
+    pub fn listing(mut self, items: Vec<String>) -> Self {
+        self.quoted.extend(items);
         self
     }
 

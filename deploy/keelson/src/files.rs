@@ -76,6 +76,12 @@ pub fn entries(directory: &Path) -> Vec<PathBuf> {
     names(directory).iter().map(|name| directory.join(name)).collect()
 }
 
+/// Whether a file in a directory of YAML files counts. Editors leave hidden files and copies there.
+pub fn is_yaml(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !name.starts_with('.') && [".yaml", ".yml", ".json"].iter().any(|ending| name.ends_with(ending))
+}
+
 /// A YAML file that a user wrote.
 pub fn yaml(path: &Path) -> Result<serde_json::Value> {
     let text = text(path)?;

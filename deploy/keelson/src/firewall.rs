@@ -8,7 +8,6 @@ use keelson_nftables::{Family, dump};
 
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
-use crate::plan::{POD_NETWORK, SERVICE_NETWORK};
 
 /// What the CNI plugin and the node proxy put into the network where they run; a node's namespace takes its own with it.
 const NODE_TABLES: [&str; 4] = ["keelson-cni", "keelson-dns", "keelson-services", "keelson-policies"];
@@ -16,7 +15,7 @@ const FAMILIES: [&str; 3] = ["ip", "ip6", "bridge"];
 
 /// Where nodes and pods have their addresses, as far as the machine forwards for them.
 pub fn networks(cluster: &Cluster) -> Vec<IpNet> {
-    let pods = POD_NETWORK.parse().expect("a network");
+    let pods = cluster.ranges.pods.into();
     let nodes = IpNet::new(cluster.gateway().into(), 24).expect("a length that there is").trunc();
     if cluster.network == Network::Host { vec![pods] } else { vec![pods, nodes] }
 }
@@ -80,16 +79,16 @@ pub fn remove(cluster: &Cluster) -> Result<()> {
 /// Nodes in namespaces reach what the machine reaches, also past firewalls of others. To pods they speak under their own
 /// addresses.
 pub fn ensure(cluster: &Cluster) -> Result<()> {
-    let table = nft_table(cluster);
+    let (table, pods, services) = (nft_table(cluster), cluster.ranges.pods, cluster.ranges.services);
     let chains = match cluster.network {
         Network::Host => format!(
             "chain forward {{\n\
                type filter hook forward priority filter; policy accept;\n\
-               ip daddr {SERVICE_NETWORK} drop\n\
+               ip daddr {services} drop\n\
              }}\n\
              chain output {{\n\
                type filter hook output priority filter; policy accept;\n\
-               oifname != lo ip daddr {SERVICE_NETWORK} drop\n\
+               oifname != lo ip daddr {services} drop\n\
              }}\n"
         ),
         Network::Namespaces => {
@@ -98,11 +97,11 @@ pub fn ensure(cluster: &Cluster) -> Result<()> {
             format!(
                 "chain forward {{\n\
                    type filter hook forward priority filter; policy accept;\n\
-                   iifname {bridge} ip daddr {SERVICE_NETWORK} drop\n\
+                   iifname {bridge} ip daddr {services} drop\n\
                  }}\n\
                  chain postrouting {{\n\
                    type nat hook postrouting priority srcnat; policy accept;\n\
-                   ip saddr {subnet} ip daddr != {{ {subnet}, {POD_NETWORK} }} masquerade\n\
+                   ip saddr {subnet} ip daddr != {{ {subnet}, {pods} }} masquerade\n\
                  }}\n"
             )
         }

@@ -27,13 +27,13 @@ const LONGEST_INDEX: u64 = 4 << 20;
 
 #[derive(Subcommand)]
 pub enum Action {
-    /// Put images on every node of this machine. Archives in /var/lib/keelson/images are loaded when a node starts
+    /// Import images on every node of this machine. Archives in /var/lib/keelson/images are loaded when a node starts
     Load {
-        /// What `docker save` writes, or an OCI layout: a directory or a tar, also compressed by gzip or zstd
+        /// An archive of `docker save`, or an OCI layout: a directory or a tar, also compressed by gzip or zstd
         #[arg(value_name = "FILE", required = true)]
         archives: Vec<PathBuf>,
     },
-    /// Take an image that was loaded from every node of this machine
+    /// Remove a loaded image from every node of this machine
     Remove { name: String },
 }
 

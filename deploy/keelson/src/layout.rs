@@ -37,6 +37,11 @@ impl Layout {
         self.configuration().join("cluster.json")
     }
 
+    /// The user's configuration. Further files are in the directory of this name with `.d` added.
+    pub fn config_file(&self) -> PathBuf {
+        self.configuration().join("config.yaml")
+    }
+
     pub fn pki(&self) -> PathBuf {
         self.configuration().join("pki")
     }
@@ -71,6 +76,11 @@ impl Layout {
     /// Archives that every node loads when it starts.
     pub fn images(&self) -> PathBuf {
         self.state().join("images")
+    }
+
+    /// Objects that a server keeps applied.
+    pub fn manifests(&self) -> PathBuf {
+        self.state().join("manifests")
     }
 
     pub fn backup_schedule(&self) -> PathBuf {

@@ -101,7 +101,9 @@ async fn keelson(layout: &Layout, cluster: &Cluster, words: &[&OsStr]) {
     // A package may have replaced this program's file.
     let program = std::env::current_exe().ok().filter(|program| program.exists());
     let mut command = tokio::process::Command::new(program.unwrap_or_else(|| cluster.binaries.join("keelson")));
-    if let Err(error) = command.args(words).arg("--root").arg(layout.root()).status().await {
+    if let Err(error) =
+        command.args(words).arg("--root").arg(layout.root()).env(crate::config::STORED_SETTINGS, "1").status().await
+    {
         tracing::error!(%error, ?words, "cannot run keelson");
     }
 }

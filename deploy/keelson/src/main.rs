@@ -3,31 +3,41 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod api;
+mod arguments;
 mod backup;
 mod certs;
 mod check;
 mod cluster;
+mod config;
 mod containerd;
+mod doctor;
 mod down;
 mod error;
 mod files;
 mod firewall;
 mod flags;
+mod health;
 mod images;
 mod join;
 mod keys;
 mod kubeconfig;
 mod layout;
+mod logs;
 mod lookout;
 mod machine;
+mod manifests;
 mod network;
 mod node;
+mod node_metadata;
 mod output;
 mod permissions;
 mod person;
 mod pki;
 mod plan;
 mod progress;
+mod ranges;
+mod restart;
+mod rollout;
 mod room;
 mod seal;
 mod servers;
@@ -48,7 +58,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use crate::layout::Layout;
 
 #[derive(Parser)]
-#[command(name = "keelson", version, about = "Makes, stops, shows and explains a Keelson cluster on this machine")]
+#[command(name = "keelson", version, about = "Create and operate a Keelson cluster on this machine")]
 struct Command {
     #[command(subcommand)]
     action: Action,
@@ -56,14 +66,14 @@ struct Command {
 
 #[derive(Args)]
 struct Place {
-    /// Directory below which all of the cluster's files lie; several clusters live side by side in different ones
+    /// Root directory of all of the cluster's files. Each cluster on a machine has its own
     #[arg(long, value_name = "DIR", default_value = "/", env = "KEELSON_ROOT", global = true)]
     root: PathBuf,
 }
 
 #[derive(Subcommand)]
 enum Action {
-    /// Start the cluster; the first time, make it. Can be run again at any time: it takes up what is there
+    /// Create or start the cluster, and apply changes of its configuration. Safe to run at any time
     Up {
         #[command(flatten)]
         place: Place,
@@ -77,36 +87,63 @@ enum Action {
         #[command(flatten)]
         options: down::Options,
     },
-    /// Print a kubeconfig for another machine, or for somebody else
+    /// Print a kubeconfig for another machine or user
     Kubeconfig {
         #[command(flatten)]
         place: Place,
         #[command(flatten)]
         options: kubeconfig::Options,
     },
-    /// Make tokens, by which other machines join the cluster as workers or servers
+    /// Create, list and revoke the tokens with which machines join as workers or servers
     Token {
         #[command(flatten)]
         place: Place,
         #[command(subcommand)]
         action: join::TokenAction,
     },
-    /// Make this machine a worker or a server of a cluster that is elsewhere
+    /// Join this machine to an existing cluster as a worker or a server
     Join {
         #[command(flatten)]
         place: Place,
         #[command(flatten)]
         options: join::Options,
     },
-    /// Take a machine out of the cluster
+    /// Remove a node from the cluster
     Node {
         #[command(flatten)]
         place: Place,
         #[command(subcommand)]
         action: node::Action,
     },
-    /// Show processes, store members, nodes and versions
+    /// Show processes, store members, API servers and nodes. Exits with an error if something is wrong
     Status {
+        #[command(flatten)]
+        place: Place,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Format,
+    },
+    /// Print the logs of this machine's components
+    Logs {
+        #[command(flatten)]
+        place: Place,
+        #[command(flatten)]
+        options: logs::Options,
+    },
+    /// Restart a component and wait until it is ready. Pods keep running
+    Restart {
+        #[command(flatten)]
+        place: Place,
+        /// A process as `keelson status` names it, or all of a kind, such as nodeagent
+        component: String,
+    },
+    /// Show the settings that are in force, and where each comes from
+    Config {
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock and address ranges
+    Doctor {
         #[command(flatten)]
         place: Place,
     },
@@ -117,7 +154,7 @@ enum Action {
         #[command(flatten)]
         options: check::Options,
     },
-    /// Draw the timeline of what made an object: from the request through the store, the controllers and the scheduler
+    /// Show the trace of an object as a timeline: from the request through the store, the controllers and the scheduler
     /// to running containers
     Trace {
         #[command(flatten)]
@@ -128,7 +165,7 @@ enum Action {
         #[arg(short, long, default_value = "default")]
         namespace: String,
     },
-    /// Show which certificate ends when; renew them, or change the CA
+    /// Show when certificates expire, renew or revoke them, or rotate the CA
     Certs {
         #[command(flatten)]
         place: Place,
@@ -142,14 +179,14 @@ enum Action {
         #[command(subcommand)]
         action: Option<keys::Action>,
     },
-    /// Save the store, the CA, keys and configuration in one file, once or again and again
+    /// Back up the store, the CA, keys and configuration to one file, once or on a schedule
     Backup {
         #[command(flatten)]
         place: Place,
         #[command(flatten)]
         options: backup::Options,
     },
-    /// Make the cluster of a backup on this machine, and start it
+    /// Restore a cluster from a backup on this machine, and start it
     Restore {
         #[command(flatten)]
         place: Place,
@@ -163,14 +200,14 @@ enum Action {
         #[command(subcommand)]
         action: images::Action,
     },
-    /// Replace this machine's processes by the programs that are installed now, one after the other, while pods go on
+    /// Restart this machine's components with the installed binaries, one at a time. Pods keep running
     Upgrade {
         #[command(flatten)]
         place: Place,
-        /// Return to the programs from before the last upgrade, and stay with them
+        /// Roll back to the binaries from before the last upgrade, until the next `keelson upgrade`
         #[arg(long)]
         back: bool,
-        /// Directory of the component binaries [default: where keelson itself lies]
+        /// Directory of the component binaries [default: the directory of keelson]
         #[arg(long, value_name = "DIR", conflicts_with = "back")]
         binaries: Option<PathBuf>,
     },
@@ -180,7 +217,7 @@ enum Action {
         #[command(flatten)]
         place: Place,
     },
-    /// Look after the Raft store: members, backups, recovery
+    /// Manage the Raft store: members, snapshots, maintenance and recovery
     Store {
         #[command(flatten)]
         place: Place,
@@ -189,7 +226,7 @@ enum Action {
         #[command(subcommand)]
         action: store::Action,
     },
-    /// Print what a shell needs to complete the words of this command
+    /// Print a shell completion script
     #[command(hide = true)]
     Completions { shell: clap_complete::Shell },
     /// Run the supervisor in the foreground (`up` starts it in the background)
@@ -201,7 +238,13 @@ enum Action {
 }
 
 fn main() -> ExitCode {
-    let command = Command::parse();
+    let command = match config::with_configured_flags(Command::command(), std::env::args_os().collect()) {
+        Ok(arguments) => Command::parse_from(arguments),
+        Err(error) => {
+            output::error(&error);
+            return ExitCode::FAILURE;
+        }
+    };
     // Snapshots, backups and keys are private from their first byte. A file that others may read gets its mode explicitly.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -235,8 +278,16 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Node { place, action } => node::act(&layout(place)?, action).await,
         Action::Kubeconfig { place, options } => kubeconfig::print(&layout(place)?, &options),
         Action::Token { place, action } => join::act(&layout(place)?, action).await,
-        Action::Join { place, options } => join::join(&layout(place)?, options).await,
-        Action::Status { place } => status::status(&layout(place)?).await,
+        Action::Join { place, options } => {
+            let layout = layout(place)?;
+            doctor::preflight(&layout)?;
+            join::join(&layout, options).await
+        }
+        Action::Status { place, output } => status::status(&layout(place)?, output).await,
+        Action::Logs { place, options } => logs::logs(&layout(place)?, &options).await,
+        Action::Restart { place, component } => restart::restart(&layout(place)?, &component).await,
+        Action::Config { place } => config::show(&layout(place)?),
+        Action::Doctor { place } => doctor::doctor(&layout(place)?, &up::binaries(None)?),
         Action::Check { place, options } => check::check(&layout(place)?, &options).await,
         Action::Trace { place, object, namespace } => trace::trace(&layout(place)?, &object, &namespace).await,
         Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
@@ -246,7 +297,7 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Restore { place, options } => {
             let layout = layout(place)?;
             backup::restore(&layout, &options).await?;
-            up::up(&layout, up::Options::default()).await
+            up::up(&layout, up::Options::of_programs(None)).await
         }
         Action::Images { place, action } => images::act(&layout(place)?, &action),
         Action::Upgrade { place, back, binaries } => {

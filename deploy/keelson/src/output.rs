@@ -3,8 +3,10 @@
 
 use std::fmt::{Arguments, Display, Write as _};
 use std::io::{ErrorKind, Write};
+use std::os::fd::AsFd;
 
 use keelson_process::terminal::escaped;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::error::{Error, Result};
 
@@ -51,6 +53,13 @@ fn write(text: &str) -> Result<()> {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Error::tried("write to standard output", error)),
         _ => Ok(()),
     }
+}
+
+/// Whether the reader of standard output has gone.
+pub fn is_closed() -> bool {
+    let output = std::io::stdout();
+    let mut polled = [PollFd::new(output.as_fd(), PollFlags::empty())];
+    poll(&mut polled, PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
 }
 
 /// Prints the beginning of a line of progress. The work goes on when nobody reads any more, where `print!` would panic.

@@ -39,6 +39,7 @@ fn directories(layout: &Layout, cluster: &Cluster) -> Vec<(PathBuf, u32)> {
     let mut all = vec![
         // Searchable, so that a kubeconfig that was given to a user can still be read.
         (layout.configuration(), SEARCHABLE),
+        (layout.config_file().with_added_extension("d"), PRIVATE),
         (layout.state(), SEARCHABLE),
         (layout.state().join("nodes"), SEARCHABLE),
         (layout.traces(), PRIVATE),
@@ -48,7 +49,7 @@ fn directories(layout: &Layout, cluster: &Cluster) -> Vec<(PathBuf, u32)> {
         (layout.runtime().join("processes"), PRIVATE),
     ];
     if cluster.is_server() {
-        all.push((layout.state().join("store"), PRIVATE));
+        all.extend([(layout.state().join("store"), PRIVATE), (layout.manifests(), PRIVATE)]);
     }
     for node in cluster.node_names() {
         let (state, runtime) = (layout.node_state(&node), layout.node_runtime(&node));

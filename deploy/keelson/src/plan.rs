@@ -1,15 +1,15 @@
 //! Which processes a cluster consists of on this machine, and with which arguments: a pure function of the cluster.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use crate::cluster::{Cluster, Network};
-use crate::layout::{Layout, program};
+use sha2::{Digest, Sha256};
 
-/// Where all pods have their addresses.
-pub const POD_NETWORK: &str = "10.244.0.0/16";
-/// Where all Services have theirs.
-pub const SERVICE_NETWORK: &str = "10.96.0.0/16";
+use crate::cluster::{Cluster, Network};
+use crate::error::{Error, Result};
+use crate::layout::{Layout, program};
+use crate::ranges::Ranges;
 
 /// When a process is stopped relative to the others: the lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +30,25 @@ pub struct ProcessSpec {
     /// The network namespace in which it runs, by name.
     pub namespace: Option<String>,
     pub stage: Stage,
+    pub inputs: Inputs,
+}
+
+/// What a process reads at its start beside its arguments.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inputs {
+    pub environment: BTreeMap<String, String>,
+    /// Of the files that the user's flags name.
+    digests: Vec<String>,
+}
+
+impl Inputs {
+    /// Changes when any of them does; empty if there are none.
+    pub fn revision(&self) -> String {
+        match *self == Self::default() {
+            true => String::new(),
+            false => hex::encode(Sha256::digest(serde_json::json!([self.environment, self.digests]).to_string())),
+        }
+    }
 }
 
 impl ProcessSpec {
@@ -72,8 +91,26 @@ pub fn processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<Proce
     for process in &mut all {
         let own = cluster.extra_flags.get(&process.name).or_else(|| cluster.extra_flags.get(process.kind()));
         process.arguments.extend(own.into_iter().flatten().cloned());
+        if let Some(settings) = &cluster.settings {
+            process.inputs.digests =
+                process.arguments.iter().filter_map(|flag| settings.digests.get(flag)).cloned().collect();
+            if process.is("nodeagent") {
+                process.inputs.environment = settings.environment.clone();
+            }
+        }
     }
     all
+}
+
+/// The process of this name, or all of this kind.
+pub fn named<'a>(processes: &'a [ProcessSpec], component: &str) -> Result<Vec<&'a ProcessSpec>> {
+    let named: Vec<&ProcessSpec> = processes.iter().filter(|process| process.is(component)).collect();
+    if named.is_empty() {
+        let names: Vec<&str> = processes.iter().map(|process| process.name.as_str()).collect();
+        return Err(Error::new(format!("this machine has no component {component}"))
+            .hint(format!("name one of {}, or all of a kind, such as nodeagent", names.join(", "))));
+    }
+    Ok(named)
 }
 
 /// The machine's address, as others see it.
@@ -164,6 +201,7 @@ fn store(cluster: &Cluster, layout: &Layout, index: u8) -> ProcessSpec {
         arguments: flags.list,
         namespace: None,
         stage: Stage::Store,
+        inputs: Inputs::default(),
     }
 }
 
@@ -217,7 +255,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .path("service-account-signing-key-file", layout.pki_file("sa", "key"))
         .set("service-account-issuer", format!("https://kubernetes.default.svc.{}", cluster.domain()))
         .encryption()
-        .set("service-cluster-ip-range", SERVICE_NETWORK)
+        .set("service-cluster-ip-range", cluster.ranges.services)
         .set("cluster-dns", cluster.dns_address())
         .traces("apiserver");
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };
@@ -227,6 +265,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         arguments: flags.list,
         namespace: None,
         stage: Stage::Api,
+        inputs: Inputs::default(),
     }
 }
 
@@ -237,15 +276,19 @@ fn controllers(cluster: &Cluster, layout: &Layout) -> ProcessSpec {
         .set("secure-port", cluster.ports().controllers)
         .certificate("tls-cert-file", "tls-private-key-file", "controllers")
         .ca("root-ca-file")
-        .set("cluster-cidr", POD_NETWORK)
+        .set("cluster-cidr", cluster.ranges.pods)
         .set("allocate-node-cidrs", "true")
         .traces("controllers");
+    // The default is left out, so that the controllers' own configuration file can set it.
+    let mask = cluster.ranges.node_mask;
+    let flags = if mask == Ranges::default().node_mask { flags } else { flags.set("node-cidr-mask-size", mask) };
     ProcessSpec {
         name: "controllers".to_owned(),
         program: program(&cluster.binaries, "controllers"),
         arguments: flags.list,
         namespace: None,
         stage: Stage::Control,
+        inputs: Inputs::default(),
     }
 }
 
@@ -262,6 +305,7 @@ fn scheduler(cluster: &Cluster, layout: &Layout) -> ProcessSpec {
         arguments: flags.list,
         namespace: None,
         stage: Stage::Control,
+        inputs: Inputs::default(),
     }
 }
 
@@ -280,6 +324,7 @@ fn containerd(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -
         ],
         namespace: node_namespace(cluster, node),
         stage: Stage::Runtime,
+        inputs: Inputs::default(),
     }
 }
 
@@ -298,7 +343,7 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
         .set("node-ip", node_address(cluster, facts, index))
-        .set("cluster-cidr", POD_NETWORK)
+        .set("cluster-cidr", cluster.ranges.pods)
         .set("cluster-dns", cluster.dns_address())
         .set("cluster-domain", cluster.domain())
         .path("state-dir", layout.node_state(node).join("proxy"))
@@ -311,6 +356,7 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         arguments: flags.list,
         namespace: node_namespace(cluster, node),
         stage: Stage::Agent,
+        inputs: Inputs::default(),
     }
 }
 
@@ -339,7 +385,7 @@ fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .path("cni-bin-dir", layout.state().join("cni/bin"))
         .path("cni-state-dir", state.join("cni/state"))
         .set("cni-bridge", cluster.pod_bridge())
-        .set("non-masquerade-cidr", POD_NETWORK)
+        .set("non-masquerade-cidr", cluster.ranges.pods)
         .traces(&agent_process(node));
     ProcessSpec {
         name: agent_process(node),
@@ -347,6 +393,7 @@ fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         arguments: flags.list,
         namespace: node_namespace(cluster, node),
         stage: Stage::Agent,
+        inputs: Inputs::default(),
     }
 }
 

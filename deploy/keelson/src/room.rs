@@ -11,23 +11,15 @@ use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
 use crate::cluster::Cluster;
 use crate::error::{Result, in_time};
 use crate::layout::Layout;
-use crate::output::say;
 use crate::store::{Access, Endpoints};
 
 /// Twice what the store keeps in reserve.
-const ENOUGH: u64 = 128 << 20;
+pub const ENOUGH: u64 = 128 << 20;
 const LOOK: Duration = Duration::from_secs(5);
 
 fn is_short(place: &Path) -> bool {
     nix::sys::statvfs::statvfs(place)
         .is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < ENOUGH)
-}
-
-/// Before a start, whose failure the logs could not explain: they lie on the same disk.
-pub fn warn(layout: &Layout) {
-    if is_short(&layout.state()) {
-        say!("The disk of {} is nearly full. Make room: the cluster then goes on by itself.", layout.state().display());
-    }
 }
 
 /// The supervisor's part; never returns.

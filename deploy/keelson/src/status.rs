@@ -1,106 +1,219 @@
-//! `keelson status`: what runs, what is ready, and in which version.
+//! `keelson status`: what runs, what is ready, and what is wrong.
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_wire::etcdserverpb::StatusResponse;
+use serde::Serialize;
 
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::output::Format;
+use crate::plan::ProcessSpec;
 use crate::supervisor::Record;
-use crate::{api, machine, output, plan, store, supervisor};
+use crate::{api, health, logs, machine, manifests, output, plan, store, supervisor};
 
-pub async fn status(layout: &Layout) -> Result<()> {
-    let Some(cluster) = Cluster::load(layout)? else {
-        return Err(Error::new(format!("there is no cluster below {}", layout.root().display()))
-            .hint("make one with `keelson up`"));
-    };
-    let supervisor = if supervisor::is_running(layout) { "running" } else { "not running" };
-    let mut lines = vec![
-        format!("keelson {}   supervisor: {supervisor}", keelson_process::VERSION),
-        String::new(),
-        format!("{:<24} {:>8} {:>10} {:>9} {:>9}", "PROCESS", "PID", "MEMORY", "RESTARTS", "AGE"),
-    ];
-    for process in plan::processes(&cluster, layout, &machine::facts()) {
-        lines.push(process_line(layout, &process.name));
-    }
-    let (members, mut servers) = tokio::join!(store_lines(layout, &cluster), api::nodes_by_server(layout, &cluster));
-    lines.extend(members?);
-    lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
-    lines.extend(servers.iter().map(|(door, answer)| match answer {
-        Ok(_) => format!("{door:<32} answers"),
-        Err(error) => format!("{door:<32} unreachable: {error}"),
-    }));
-    lines.push(String::new());
-    lines.push(format!("{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"));
-    // Without an API server the rest is told all the same.
-    let (_, nodes) = servers.swap_remove(servers.iter().position(|(_, answer)| answer.is_ok()).unwrap_or(0));
-    lines.extend(nodes.iter().flatten().map(node_line));
-    output::lines(lines)?;
-    nodes.map(drop)
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Status {
+    version: &'static str,
+    healthy: bool,
+    problems: Vec<String>,
+    supervisor_running: bool,
+    processes: Vec<Process>,
+    store_members: Vec<Member>,
+    api_servers: Vec<ApiServer>,
+    nodes: Vec<NodeSummary>,
 }
 
-async fn store_lines(layout: &Layout, cluster: &Cluster) -> Result<Vec<String>> {
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Process {
+    name: String,
+    ready: bool,
+    /// None if it is not running.
+    pid: Option<i32>,
+    memory_bytes: Option<u64>,
+    restarts: u32,
+    age_seconds: i64,
+    log: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Member {
+    name: String,
+    role: &'static str,
+    raft_term: u64,
+    raft_index: u64,
+    size_bytes: i64,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ApiServer {
+    url: String,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct NodeSummary {
+    name: String,
+    ready: bool,
+    address: String,
+    #[serde(rename = "podCIDR")]
+    pod_cidr: String,
+    version: String,
+}
+
+pub async fn status(layout: &Layout, format: Format) -> Result<()> {
+    let cluster = Cluster::demand(layout)?;
+    let supervisor_running = supervisor::is_running(layout);
+    let mut status = Status { version: keelson_process::VERSION, supervisor_running, ..Status::default() };
+    if !supervisor_running {
+        status.problems.push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
+    }
+    let specs = plan::processes(&cluster, layout, &machine::facts());
+    let probes = futures::future::join_all(specs.iter().map(|spec| health::probe(layout, spec)));
+    let (probes, members, servers) =
+        tokio::join!(probes, members(layout, &cluster), api::nodes_by_server(layout, &cluster));
+    for (spec, probe) in specs.iter().zip(probes) {
+        status.add_process(layout, spec, probe.err());
+    }
+    status.store_members = members?;
+    for Member { name, error, .. } in &status.store_members {
+        status.problems.extend(error.iter().map(|error| format!("store member {name}: {error}")));
+    }
+    if let Some(nodes) = servers.iter().find_map(|(_, nodes)| nodes.as_ref().ok()) {
+        status.nodes = nodes.iter().map(summary).collect();
+    }
+    for (url, nodes) in servers {
+        let error = nodes.err().map(|error| error.to_string());
+        status.problems.extend(error.iter().map(|error| format!("API server {url}: {error}")));
+        status.api_servers.push(ApiServer { url, error });
+    }
+    for NodeSummary { name, .. } in status.nodes.iter().filter(|node| !node.ready) {
+        status.problems.push(format!("node {name} is NotReady; see `kubectl describe node {name}`"));
+    }
+    status.problems.extend(manifests::errors(layout));
+    status.healthy = status.problems.is_empty();
+    match format {
+        Format::Json => output::json(&status)?,
+        Format::Text => output::lines(status.lines())?,
+    }
+    match status.problems.len() {
+        0 => Ok(()),
+        count => Err(Error::new(format!("{count} problem(s)")).listing(status.problems)),
+    }
+}
+
+impl Status {
+    fn add_process(&mut self, layout: &Layout, spec: &ProcessSpec, fault: Option<String>) {
+        let (name, log) = (&spec.name, layout.log(&spec.name));
+        let mut process = Process {
+            name: name.clone(),
+            ready: fault.is_none(),
+            log: log.display().to_string(),
+            ..Process::default()
+        };
+        if let Some(record) = Record::of_running(layout, name) {
+            (process.pid, process.memory_bytes, process.restarts) =
+                (Some(record.pid), resident_bytes(record.pid), record.restarts);
+            process.age_seconds = jiff::Timestamp::now().as_second() - record.started_at;
+        }
+        // Without a supervisor, that is the one thing to say.
+        if let Some(fault) = fault.filter(|_| self.supervisor_running) {
+            let said = if process.pid.is_none() { logs::last_error(&log) } else { String::new() };
+            let said = said.lines().next().map(|line| format!(" ({line})")).unwrap_or_default();
+            self.problems.push(format!("{name}: {fault}{said}; see {}", process.log));
+        }
+        self.processes.push(process);
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mebibytes = |bytes: f64| format!("{:.1} MiB", bytes / f64::from(1 << 20));
+        let supervisor = if self.supervisor_running { "running" } else { "not running" };
+        let mut lines = vec![format!("keelson {}   supervisor: {supervisor}", self.version), String::new()];
+        lines.push(format!("{:<24} {:>8} {:>10} {:>9} {:>9}", "PROCESS", "PID", "MEMORY", "RESTARTS", "AGE"));
+        for Process { name, pid, memory_bytes, restarts, age_seconds, .. } in &self.processes {
+            let memory = memory_bytes.map_or_else(|| "?".to_owned(), |bytes| mebibytes(bytes as f64));
+            lines.push(match pid {
+                Some(pid) => format!("{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}", duration(*age_seconds)),
+                None => format!("{name:<24} not running"),
+            });
+        }
+        if !self.store_members.is_empty() {
+            lines.push(String::new());
+            lines.push(format!(
+                "{:<24} {:<10} {:>10} {:>12} {:>10}",
+                "STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE"
+            ));
+        }
+        for Member { name, role, raft_term, raft_index, size_bytes, error } in &self.store_members {
+            lines.push(match error {
+                Some(error) if *raft_term == 0 => format!("{name:<24} unreachable: {error}"),
+                _ => format!(
+                    "{name:<24} {role:<10} {raft_term:>10} {raft_index:>12} {:>10}",
+                    mebibytes(*size_bytes as f64)
+                ),
+            });
+        }
+        lines.extend(store::advice(self.store_members.iter().filter(|member| member.role != "learner").count()));
+        lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
+        lines.extend(self.api_servers.iter().map(|ApiServer { url, error }| match error {
+            None => format!("{url:<32} answers"),
+            Some(error) => format!("{url:<32} unreachable: {error}"),
+        }));
+        lines.extend([
+            String::new(),
+            format!("{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"),
+        ]);
+        for NodeSummary { name, ready, address, pod_cidr, version } in &self.nodes {
+            let state = if *ready { "Ready" } else { "NotReady" };
+            lines.push(format!("{name:<24} {state:<10} {address:<18} {pod_cidr:<18} {version}"));
+        }
+        lines
+    }
+}
+
+async fn members(layout: &Layout, cluster: &Cluster) -> Result<Vec<Member>> {
     if !cluster.is_server() {
         return Ok(Vec::new());
     }
-    let (name, role, term, index, size) = ("STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE");
-    let mut lines = vec![String::new(), format!("{name:<24} {role:<10} {term:>10} {index:>12} {size:>10}")];
-    let reports = store::Access::new(layout, store::Endpoints::default())?.reports().await;
-    for report in &reports {
-        let name = if report.member.name.is_empty() { report.url() } else { &report.member.name };
-        lines.push(match &report.status {
-            Ok(status) => member_line(name, status),
-            Err(error) => format!("{name:<24} unreachable: {error}"),
-        });
-    }
-    lines.extend(store::advice(reports.iter().filter(|report| !report.member.is_learner).count()));
-    Ok(lines)
-}
-
-fn process_line(layout: &Layout, name: &str) -> String {
-    match Record::of_running(layout, name) {
-        Some(record) => {
-            let age = jiff::Timestamp::now().as_second() - record.started_at;
-            let memory = resident_kib(record.pid)
-                .map_or_else(|| "?".to_owned(), |kib| format!("{:.1} MiB", kib as f64 / 1024.0));
-            format!("{name:<24} {:>8} {memory:>10} {:>9} {:>9}", record.pid, record.restarts, duration(age))
+    let mut members = Vec::new();
+    for report in store::Access::new(layout, store::Endpoints::default())?.reports().await {
+        let name = if report.member.name.is_empty() { report.url() } else { &report.member.name }.to_owned();
+        let mut member =
+            Member { name, role: if report.member.is_learner { "learner" } else { "follower" }, ..Member::default() };
+        match &report.status {
+            Ok(status) => {
+                if status.header.as_ref().is_some_and(|header| header.member_id == status.leader) {
+                    member.role = "leader";
+                }
+                (member.raft_term, member.raft_index, member.size_bytes) =
+                    (status.raft_term, status.raft_index, status.db_size);
+                member.error = Some(status.errors.join(", ")).filter(|alarms| !alarms.is_empty());
+            }
+            Err(error) => member.error = Some(error.to_string()),
         }
-        None => format!("{name:<24} not running"),
+        members.push(member);
     }
+    Ok(members)
 }
 
-fn resident_kib(pid: i32) -> Option<u64> {
+fn resident_bytes(pid: i32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
-    line.split_whitespace().nth(1)?.parse().ok()
+    line.split_whitespace().nth(1)?.parse().ok().map(|kib: u64| kib << 10)
 }
 
-fn member_line(name: &str, status: &StatusResponse) -> String {
-    let id = status.header.as_ref().map_or(0, |header| header.member_id);
-    let role = if status.leader == id {
-        "leader"
-    } else if status.is_learner {
-        "learner"
-    } else {
-        "follower"
-    };
-    let size = format!("{:.1} MiB", status.db_size as f64 / f64::from(1 << 20));
-    format!("{name:<24} {role:<10} {:>10} {:>12} {size:>10}", status.raft_term, status.raft_index)
-}
-
-fn node_line(node: &Node) -> String {
-    let name = node.metadata.name.as_deref().unwrap_or_default();
-    let state = if api::is_ready(node) { "Ready" } else { "NotReady" };
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
-    let address =
-        addresses.iter().find(|address| address.type_ == "InternalIP").map_or("", |address| address.address.as_str());
-    let cidr = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_deref()).unwrap_or_default();
-    let version = node
-        .status
-        .as_ref()
-        .and_then(|status| status.node_info.as_ref())
-        .map_or("", |info| info.kubelet_version.as_str());
-    format!("{name:<24} {state:<10} {address:<18} {cidr:<18} {version}")
+fn summary(node: &Node) -> NodeSummary {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    NodeSummary {
+        name: node.metadata.name.clone().unwrap_or_default(),
+        ready: api::is_ready(node),
+        address: api::address(node).map(|address| address.to_string()).unwrap_or_default(),
+        pod_cidr: node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone()).unwrap_or_default(),
+        version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
+    }
 }
 
 /// Seconds as kubectl shows an age: two units at most.

@@ -1,6 +1,6 @@
 //! `keelson up`: from nothing, or from what was there before, to a cluster whose nodes are Ready.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use clap::Args;
 use keelson_objects::names;
 
 use crate::cluster::{Cluster, Network};
+use crate::config::{self, ComponentFlags};
 use crate::error::{Error, Result};
-use crate::flags::ComponentFlags;
 use crate::layout::Layout;
 use crate::output::say;
 use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::standing::Mark;
 use crate::{
-    api, backup, certs, containerd, firewall, kubeconfig, machine, network, permissions, person, pki, plan, servers,
-    slot, store, supervisor, upgrade,
+    api, backup, certs, containerd, doctor, firewall, kubeconfig, machine, network, node_metadata, permissions, person,
+    pki, plan, ranges, rollout, servers, slot, store, supervisor, upgrade,
 };
 
 /// The names under which configurations ask for the CNI plugin.
@@ -28,23 +28,26 @@ const MEMBERS_LIMIT: Duration = Duration::from_secs(120);
 
 #[derive(Args, Default)]
 pub struct Options {
-    /// Nodes on this machine; with more than one, each has its own network namespace, containerd and agent [default: 1]
+    /// Number of nodes on this machine; with more than one, each has its own network namespace, containerd and agent [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=100))]
     nodes: Option<u8>,
 
-    /// Members of the Raft store: 1, 3 or 5; a cluster that exists may gain some [default: 1]
+    /// Number of store members on this machine: 1, 3 or 5. It can be raised later [default: 1]
     #[arg(long, value_name = "M", value_parser = odd_members)]
     members: Option<u8>,
 
-    /// How nodes stand in the network [default: host for the one node of the machine's first cluster, else namespaces]
+    /// Network mode of the nodes [default: host for the machine's first cluster if it has one node, else namespaces]
     #[arg(long, value_enum)]
     network: Option<Network>,
 
-    /// Address at which pods ask for names, in the Services' range 10.96.0.0/16 [default: 10.96.0.10]
-    #[arg(long, value_name = "ADDRESS", value_parser = dns_address)]
-    cluster_dns: Option<Ipv4Addr>,
+    /// Name of this machine's node, in a new cluster with one node and one store member here [default: node-1]
+    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    node_name: Option<String>,
 
-    /// The domain of the names of Services [default: cluster.local]
+    #[command(flatten)]
+    ranges: ranges::Options,
+
+    /// DNS domain of the cluster's Services [default: cluster.local]
     #[arg(long, value_name = "DOMAIN", value_parser = domain)]
     cluster_domain: Option<String>,
 
@@ -54,7 +57,7 @@ pub struct Options {
     #[command(flatten)]
     flags: ComponentFlags,
 
-    /// Directory of the component binaries [default: where keelson itself lies]
+    /// Directory of the component binaries [default: the directory of keelson]
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
 }
@@ -62,7 +65,7 @@ pub struct Options {
 impl Options {
     /// Nothing but the programs is to change.
     pub fn of_programs(binaries: Option<PathBuf>) -> Self {
-        Self { binaries, ..Self::default() }
+        Self { binaries, flags: ComponentFlags::stored(), ..Self::default() }
     }
 }
 
@@ -74,12 +77,27 @@ fn odd_members(text: &str) -> std::result::Result<u8, String> {
     }
 }
 
-fn dns_address(text: &str) -> std::result::Result<Ipv4Addr, String> {
-    let address: Ipv4Addr = text.parse().map_err(|_| "write an IPv4 address".to_owned())?;
-    match address.octets() {
-        [10, 96, 0, 0 | 1] | [10, 96, 255, 255] => Err("this address has another use".to_owned()),
-        [10, 96, ..] => Ok(address),
-        _ => Err("it lies outside of 10.96.0.0/16, where Services have their addresses".to_owned()),
+/// A node's files lie beside those of the components, and its certificate must not pass for the API server's.
+fn node_name(text: &str) -> std::result::Result<String, String> {
+    let taken = [
+        "admin",
+        "operator",
+        "apiserver",
+        "front-proxy",
+        "controllers",
+        "scheduler",
+        "raftstore",
+        "ca",
+        "sa",
+        "processes",
+    ];
+    if text.len() > 63 || !names::dns1123_subdomain(text).is_empty() {
+        return Err("a node's name has at most 63 lower-case letters, digits, '-' and '.'".to_owned());
+    }
+    let is_of_the_api = ["localhost", "kubernetes"].contains(&text) || text.starts_with("kubernetes.default");
+    match taken.contains(&text) || is_of_the_api || crate::cluster::is_founders_name(text) {
+        true => Err("this is the name of a part of the cluster".to_owned()),
+        false => Ok(text.to_owned()),
     }
 }
 
@@ -95,7 +113,7 @@ fn domain(text: &str) -> std::result::Result<String, String> {
 pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let binaries = binaries(options.binaries.as_deref())?;
     backup::refuse_half_restored(layout)?;
-    crate::room::warn(layout);
+    doctor::preflight(layout)?;
     let mut progress = Progress::new(8);
     let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
     let taken_up =
@@ -110,6 +128,9 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     }
     serve(layout, &cluster, &facts, &mut progress).await?;
     upgrade::remember(layout, &cluster)?;
+    if !cluster.ranges.is_default() {
+        say!("\nPods have addresses in {}, and Services in {}.", cluster.ranges.pods, cluster.ranges.services);
+    }
     say!("\nThe cluster is up: {} node(s), {} store member(s). Next:\n", cluster.nodes, cluster.members);
     next_commands(layout, &cluster)
 }
@@ -119,7 +140,7 @@ async fn replace_programs(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
     upgrade::keep_old(layout, cluster, facts).await?;
     let outdated = upgrade::outdated(layout, cluster, facts);
     if !outdated.is_empty() {
-        crate::flags::check(cluster, layout, facts)?;
+        config::validate(cluster, layout, facts)?;
     }
     if supervisor::is_outdated(layout) {
         supervisor::end(layout).await;
@@ -137,6 +158,12 @@ async fn replace_programs(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
 
 /// Starts a server and what else runs on its machine, and returns when all of it is well. Takes six steps.
 pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
+    rollout::guarded(layout, cluster, start_server(layout, cluster, facts, progress)).await?;
+    node_metadata::apply(&api::client(layout)?, cluster).await;
+    Ok(())
+}
+
+async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     progress.step("Issuing identities", async { issue(layout, cluster, facts) }).await?;
     progress.step("Preparing the network", network::ensure(cluster)).await?;
     if let Some(advice) = machine::firewall_advice(&firewall::networks(cluster)) {
@@ -148,13 +175,25 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     let client = api::client(layout)?;
     let logs = layout.logs().display().to_string();
     progress.step("Waiting for the API server", api::wait_until_served(&client, SERVED_LIMIT, &logs)).await?;
-    let names = cluster.node_names();
-    let ready = api::wait_until_ready(&client, layout, &names, READY_LIMIT, &logs);
-    progress.step("Waiting for the nodes", ready).await
+    progress.step("Waiting for the nodes", wait_for_nodes(layout, cluster)).await
+}
+
+/// The processes first: a node that an agent with earlier settings has reported Ready says nothing.
+async fn wait_for_nodes(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    rollout::wait_for_processes(layout, cluster).await?;
+    let logs = layout.logs().display().to_string();
+    api::wait_until_ready(&api::client(layout)?, layout, &cluster.node_names(), READY_LIMIT, &logs).await
 }
 
 /// Starts a worker, and returns when its node is Ready.
 pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
+    rollout::guarded(layout, cluster, start_worker(layout, cluster, progress)).await?;
+    node_metadata::apply(&api::client(layout)?, cluster).await;
+    say!("\nThis machine is the node {} of the cluster.\n", cluster.node_names()[0]);
+    Ok(())
+}
+
+async fn start_worker(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
     let names = cluster.node_names();
     let prepared = async {
         kubeconfig::write_for_components(layout, cluster, &servers::known(layout))?;
@@ -167,9 +206,7 @@ pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -
     let client = api::client(layout)?;
     let logs = layout.logs().display().to_string();
     progress.step("Reaching the API server", api::wait_until_served(&client, SERVED_LIMIT, &logs)).await?;
-    progress.step("Waiting for the node", api::wait_until_ready(&client, layout, &names, READY_LIMIT, &logs)).await?;
-    say!("\nThis machine is the node {} of the cluster.\n", names[0]);
-    Ok(())
+    progress.step("Waiting for the node", wait_for_nodes(layout, cluster)).await
 }
 
 /// How the person at the terminal goes on.
@@ -229,11 +266,17 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
                     .hint("leave --network=host out to put each node into a namespace"));
             }
             let mut cluster = Cluster::new(slot, network, nodes, options.members.unwrap_or(1), binaries.clone());
-            cluster.cluster_dns = options.cluster_dns;
+            cluster.ranges = options.ranges.choose(&machine::routes()?, nodes, network == Network::Namespaces)?;
+            cluster.cluster_dns = options.ranges.cluster_dns;
+            cluster.node_name = options.node_name.clone().filter(|name| name != "node-1");
             cluster.cluster_domain = options.cluster_domain.clone();
             cluster
         }
     };
+    if cluster.node_name.is_some() && (cluster.nodes > 1 || cluster.members > 1) {
+        return Err(Error::new("a machine with a --node-name has one node and one store member")
+            .hint("leave --nodes and --members out"));
+    }
     cluster.binaries = binaries;
     options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;
@@ -266,9 +309,14 @@ fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
     if options.network.is_some_and(|network| network != cluster.network) {
         return Err(Error::new("the network of a cluster cannot change").hint("leave --network out"));
     }
-    if options.cluster_dns.is_some_and(|address| address != cluster.dns_address()) {
-        return Err(Error::new(format!("this cluster's DNS answers at {}", cluster.dns_address()))
-            .hint("leave --cluster-dns out: every pod has that address in its resolv.conf"));
+    options.ranges.refuse_change(&cluster.ranges, cluster.dns_address())?;
+    cluster.ranges.has_room_for(options.nodes.unwrap_or(1))?;
+    if let Some(own) =
+        cluster.node_names().first().filter(|own| options.node_name.as_ref().is_some_and(|name| name != *own))
+    {
+        return Err(
+            Error::new(format!("this machine is the node {own}, and keeps its name")).hint("leave node-name out")
+        );
     }
     if options.cluster_domain.as_ref().is_some_and(|domain| domain != cluster.domain()) {
         return Err(Error::new(format!("this cluster's names end in {}", cluster.domain()))

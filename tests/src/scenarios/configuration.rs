@@ -1,6 +1,133 @@
 //! The configuration file, and what `up` checks before it changes anything.
 
-use super::World;
-use crate::harness::Scenario;
+use std::fs;
 
-pub const SCENARIOS: [Scenario<World>; 0] = [];
+use serde_json::{Value, json};
+
+use super::{World, life_cycle};
+use crate::harness::{Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run};
+
+pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("configuration", configuration)];
+
+const CONFIG: &str = "\u{feff}# Edited on Windows.\r\nnode-name: blue\r\n\r\nnode-labels:\r\n  rack: a\r\n\
+    node-taints: [tried=well:PreferNoSchedule]\r\nnodeagent:\r\n  config: kubelet.yaml\r\n";
+
+fn configuration() -> Result<()> {
+    on_a_machine_of_its_own(|| {
+        let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Host })?;
+        let story = |world: &mut World| {
+            beside_a_network_in_the_default_range(world)?;
+            changes(world)?;
+            manifests(world)?;
+            life_cycle::purge(world)
+        };
+        catching(|| story(&mut world)).map_err(|error| format!("{error}\n{}", world.report()).into())
+    })
+}
+
+fn write(world: &World, file: &str, text: &str) -> Result<()> {
+    fs::create_dir_all(world.cluster.configuration().join("config.yaml.d"))?;
+    Ok(fs::write(world.cluster.configuration().join(file), text)?)
+}
+
+fn kubelet_file(world: &World, value: &str) -> Result<()> {
+    write(
+        world,
+        "kubelet.yaml",
+        &format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{value}\n"),
+    )
+}
+
+fn keelson(world: &World, words: &str) -> Result<String> {
+    let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
+    Ok(world.cluster.keelson(&words[0], &words[1..])?.stdout)
+}
+
+fn refused(world: &World, words: &str, parts: &[&str]) {
+    let said = keelson(world, words).err().map(|error| error.to_string()).unwrap_or_default();
+    assert!(parts.iter().all(|part| said.contains(part)), "{words} is refused with {parts:?}: {said}");
+}
+
+fn beside_a_network_in_the_default_range(world: &World) -> Result<()> {
+    assert!(run("ip", &["address", "add", "10.96.40.20/24", "dev", "eth0"], None)?.succeeded());
+    refused(world, "up --network=host --service-cidr=10.96.0.0/16", &["10.96.0.0/16", "10.96.40.0/24"]);
+    assert!(!world.cluster.configuration().join("cluster.json").exists());
+    write(world, "config.yaml", CONFIG)?;
+    kubelet_file(world, "maxPods: 40")?;
+    world.cluster.up(world.shape, &world.flags())?;
+
+    let kubectl = world.kubectl()?;
+    assert_eq!(kubectl.get("service kubernetes")?["spec"]["clusterIP"], "10.43.0.1");
+    eventually("the API server is reached and trusted at its Service", || {
+        kubectl.run("get nodes --server=https://10.43.0.1")
+    })?;
+    let node = kubectl.get("node blue")?;
+    let labels = &node["metadata"]["labels"];
+    assert_eq!([&labels["rack"], &labels["node-role.kubernetes.io/control-plane"]], ["a", ""]);
+    assert!(node["spec"]["taints"].to_string().contains("tried"), "{}", node["spec"]);
+    assert!(
+        keelson(world, "config")?
+            .lines()
+            .any(|line| line.starts_with("node-labels.rack") && line.ends_with("config.yaml:5"))
+    );
+    keelson(world, "doctor").map(drop)
+}
+
+fn changes(world: &World) -> Result<()> {
+    let kubectl = world.kubectl()?;
+    let has_pods = |pods: &str| {
+        eventually("the node's capacity", || match kubectl.get("node blue")?["status"]["capacity"]["pods"].take() {
+            found if found == pods => Ok(()),
+            other => Err(other.to_string().into()),
+        })
+    };
+    has_pods("40")?;
+    let server = world.cluster.pid_of("apiserver")?;
+    kubelet_file(world, "maxPods: 60")?;
+    write(world, "config.yaml.d/a.yaml", "node-labels: {rack: null}\nnode-taints: []\n")?;
+    keelson(world, "up")?;
+    has_pods("60")?;
+    assert_eq!(world.cluster.pid_of("apiserver")?, server, "only what a change concerns is restarted");
+    let node = kubectl.get("node blue")?;
+    assert!(node["metadata"]["labels"]["rack"].is_null() && !node["spec"].to_string().contains("tried"), "{node}");
+
+    write(world, "config.yaml.d/b.yaml", "\nnode-lables: {}\n")?;
+    refused(world, "up", &["b.yaml:2", "did you mean node-labels?"]);
+    write(world, "config.yaml.d/b.yaml", "scheduler:\n  leader-elct: false\n")?;
+    refused(world, "up", &["b.yaml:2", "--leader-elect"]);
+    write(world, "config.yaml.d/b.yaml", "")?;
+    kubelet_file(world, "maxPods: 70\nsystemReserved: {memory: 1GB}")?;
+    refused(world, "up", &["nodeagent-blue does not come up", "1GB", "previous settings are in force"]);
+    assert_eq!(serde_json::from_str::<Value>(&keelson(world, "status --output=json")?)?["problems"], json!([]));
+    has_pods("60")?;
+    kubelet_file(world, "maxPods: 70")?;
+    keelson(world, "up")?;
+    has_pods("70")?;
+
+    let scheduler = world.cluster.pid_of("scheduler")?;
+    keelson(world, "restart scheduler")?;
+    assert_ne!(world.cluster.pid_of("scheduler")?, scheduler);
+    assert!(keelson(world, "logs nodeagent")?.contains("1GB"));
+    Ok(())
+}
+
+fn manifests(world: &World) -> Result<()> {
+    let (kubectl, directory) = (world.kubectl()?, world.cluster.root().join("var/lib/keelson/manifests"));
+    let map =
+        |name: &str| format!("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {{a: b}}\n");
+    kubectl.run("create configmap earlier")?;
+    fs::write(directory.join("a.yaml"), map("earlier") + &map("new"))?;
+    fs::write(directory.join("b.yaml"), "kind: [")?;
+    let root = world.cluster.root().display().to_string();
+    eventually("status names the broken manifest", || {
+        match run(program("keelson")?, &["status", "--root", &root], None)? {
+            output if output.code == 1 && output.stderr.contains("b.yaml:1") => Ok(()),
+            other => Err(format!("{other:?}").into()),
+        }
+    })?;
+    assert_eq!(kubectl.get("configmap new")?["data"], json!({ "a": "b" }));
+    ["a.yaml", "b.yaml"].iter().try_for_each(|file| fs::remove_file(directory.join(file)))?;
+    kubectl.run("wait configmap/new --for=delete --timeout=60s")?;
+    assert_eq!(kubectl.get("configmap earlier")?["data"], json!({ "a": "b" }), "what was there before stays");
+    Ok(())
+}

@@ -160,11 +160,13 @@ fn admission(report: &mut Report, server: &Process) {
 
 fn audit(report: &mut Report, server: &Process) {
     let log = server.get("audit-log-path");
-    let off = || fail("--audit-log-path is not set", server.set("audit-log-path", "/var/log/keelson/audit.log"));
+    let off = || {
+        fail("--audit-log-path is not set", "remove your own audit-log-path (see keelson config), or keelson upgrade")
+    };
     report.add("1.2.16", "There is an audit log", log.clone().map_or_else(off, pass));
     for (id, title, flag, default, wanted) in [
         ("1.2.17", "Audit logs are kept for 30 days", "audit-log-maxage", 30, 30),
-        ("1.2.18", "10 old audit logs are kept", "audit-log-maxbackup", 5, 10),
+        ("1.2.18", "10 old audit logs are kept", "audit-log-maxbackup", 4, 10),
         ("1.2.19", "An audit log may grow to 100 MB", "audit-log-maxsize", 20, 100),
     ] {
         let value = server.get(flag).and_then(|value| value.parse().ok()).unwrap_or(default);

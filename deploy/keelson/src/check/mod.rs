@@ -19,7 +19,8 @@ use serde_json::json;
 
 use self::objects::Objects;
 use self::process::Processes;
-use self::report::{Report, Status};
+use self::report::Report;
+pub use self::report::{Outcome, Status, fail, pass, warn};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
@@ -56,6 +57,11 @@ pub async fn check(layout: &Layout, options: &Options) -> Result<()> {
     files::node(&mut report, layout, &processes);
     node::evaluate(&mut report, layout, &processes).await;
     report.sort();
+    let named = cluster.settings.as_ref().and_then(|settings| settings.file.clone());
+    let drop_ins = named.unwrap_or_else(|| layout.config_file()).with_added_extension("d").display().to_string();
+    for remediation in report.controls.iter_mut().filter_map(|control| control.outcome.remediation.as_mut()) {
+        *remediation = remediation.replace(process::DROP_INS, &drop_ins);
+    }
 
     let [passed, warned, failed, skipped] =
         [Status::Pass, Status::Warn, Status::Fail, Status::NotApplicable].map(|status| report.count(status));

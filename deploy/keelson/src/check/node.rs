@@ -71,7 +71,7 @@ pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processe
     report.add("4.2.10", "The node's client certificate is renewed", is_renewed(layout, processes));
     report.add("4.2.11", "The node's serving certificate is renewed", is_renewed(layout, processes));
     let outcome = agents(&|agent| match agent
-        .get_or_field("pod-max-pids", "podPidsLimit")
+        .get("pod-max-pids")
         .filter(|limit| limit.parse().is_ok_and(|limit: i64| limit > 0))
     {
         Some(limit) => pass(format!("a pod may have {limit}")),
@@ -94,7 +94,7 @@ pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processe
 }
 
 pub fn has_seccomp_default(agent: &Process) -> bool {
-    agent.get_or_field("seccomp-default", "seccompDefault").as_deref() == Some("true")
+    agent.get("seccomp-default").as_deref() == Some("true")
 }
 
 /// The name under which the machine keeps the node's identity.

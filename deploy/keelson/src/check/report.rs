@@ -22,6 +22,30 @@ pub struct Outcome {
     pub remediation: Option<String>,
 }
 
+impl Status {
+    pub fn label(self) -> &'static str {
+        match self {
+            Status::NotApplicable => "N/A",
+            Status::Pass => "PASS",
+            Status::Warn => "WARN",
+            Status::Fail => "FAIL",
+        }
+    }
+}
+
+impl Outcome {
+    pub fn of(status: Status, error: &crate::error::Error) -> Self {
+        Self { status, ..pass(error.to_string()) }
+    }
+}
+
+impl std::fmt::Display for Outcome {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.reason)?;
+        self.remediation.iter().try_for_each(|remediation| write!(formatter, ". To fix: {remediation}"))
+    }
+}
+
 pub fn pass(reason: impl Into<String>) -> Outcome {
     Outcome { status: Status::Pass, reason: reason.into(), remediation: None }
 }
@@ -81,16 +105,9 @@ impl Report {
     }
 
     pub fn lines(&self) -> impl Iterator<Item = String> {
-        self.controls.iter().map(|Control { id, title, outcome }| {
-            let status = match outcome.status {
-                Status::NotApplicable => "N/A",
-                Status::Pass => "PASS",
-                Status::Warn => "WARN",
-                Status::Fail => "FAIL",
-            };
-            let remediation = outcome.remediation.as_ref().map(|text| format!(". To fix: {text}")).unwrap_or_default();
-            format!("{id:<7} {status:<4} {title}: {}{remediation}", outcome.reason)
-        })
+        self.controls
+            .iter()
+            .map(|Control { id, title, outcome }| format!("{id:<7} {:<4} {title}: {outcome}", outcome.status.label()))
     }
 
     #[cfg(test)]

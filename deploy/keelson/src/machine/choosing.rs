@@ -11,23 +11,28 @@ use super::address::{candidates, is_here, of_this_machine};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::ranges::Ranges;
 use crate::servers;
 
 const REACH: Duration = Duration::from_secs(2);
 
 #[derive(Args, Default)]
 pub struct Addresses {
-    /// This machine's IPv4 address in the cluster [default: the one by which it reaches the servers, or that of its default route]
+    /// IPv4 address of this node [default: the source address towards the servers, or that of the default route]
     #[arg(long, value_name = "ADDRESS", value_parser = single)]
     node_ip: Option<IpAddr>,
 
-    /// Where nodes and pods reach this server's API [default: the node's address]
+    /// IP address at which nodes and pods reach this server's API [default: the node's address]
     #[arg(long, value_name = "ADDRESS", value_parser = single)]
     advertise_address: Option<IpAddr>,
 
-    /// A further name or address for the API server's certificate; may be given again, and replaces all that were given before
+    /// Additional host name or IP address in the API server's certificate. May be repeated; replaces earlier ones
     #[arg(long = "tls-san", value_name = "NAME", value_delimiter = ',', value_parser = subject_name)]
     tls_sans: Vec<String>,
+
+    /// Go on even if the cluster's address ranges overlap a network of this machine
+    #[arg(long)]
+    allow_overlap: bool,
 }
 
 fn single(text: &str) -> std::result::Result<IpAddr, String> {
@@ -63,6 +68,10 @@ impl Addresses {
             return Err(Error::new("nodes in namespaces have addresses of their own")
                 .hint("leave --node-ip and --advertise-address out"));
         }
+        // A cluster that is there starts in any case.
+        if !layout.cluster_file().exists() && !self.allow_overlap {
+            cluster.ranges.refuse_overlap(&super::routes()?)?;
+        }
         if let Some(address) = self.given()? {
             (cluster.address, cluster.address_is_given) = (Some(address), true);
         }
@@ -71,6 +80,11 @@ impl Addresses {
         cluster.advertise_address = advertised.filter(|address| Some(*address) != cluster.address);
         if !self.tls_sans.is_empty() {
             cluster.tls_sans.clone_from(&self.tls_sans);
+        }
+        // Pods reach the API server at this address. That of the default range is in every certificate.
+        let of_service = cluster.ranges.api_address().to_string();
+        if cluster.ranges.services != Ranges::default().services && !cluster.tls_sans.contains(&of_service) {
+            cluster.tls_sans.push(of_service);
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 mod address;
 mod choosing;
 mod firewall;
+mod routes;
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ use crate::plan::Facts;
 
 pub use choosing::{Addresses, choose_address};
 pub use firewall::advice as firewall_advice;
+pub use routes::routes;
 
 /// Programs without which there are no containers, by the Debian package that brings each.
 const PROGRAMS: [(&str, &str); 3] = [("containerd", "containerd"), ("runc", "runc"), ("nft", "nftables")];

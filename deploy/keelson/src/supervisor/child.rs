@@ -46,6 +46,10 @@ impl Child {
         };
         let mut command = Command::new(&spec.program);
         command.args(&spec.arguments).stdin(Stdio::null()).stdout(log).stderr(errors);
+        for (name, value) in &spec.inputs.environment {
+            // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
+            command.env(name, value).env(name.to_lowercase(), value);
+        }
         // SAFETY: between fork and exec the closure makes three system calls and touches no memory that other threads may
         // have left in an odd state.
         unsafe {
@@ -59,7 +63,7 @@ impl Child {
                 Ok(())
             });
         }
-        let mut record = Record::of_a_start(command_of(spec), restarts);
+        let mut record = Record { revision: spec.inputs.revision(), ..Record::of_a_start(command_of(spec), restarts) };
         record.save(layout, &spec.name)?;
         let child = command.spawn().map_err(|error| Error::file("start", &spec.program, error))?;
         record.pid = i32::try_from(child.id()).expect("the kernel's pids are positive");
@@ -80,7 +84,9 @@ impl Child {
 
     /// Whether it may run on. One of another program is left to `up`, which replaces those one after the other.
     pub fn fits(record: &Record, spec: &ProcessSpec) -> bool {
-        record.command.get(1..) == Some(&spec.arguments[..]) || !record.runs(&spec.program)
+        let is_as_planned =
+            record.command.get(1..) == Some(&spec.arguments[..]) && record.revision == spec.inputs.revision();
+        is_as_planned || !record.runs(&spec.program)
     }
 
     fn open(pid: i32) -> Result<Self> {

@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,6 +24,9 @@ const LAST_BACKOFF: Duration = Duration::from_secs(10);
 /// A process that ran this long was well: its next restart is quick again.
 const STEADY: Duration = Duration::from_secs(30);
 const GRACE: Duration = Duration::from_secs(15);
+const BINARY_CHECK: Duration = Duration::from_secs(3);
+/// As in the systemd unit.
+const OPEN_FILES: u64 = 1 << 20;
 const LOG_LIMIT: u64 = 16 << 20;
 const LOG_CHECK: Duration = Duration::from_secs(20);
 
@@ -33,13 +37,18 @@ pub async fn end_if_outdated(layout: &Layout, process: &ProcessSpec) {
     }
 }
 
+/// Ends a process; the supervisor starts it again.
+pub async fn end_process(layout: &Layout, process: &ProcessSpec) {
+    if let Some((child, _)) = Child::adopt(layout, process) {
+        child.stop(GRACE).await;
+    }
+}
+
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     end(layout).await;
     for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
-        if let Some((child, _)) = Child::adopt(layout, process) {
-            child.stop(GRACE).await;
-        }
+        end_process(layout, process).await;
     }
 }
 
@@ -48,9 +57,7 @@ pub async fn stop(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Re
     let mut processes = plan::processes(cluster, layout, facts);
     processes.sort_by_key(|process| process.stage);
     for process in processes {
-        if let Some((child, _)) = Child::adopt(layout, &process) {
-            child.stop(GRACE).await;
-        }
+        end_process(layout, &process).await;
         crate::files::remove(&layout.process_record(&process.name))?;
     }
     crate::files::remove(&layout.process_record(NAME))
@@ -72,6 +79,7 @@ pub async fn run<Door: Future<Output = ()> + Send + 'static>(
     let mut reload = signal(SignalKind::hangup()).map_err(failed)?;
     // Only now: who finds the record sends signals.
     Record::of_this_process().save(&layout, NAME)?;
+    limit_open_files();
     tokio::spawn(chores(layout.clone()));
     loop {
         let cluster = Cluster::load(&layout)?
@@ -116,6 +124,34 @@ pub async fn run<Door: Future<Output = ()> + Send + 'static>(
     }
 }
 
+/// Processes and containers inherit the limit, which must not depend on the shell that typed `up`. Without CAP_SYS_RESOURCE
+/// the hard limit is the most there is.
+fn limit_open_files() {
+    let up_to = |limit| setrlimit(Resource::RLIMIT_NOFILE, limit, limit);
+    if let Err(error) = up_to(OPEN_FILES).or_else(|_| up_to(getrlimit(Resource::RLIMIT_NOFILE)?.1)) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+}
+
+/// Resolves when a package upgrade has replaced containerd's binary: the old daemon cannot start the new shims. Containers outlive
+/// its restart. Keelson's own binaries are left to `keelson upgrade`.
+async fn replaced(layout: &Layout, spec: &ProcessSpec) {
+    if !spec.is("containerd") {
+        return std::future::pending().await;
+    }
+    let mut seen = None;
+    loop {
+        tokio::time::sleep(BINARY_CHECK).await;
+        // The same file twice in a row is not being written any more.
+        let now = crate::files::stamp(&spec.program);
+        if now.is_some() && now == seen && Record::read(layout, &spec.name).is_some_and(|record| record.program != now)
+        {
+            return;
+        }
+        seen = now;
+    }
+}
+
 /// What does not hang on the plan.
 async fn chores(layout: Layout) {
     let own_log = async {
@@ -124,7 +160,7 @@ async fn chores(layout: Layout) {
             bound_log(&layout, NAME);
         }
     };
-    tokio::join!(backup::keep(&layout), crate::room::keep(&layout), own_log);
+    tokio::join!(backup::keep(&layout), crate::room::keep(&layout), crate::manifests::keep(&layout), own_log);
 }
 
 /// An agent finds the images of the directory there, or it would ask a registry for them.
@@ -162,6 +198,10 @@ async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Opt
                 let outcome = loop {
                     tokio::select! {
                         outcome = child.ended() => break outcome,
+                        () = replaced(&layout, &spec) => {
+                            child.stop(GRACE).await;
+                            break "its binary was replaced".to_owned();
+                        }
                         _ = check.tick() => bound_log(&layout, &spec.name),
                         () = stopping(&mut stages, spec.stage) => {
                             child.stop(GRACE).await;

@@ -72,7 +72,7 @@ fn spawn(layout: &Layout, program: &Path) -> Result<()> {
     let errors = log.try_clone().map_err(failed)?;
     let mut command = Command::new(program);
     command.arg("supervise").arg("--root").arg(layout.root()).stdin(Stdio::null()).stdout(log).stderr(errors);
-    command.current_dir("/");
+    command.current_dir("/").env_remove(crate::config::STORED_SETTINGS);
     // SAFETY: setsid is one system call without arguments.
     unsafe {
         command.pre_exec(|| Ok(setsid().map(drop)?));
@@ -98,8 +98,13 @@ pub fn boot(layout: &Layout, keelson: Option<PathBuf>) -> Result<()> {
     let is_free =
         File::open(layout.configuration()).is_ok_and(|it| Flock::lock(it, FlockArg::LockExclusiveNonblock).is_ok());
     if is_free {
-        let up = Command::new(&program).args(["up", "--root"]).arg(layout.root()).env(IN_UNIT, "1").status();
-        up.map_err(|error| Error::file("run", &program, error))?;
+        let mut up = Command::new(&program);
+        up.args(["up", "--root"]).arg(layout.root()).env(IN_UNIT, "1");
+        let failed = |error| Error::file("run", &program, error);
+        // A mistake in the configuration file must not keep the machine's pods from starting.
+        if !up.status().map_err(failed)?.success() && !is_running(layout) {
+            up.env(crate::config::STORED_SETTINGS, "1").status().map_err(failed)?;
+        }
     } else {
         // An `up` or a `join` has prepared everything and waits for the supervisor.
         spawn(layout, &program)?;

@@ -23,13 +23,24 @@ pub struct Record {
     /// The [stamp](crate::files::stamp) of the program's file when it was started.
     #[serde(default)]
     pub program: Option<String>,
+    /// Of its [inputs](crate::plan::Inputs): when they change, it is replaced.
+    #[serde(default)]
+    pub revision: String,
 }
 
 impl Record {
     /// What is written down before a process is started, so that it is found even if its supervisor dies right then.
     pub fn of_a_start(command: Vec<String>, restarts: u32) -> Self {
         let program = command.first().and_then(|program| crate::files::stamp(Path::new(program)));
-        Self { pid: 0, start_time: 0, started_at: jiff::Timestamp::now().as_second(), restarts, command, program }
+        Self {
+            pid: 0,
+            start_time: 0,
+            started_at: jiff::Timestamp::now().as_second(),
+            restarts,
+            command,
+            program,
+            revision: String::new(),
+        }
     }
 
     pub fn of_this_process() -> Self {

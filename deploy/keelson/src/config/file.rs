@@ -1,0 +1,235 @@
+//! Reads the configuration files into a list of entries, each of which knows its file and line.
+
+use std::path::{Path, PathBuf};
+
+use clap::error::{ContextKind, ContextValue};
+use serde_json::Value;
+
+use crate::arguments::text;
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+use crate::files;
+use crate::layout::Layout;
+
+/// Keys that are flags of `up` or `join`.
+pub const FLAGS: [&str; 16] = [
+    "advertise-address",
+    "allow-overlap",
+    "binaries",
+    "cluster-cidr",
+    "cluster-dns",
+    "cluster-domain",
+    "members",
+    "name",
+    "network",
+    "node-cidr-mask-size",
+    "node-ip",
+    "node-name",
+    "nodes",
+    "server",
+    "service-cidr",
+    "tls-san",
+];
+/// Each is a mapping of that component's flags.
+pub const COMPONENTS: [&str; 6] = ["apiserver", "controllers", "nodeagent", "nodeproxy", "raftstore", "scheduler"];
+const MAPPINGS: [&str; 3] = ["node-labels", "proxy", "registry-mirrors"];
+const OTHERS: [&str; 3] = ["insecure-registries", "node-taints", "token"];
+const PROXY: [&str; 3] = ["http", "https", "no-proxy"];
+
+#[derive(Debug)]
+pub struct Entry {
+    pub key: String,
+    /// The key within a mapping; empty otherwise.
+    pub name: String,
+    pub value: Value,
+    pub file: PathBuf,
+    line: usize,
+}
+
+impl Entry {
+    pub fn text(&self) -> String {
+        text(&self.value)
+    }
+
+    /// A single value counts as a list of one.
+    pub fn items(&self) -> Vec<String> {
+        self.value.as_array().map_or_else(|| vec![self.text()], |items| items.iter().map(text).collect())
+    }
+
+    pub fn origin(&self) -> String {
+        format!("{}:{}", self.file.display(), self.line)
+    }
+
+    pub fn error(&self, what: impl std::fmt::Display) -> Error {
+        Error::new(format!("{}: {what}", self.origin()))
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Config {
+    /// The main file, if it is not the default one.
+    pub named: Option<PathBuf>,
+    pub entries: Vec<Entry>,
+}
+
+impl Config {
+    /// Reads the file that is given, or else the one that the cluster was last given, or else the default one.
+    pub fn load(layout: &Layout, given: Option<&Path>, cluster: Option<&Cluster>) -> Result<Self> {
+        let default = layout.config_file();
+        let given =
+            given.map(|file| std::path::absolute(file).map_err(|error| Error::file("use", file, error))).transpose()?;
+        let named = given.or_else(|| cluster?.settings.as_ref()?.file.clone()).filter(|file| *file != default);
+        if let Some(file) = named.as_ref().filter(|file| !file.exists()) {
+            return Err(Error::new(format!("there is no configuration file {}", file.display()))
+                .hint(format!("name another one, or return to the default: --config {}", default.display())));
+        }
+        let main = named.clone().unwrap_or(default);
+        let mut paths = files::entries(&main.with_added_extension("d"));
+        paths.retain(|path| files::is_yaml(path));
+        let mut config = Self { named, entries: Vec::new() };
+        for path in [main].into_iter().filter(|main| main.exists()).chain(paths) {
+            config.add(&path, &files::text(&path)?)?;
+        }
+        Ok(config)
+    }
+
+    /// An entry replaces an earlier one of the same key, and `null` removes it.
+    pub(super) fn add(&mut self, file: &Path, source: &str) -> Result<()> {
+        let source = source.trim_start_matches('\u{feff}');
+        let parsed = keelson_objects::schema::parse_yaml(source.as_bytes(), &Default::default());
+        let parsed = parsed.map_err(|error| Error::tried(format!("read {}", file.display()), error))?;
+        if let Some(key) = parsed.duplicates.first() {
+            return Err(Error::new(format!("{} has the key {key} twice", file.display())).hint("merge the two"));
+        }
+        let mapping = match parsed.value {
+            Value::Null => return Ok(()),
+            Value::Object(mapping) => mapping,
+            _ => return Err(Error::new(format!("{} is not a mapping of keys to values", file.display()))),
+        };
+        for (key, value) in mapping {
+            let line = line_of(source, &key, None);
+            let whole = Entry { key, name: String::new(), value, file: file.to_owned(), line };
+            for entry in split(whole, source)? {
+                self.entries.retain(|old| old.key != entry.key || old.name != entry.name);
+                self.entries.extend(Some(entry).filter(|entry| !entry.value.is_null()));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn of<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Entry> {
+        self.entries.iter().filter(move |entry| entry.key == key)
+    }
+}
+
+/// An entry for each key of a mapping; any other stays as it is.
+fn split(whole: Entry, source: &str) -> Result<Vec<Entry>> {
+    let key = whole.key.as_str();
+    let all = [&FLAGS[..], &COMPONENTS, &MAPPINGS, &OTHERS].concat();
+    if !all.contains(&key) {
+        return Err(unknown(&whole, key, &all));
+    }
+    match (&whole.value, COMPONENTS.contains(&key) || MAPPINGS.contains(&key)) {
+        (Value::Object(_), false) => Err(whole.error(format!("{key} takes a value or a list, not a mapping"))),
+        (_, false) => Ok(vec![whole]),
+        (Value::Null, true) => Ok(Vec::new()),
+        (Value::Object(mapping), true) => {
+            let entry = |(name, value): (&String, &Value)| {
+                let line = line_of(source, name, Some(whole.line));
+                let entry = Entry {
+                    key: key.to_owned(),
+                    name: name.clone(),
+                    value: value.clone(),
+                    file: whole.file.clone(),
+                    line,
+                };
+                if key == "proxy" && !PROXY.contains(&name.as_str()) {
+                    Err(unknown(&entry, name, &PROXY))
+                } else {
+                    Ok(entry)
+                }
+            };
+            mapping.iter().map(entry).collect()
+        }
+        (_, true) => Err(whole.error(format!("{key} takes a mapping: indented lines of the form `name: value`"))),
+    }
+}
+
+/// The nearest known key is found as that of a mistyped flag is.
+fn unknown(entry: &Entry, key: &str, known: &[&'static str]) -> Error {
+    let command = clap::Command::new("").args(known.iter().map(|key| clap::Arg::new(*key).long(*key)));
+    let error = command.try_get_matches_from([String::new(), format!("--{key}")]).err();
+    let hint = match error.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
+        Some(ContextValue::String(nearest)) => format!("did you mean {}?", nearest.trim_start_matches('-')),
+        _ => format!("use one of {}", known.join(", ")),
+    };
+    entry.error(format!("unknown key {key}")).hint(hint)
+}
+
+/// The parser keeps no positions. A key at the top level is the least indented of its name; any other is the first below its
+/// mapping's line. One in flow style has the line of its mapping.
+fn line_of(source: &str, key: &str, below: Option<usize>) -> usize {
+    let is_key = |(_, line): &(usize, &str)| {
+        let rest = line.trim_start().trim_start_matches(['"', '\'']).strip_prefix(key);
+        rest.is_some_and(|rest| rest.trim_start_matches(['"', '\'', ' ']).starts_with(':'))
+    };
+    let mut found = (1..).zip(source.lines()).skip(below.unwrap_or(0)).filter(is_key);
+    let found =
+        if below.is_some() { found.next() } else { found.min_by_key(|(_, line)| line.len() - line.trim_start().len()) };
+    found.map(|(number, _)| number).or(below).unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn later_files_win_key_by_key() -> Result<()> {
+        let mut config = Config::default();
+        config.add(
+            Path::new("a"),
+            "\u{feff}# mine\r\n\r\nnodeagent:\r\n  max-pods: 5\r\n  v: 2\r\n  node-ip: x\r\nnode-ip: 192.0.2.1\r\n",
+        )?;
+        config.add(Path::new("b"), "nodeagent: {max-pods: 7, v: null}\ntls-san: [a, b]\nscheduler:\n")?;
+        config.add(Path::new("c"), "# nothing\n")?;
+        let all = config.entries.iter().map(|it| format!("{} {}.{}={}", it.origin(), it.key, it.name, it.text()));
+        let expected =
+            ["a:6 nodeagent.node-ip=x", "a:7 node-ip.=192.0.2.1", "b:1 nodeagent.max-pods=7", "b:2 tls-san.=a,b"];
+        assert_eq!(all.collect::<Vec<_>>(), expected);
+        Ok(())
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_line() {
+        for (source, expected) in [
+            ("nodes: 1\nclustr-cidr: x\n", "f:2: unknown key clustr-cidr (did you mean cluster-cidr?)"),
+            ("\nproxy:\n  noproxy: x\n", "f:3: unknown key noproxy (did you mean no-proxy?)"),
+            ("zzz: 1", "f:1: unknown key zzz (use one of"),
+            ("apiserver: [--v=2]", "f:1: apiserver takes a mapping"),
+            ("nodes: 1\nnodes: 2", "twice"),
+            ("- a", "not a mapping"),
+        ] {
+            let error = Config::default().add(Path::new("f"), source).expect_err(source).to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn any_text_is_read_or_refused_and_lines_are_within_the_file() {
+        const PIECES: [&str; 14] =
+            ["nodes", "proxy", "nodeagent", "http", ": ", ":\n  ", "\n", "{", "}", "\"", "é", "- ", "1", "# "];
+        let mut random = rand::rngs::StdRng::seed_from_u64(34);
+        for _ in 0..3000 {
+            let source: String =
+                (0..random.random_range(0..9)).map(|_| PIECES[random.random_range(0..PIECES.len())]).collect();
+            let mut config = Config::default();
+            let _ = config.add(Path::new("f"), &source);
+            assert!(
+                config.entries.iter().all(|entry| (1..=source.lines().count()).contains(&entry.line)),
+                "{source:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! `keelson config`: the settings that are in force, and where each comes from.
+
+use super::file::{COMPONENTS, Config, Entry};
+use crate::cluster::{Cluster, Network};
+use crate::error::Result;
+use crate::layout::Layout;
+use crate::{machine, output};
+
+/// Key, value in force, and the origin if the file does not say it.
+type Row = (String, String, &'static str);
+
+pub fn show(layout: &Layout) -> Result<()> {
+    machine::need_root()?;
+    let cluster = Cluster::load(layout)?;
+    let config = Config::load(layout, None, cluster.as_ref())?;
+    let rows = cluster.as_ref().map(in_force).unwrap_or_default();
+    let mut pending: Vec<(String, String, &Entry)> = config
+        .entries
+        .iter()
+        .flat_map(|entry| as_rows(entry).into_iter().map(move |(key, value)| (key, value, entry)))
+        .collect();
+    let line = |key: &str, value: &str, origin: &str| format!("{key:<36} {:<32} {origin}", masked(key, value));
+    let mut lines = vec![line("KEY", "VALUE", "FROM")];
+    for (key, value, fallback) in &rows {
+        // Paths were made absolute.
+        let is_it = |own: &str| own == value || value.ends_with(&format!("/{own}"));
+        let found =
+            pending.iter().position(|(own_key, own, _)| own_key == key && is_it(own)).filter(|_| *fallback != "--flag");
+        lines.push(line(key, value, &found.map_or((*fallback).to_owned(), |index| pending.remove(index).2.origin())));
+    }
+    for (key, value, entry) in pending {
+        let state = match rows.iter().find(|(own, ..)| *own == key) {
+            Some((.., "--flag")) => "overridden by --flag",
+            _ if ["server", "token", "allow-overlap"].contains(&key.as_str()) => "used when the machine is set up",
+            _ if key.contains('.')
+                && cluster.as_ref().is_some_and(|it| !it.is_server())
+                && !key.starts_with("node")
+                && COMPONENTS.contains(&entry.key.as_str()) =>
+            {
+                "not used on a worker"
+            }
+            _ => "not in force: run keelson up",
+        };
+        lines.push(line(&key, &value, &format!("{} ({state})", entry.origin())));
+    }
+    output::lines(lines)
+}
+
+/// Under the keys by which [`in_force`] knows it.
+fn as_rows(entry: &Entry) -> Vec<(String, String)> {
+    let (key, value) = match entry.key.as_str() {
+        "registry-mirrors" => {
+            ("nodeagent.registry-mirror".to_owned(), format!("{}={}", entry.name, entry.items().join(";")))
+        }
+        "insecure-registries" => ("nodeagent.insecure-registry".to_owned(), entry.text()),
+        "node-taints" => ("nodeagent.register-with-taints".to_owned(), entry.text()),
+        "name" => ("node-name".to_owned(), entry.text()),
+        "tls-san" => return entry.items().into_iter().map(|name| (entry.key.clone(), name)).collect(),
+        "proxy" if entry.name == "no-proxy" => {
+            return entry.items().into_iter().map(|name| ("proxy.no-proxy".to_owned(), name)).collect();
+        }
+        key if entry.name.is_empty() => (key.to_owned(), entry.text()),
+        key => (format!("{key}.{}", entry.name), entry.text()),
+    };
+    vec![(key, value)]
+}
+
+fn in_force(cluster: &Cluster) -> Vec<Row> {
+    const STORED: &str = "default, or a flag of up or join";
+    const EARLIER: &str = "the configuration at the last up";
+    let own = [
+        ("node-name", Some(cluster.node_names()[0].clone())),
+        ("nodes", Some(cluster.nodes.to_string())),
+        ("members", Some(cluster.members.to_string())),
+        ("network", Some(if cluster.network == Network::Host { "host" } else { "namespaces" }.to_owned())),
+        ("node-ip", cluster.address.map(|address| address.to_string())),
+        ("advertise-address", cluster.advertise_address.or(cluster.address).map(|address| address.to_string())),
+        ("cluster-cidr", Some(cluster.ranges.pods.to_string())),
+        ("node-cidr-mask-size", Some(cluster.ranges.node_mask.to_string())),
+        ("service-cidr", Some(cluster.ranges.services.to_string())),
+        ("cluster-dns", Some(cluster.dns_address().to_string())),
+        ("cluster-domain", Some(cluster.domain().to_owned())),
+        ("binaries", Some(cluster.binaries.display().to_string())),
+    ];
+    let mut rows: Vec<Row> =
+        own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?, STORED))).collect();
+    rows.extend(cluster.tls_sans.iter().map(|name| ("tls-san".to_owned(), name.clone(), STORED)));
+    let given = cluster.settings.as_ref().map_or(&cluster.extra_flags, |settings| &settings.given);
+    for (component, flags) in &cluster.extra_flags {
+        for flag in flags {
+            let (name, value) =
+                flag.trim_start_matches('-').split_once('=').unwrap_or((flag.trim_start_matches('-'), "true"));
+            let is_given = given.get(component).is_some_and(|own| own.contains(flag));
+            rows.push((format!("{component}.{name}"), value.to_owned(), if is_given { "--flag" } else { EARLIER }));
+        }
+    }
+    let Some(settings) = &cluster.settings else { return rows };
+    rows.extend(settings.labels.iter().map(|(key, value)| (format!("node-labels.{key}"), value.clone(), EARLIER)));
+    for (variable, value) in &settings.environment {
+        match variable.as_str() {
+            "NO_PROXY" => {
+                rows.extend(value.split(',').map(|name| ("proxy.no-proxy".to_owned(), name.to_owned(), "default")))
+            }
+            _ => rows.push((
+                format!("proxy.{}", variable.trim_end_matches("_PROXY").to_lowercase()),
+                value.clone(),
+                EARLIER,
+            )),
+        }
+    }
+    rows
+}
+
+/// The output gets pasted into bug reports.
+fn masked(key: &str, value: &str) -> String {
+    match value.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
+        _ if key == "token" => "***".to_owned(),
+        Some((scheme, host)) => format!("{scheme}://***@{host}"),
+        None => value.to_owned(),
+    }
+}
