@@ -1,11 +1,17 @@
-//! JSON patch, RFC 6902, with a limit on the number of operations and on what copies may grow to.
+//! JSON patch, RFC 6902, with limits on the number of operations, and on what they may grow to, nest to and cost.
 
 use serde_json::Value;
 
 use super::{Error, MAX_JSON_PATCH_OPERATIONS};
+use crate::schema::Limits;
 
 /// Copies together may not add more than a request body may hold.
 const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;
+
+/// Copies together may not add more values than a request body may hold either: in memory a value is much larger than in JSON.
+const MAX_COPIED_VALUES: usize = 500_000;
+/// An insertion or a removal moves the members behind it. All operations together may move so many.
+const MAX_SHIFTED_MEMBERS: usize = 50_000_000;
 
 /// Applies the operations in order; the object is as it was if one of them fails.
 pub fn json_patch(object: &mut Value, operations: &Value) -> Result<(), Error> {
@@ -16,19 +22,12 @@ pub fn json_patch(object: &mut Value, operations: &Value) -> Result<(), Error> {
         return Err(Error::TooManyOperations(operations.len()));
     }
     let mut result = object.clone();
-    let mut copied = 0;
+    let mut cost = Cost::default();
     for operation in operations {
         let Some(operation) = standard(operation.clone(), &result) else { continue };
         let operation: json_patch::PatchOperation =
             serde_json::from_value(operation).map_err(|error| Error::Inapplicable(error.to_string()))?;
-        if let json_patch::PatchOperation::Copy(copy) = &operation {
-            copied += result.pointer(copy.from.as_str()).map(size).unwrap_or_default();
-            if copied > MAX_COPIED_BYTES {
-                return Err(Error::Inapplicable(format!(
-                    "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {MAX_COPIED_BYTES}"
-                )));
-            }
-        }
+        cost.add(&operation, &result).map_err(Error::Inapplicable)?;
         let one = std::slice::from_ref(&operation);
         json_patch::patch(&mut result, one).map_err(|error| inapplicable(&operation, &error))?;
     }
@@ -104,12 +103,81 @@ fn inapplicable(operation: &json_patch::PatchOperation, error: &json_patch::Patc
     Error::Inapplicable(text)
 }
 
-fn size(value: &Value) -> usize {
-    match value {
-        Value::Null | Value::Bool(_) | Value::Number(_) => 8,
-        Value::String(text) => text.len() + 2,
-        Value::Array(items) => items.iter().map(size).sum::<usize>() + 2,
-        Value::Object(fields) => fields.iter().map(|(key, value)| key.len() + 3 + size(value)).sum::<usize>() + 2,
+/// What the operations of one patch have come to.
+#[derive(Default)]
+struct Cost {
+    copied_bytes: usize,
+    copied_values: usize,
+    shifted_members: usize,
+}
+
+impl Cost {
+    /// Counts an operation before it is applied to the object.
+    fn add(&mut self, operation: &json_patch::PatchOperation, object: &Value) -> Result<(), String> {
+        use json_patch::PatchOperation::{Add, Copy, Move, Remove, Replace, Test};
+        let path = operation.path();
+        let members_beside =
+            |pointer: &str| match pointer.rsplit_once('/').and_then(|(parent, _)| object.pointer(parent)) {
+                Some(Value::Array(items)) => items.len(),
+                Some(Value::Object(fields)) => fields.len(),
+                _ => 0,
+            };
+        let placed = match operation {
+            Test(_) => return Ok(()),
+            Add(add) => Some(&add.value),
+            Replace(replace) => Some(&replace.value),
+            Copy(copy) => object.pointer(copy.from.as_str()),
+            Move(moved) => {
+                self.shifted_members += members_beside(moved.from.as_str());
+                // What does not go deeper need not be measured.
+                object.pointer(moved.from.as_str()).filter(|_| path.count() > moved.from.count())
+            }
+            Remove(_) => None,
+        };
+        self.shifted_members += members_beside(path.as_str());
+        if self.shifted_members > MAX_SHIFTED_MEMBERS {
+            return Err("the patch has too many operations on lists or maps of this size".to_owned());
+        }
+        let Some(size) = placed.map(Size::of) else { return Ok(()) };
+        if path.count() + size.depth > Limits::default().depth {
+            return Err("exceeded max depth".to_owned());
+        }
+        if matches!(operation, Copy(_) | Move(_)) {
+            self.copied_bytes += size.bytes;
+            self.copied_values += size.values;
+        }
+        if self.copied_bytes > MAX_COPIED_BYTES || self.copied_values > MAX_COPIED_VALUES {
+            let copied = self.copied_bytes;
+            return Err(format!(
+                "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {MAX_COPIED_BYTES}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+struct Size {
+    /// About those of its JSON.
+    bytes: usize,
+    values: usize,
+    /// Levels of lists and maps.
+    depth: usize,
+}
+
+impl Size {
+    fn of(value: &Value) -> Size {
+        let empty = Size { bytes: 2, values: 1, depth: 1 };
+        let with = |whole: Size, (key_bytes, member): (usize, &Value)| {
+            let member = Size::of(member);
+            let (bytes, values) = (whole.bytes + key_bytes + member.bytes, whole.values + member.values);
+            Size { bytes, values, depth: whole.depth.max(member.depth + 1) }
+        };
+        match value {
+            Value::Null | Value::Bool(_) | Value::Number(_) => Size { bytes: 8, values: 1, depth: 0 },
+            Value::String(text) => Size { bytes: text.len() + 2, values: 1, depth: 0 },
+            Value::Array(items) => items.iter().map(|item| (0, item)).fold(empty, with),
+            Value::Object(fields) => fields.iter().map(|(key, field)| (key.len() + 3, field)).fold(empty, with),
+        }
     }
 }
 
@@ -143,6 +211,22 @@ mod tests {
             Error::Inapplicable("remove operation does not apply: doc is missing path: /x: missing value".to_owned())
         );
         assert_eq!(object, json!({"a": 1}));
+    }
+
+    #[test]
+    fn a_patch_cannot_nest_deeper_than_a_request_or_shift_without_end() {
+        let too_deep = Err(Error::Inapplicable("exceeded max depth".to_owned()));
+        let copies = (0..16).map(|round| json!({"op": "copy", "from": "/x", "path": "/x".repeat((1 << round) + 1)}));
+        assert_eq!(json_patch(&mut json!({"x": {"x": 1}}), &copies.collect()), too_deep);
+        let wrapping = [
+            json!({"op": "add", "path": "/y", "value": {}}),
+            json!({"op": "move", "from": "/x", "path": "/y/x"}),
+            json!({"op": "move", "from": "/y", "path": "/x"}),
+        ];
+        assert_eq!(json_patch(&mut json!({"x": 1}), &wrapping.iter().cycle().take(9000).cloned().collect()), too_deep);
+        let appending = Value::Array(vec![json!({"op": "add", "path": "/a/-", "value": 1}); 1000]);
+        assert!(json_patch(&mut json!({"a": vec![0; 100_000]}), &appending).is_err());
+        assert!(json_patch(&mut json!({"a": vec![0; 10_000]}), &appending).is_ok());
     }
 
     #[test]

@@ -12,12 +12,12 @@ pub fn merge_patch(object: &mut Value, patch: &Value) {
         *object = Value::Object(Map::new());
     }
     let fields = object.as_object_mut().expect("made an object above");
-    for (key, value) in patch {
-        if value.is_null() {
-            fields.shift_remove(key);
-        } else {
-            merge_patch(fields.entry(key.clone()).or_insert(Value::Null), value);
-        }
+    // In one pass: each removal by itself would move all members behind it.
+    if patch.values().any(Value::is_null) {
+        fields.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));
+    }
+    for (key, value) in patch.iter().filter(|(_, value)| !value.is_null()) {
+        merge_patch(fields.entry(key.clone()).or_insert(Value::Null), value);
     }
 }
 

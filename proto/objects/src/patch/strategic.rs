@@ -4,6 +4,8 @@
 //! `$setElementOrder/<list>`, `$deleteFromPrimitiveList/<list>` and `$retainKeys`
 //! (sig-api-machinery's strategic-merge-patch.md and strategic-merge-patch-retain-keys).
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::{Map, Value};
 
 use super::Error;
@@ -85,6 +87,8 @@ fn merge_maps<R: PatchRules>(
     }
     retain_keys(&mut original, &mut patch)?;
     merge_ordered_lists(&mut original, &mut patch, rules)?;
+    // They are null until the end, and then go in one pass: each removal by itself would move all members behind it.
+    let mut removed = HashSet::new();
     for (key, value) in patch {
         let (field, deletes) = match key.strip_prefix(DELETE_PREFIX) {
             Some(field) => (field.to_owned(), true),
@@ -94,7 +98,8 @@ fn merge_maps<R: PatchRules>(
             None => (key, false),
         };
         if value.is_null() {
-            original.shift_remove(&field);
+            original.get_mut(&field).map(Value::take);
+            removed.insert(field);
             continue;
         }
         let Some(present) = original.get_mut(&field) else {
@@ -121,9 +126,14 @@ fn merge_maps<R: PatchRules>(
                 original.insert(field, present);
             }
             (_, value) => {
+                removed.insert(field.clone());
                 insert_new(&mut original, field, value);
             }
         }
+    }
+    removed.retain(|field| original.get(field).is_some_and(Value::is_null));
+    if !removed.is_empty() {
+        original.retain(|field, _| !removed.contains(field));
     }
     Ok(original)
 }
@@ -133,8 +143,6 @@ fn insert_new(original: &mut Map<String, Value>, field: String, mut value: Value
     discard_nulls(&mut value);
     if remove_directives(&mut value) {
         original.insert(field, value);
-    } else {
-        original.shift_remove(&field);
     }
 }
 
@@ -171,7 +179,8 @@ fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>
     let Some(retained) = patch.shift_remove(RETAIN_KEYS) else { return Ok(()) };
     let bad_format = || malformed("invalid patch format of retainKeys");
     let retained = retained.as_array().ok_or_else(bad_format)?;
-    let is_retained = |key: &str| retained.iter().any(|name| name.as_str() == Some(key));
+    let retained: HashSet<&str> = retained.iter().filter_map(Value::as_str).collect();
+    let is_retained = |key: &str| retained.contains(key);
     for (key, value) in patch.iter() {
         let directive = key.starts_with(DELETE_PREFIX) || key.starts_with(ORDER_PREFIX);
         if !value.is_null() && !directive && !is_retained(key) {
@@ -189,9 +198,13 @@ fn merge_ordered_lists<R: PatchRules>(
     rules: Option<&R>,
 ) -> Result<(), Error> {
     let directives: Vec<String> = patch.keys().filter(|key| key.starts_with("$setElementOrder")).cloned().collect();
-    for directive in directives {
+    if directives.is_empty() {
+        return Ok(());
+    }
+    let mut done: HashSet<&str> = directives.iter().map(String::as_str).collect();
+    for directive in &directives {
         let bad_format = || malformed("invalid patch format of setElementOrder list");
-        let order = patch.shift_remove(&directive);
+        let order = patch.get_mut(directive).map(Value::take);
         let Some(Value::Array(order)) = order else { return Err(bad_format()) };
         let field = directive.strip_prefix(ORDER_PREFIX).ok_or_else(bad_format)?;
         let rule = rule_of(rules, field);
@@ -216,8 +229,9 @@ fn merge_ordered_lists<R: PatchRules>(
         };
         let ordered = enforce_order(merged, &order, &present.unwrap_or_default(), rule.merge_key.as_deref())?;
         original.insert(field.to_owned(), Value::Array(ordered));
-        patch.shift_remove(field);
+        done.insert(field);
     }
+    patch.retain(|key, _| !done.contains(key.as_str()));
     Ok(())
 }
 
@@ -225,6 +239,7 @@ fn delete_from(present: Vec<Value>, deleted: &[Value]) -> Result<Vec<Value>, Err
     if deleted.iter().any(|value| value.is_object() || value.is_array()) {
         return Err(malformed("invalid patch format of primitive list"));
     }
+    let deleted: HashSet<&Value> = deleted.iter().collect();
     Ok(present.into_iter().filter(|value| !deleted.contains(value)).collect())
 }
 
@@ -238,22 +253,20 @@ fn merge_lists<R: PatchRules>(
     }
     let maps = one_type_of_elements(&present, &patch)?;
     if !maps {
-        let mut merged = present.clone();
-        for value in &patch {
-            if !merged.contains(value) {
-                merged.push(value.clone());
-            }
-        }
+        let mut known: HashSet<&Value> = present.iter().collect();
+        let merged = present.iter().chain(patch.iter().filter(|value| known.insert(value))).cloned().collect();
         return enforce_order(merged, &patch, &present, None);
     }
     let key = rule.merge_key.as_deref().ok_or_else(|| malformed("cannot merge lists without merge key"))?;
     let (base, patch) = apply_list_directives(present, patch, key)?;
     let mut merged = base.clone();
+    let mut positions: HashMap<&Value, usize> = order::positions(&base, Some(key));
     for item in &patch {
         let Value::Object(item) = item else { return Err(malformed("list element types are not identical")) };
         let value = item.get(key).ok_or_else(|| no_merge_key(item, key))?;
-        let found = merged.iter_mut().find(|candidate| candidate.get(key) == Some(value));
-        match found {
+        // An element that a directive has emptied is no longer found by its key.
+        let found = positions.get(value).map(|index| &mut merged[*index]);
+        match found.filter(|candidate| candidate.get(key) == Some(value)) {
             Some(candidate) => {
                 let Value::Object(fields) = candidate.take() else {
                     return Err(malformed("list element types are not identical"));
@@ -264,6 +277,7 @@ fn merge_lists<R: PatchRules>(
                 let mut added = Value::Object(item.clone());
                 discard_nulls(&mut added);
                 if remove_directives(&mut added) {
+                    positions.insert(value, merged.len());
                     merged.push(added);
                 }
             }
@@ -293,7 +307,7 @@ fn apply_list_directives(
     key: &str,
 ) -> Result<(Vec<Value>, Vec<Value>), Error> {
     let mut plain = Vec::with_capacity(patch.len());
-    let mut replace = false;
+    let (mut replace, mut deleted) = (false, HashSet::new());
     for item in patch {
         let Some(directive) = item.get(DIRECTIVE) else {
             plain.push(item);
@@ -303,13 +317,14 @@ fn apply_list_directives(
             Some("delete") => {
                 let fields = item.as_object().cloned().unwrap_or_default();
                 let value = fields.get(key).ok_or_else(|| no_merge_key(&fields, key))?;
-                present.retain(|candidate| candidate.get(key) != Some(value));
+                deleted.insert(value.clone());
             }
             Some("replace") => replace = true,
             Some("merge") => return Err(malformed("merging lists cannot yet be specified in the patch")),
             _ => return Err(malformed(format!("unknown patch type: {directive} in map: {item}"))),
         }
     }
+    present.retain(|candidate| !candidate.get(key).is_some_and(|value| deleted.contains(value)));
     Ok(if replace { (plain, Vec::new()) } else { (present, plain) })
 }
 

@@ -1,5 +1,7 @@
 //! The envelope around every object: `k8s\0`, then `runtime.Unknown { typeMeta, raw, contentEncoding, contentType }`.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
@@ -18,20 +20,20 @@ const MOST_DEPTH: usize = 120;
 /// Reads one enveloped object of a built-in kind.
 pub fn decode(bytes: &[u8]) -> Result<Value, Error> {
     let unknown = Unknown::read(bytes)?;
-    unknown.decode(None, 0)
+    unknown.decode(None, 0, &Cell::new(0))
 }
 
 /// Reads one enveloped object; `default` is its kind where the envelope names none.
 pub fn decode_as(bytes: &[u8], default: SchemaRef<'static>) -> Result<Value, Error> {
     let unknown = Unknown::read(bytes)?;
-    unknown.decode(Some(default), 0)
+    unknown.decode(Some(default), 0, &Cell::new(0))
 }
 
-fn decode_nested(bytes: &[u8], depth: usize) -> Result<Value, Error> {
+fn decode_nested(bytes: &[u8], depth: usize, parts: &Cell<usize>) -> Result<Value, Error> {
     if depth > MOST_DEPTH {
         return Err(Error::TooDeep);
     }
-    Unknown::read(bytes)?.decode(None, depth)
+    Unknown::read(bytes)?.decode(None, depth, parts)
 }
 
 /// Whether a kind has a protobuf form. Custom resources and Table have none.
@@ -183,7 +185,7 @@ impl<'b> Unknown<'b> {
         Ok(unknown)
     }
 
-    fn decode(self, default: Option<SchemaRef<'static>>, depth: usize) -> Result<Value, Error> {
+    fn decode(self, default: Option<SchemaRef<'static>>, depth: usize, parts: &Cell<usize>) -> Result<Value, Error> {
         let (api_version, kind, schema) = match (self.kind, default) {
             ("", Some(schema)) => {
                 let (group, version, kind) = schema.group_version_kind().unwrap_or_default();
@@ -206,7 +208,7 @@ impl<'b> Unknown<'b> {
         let mut map = Map::new();
         map.insert("apiVersion".to_owned(), Value::String(api_version));
         map.insert("kind".to_owned(), Value::String(kind));
-        Reader::new(definitions, decode_nested).message(self.raw, id, &mut map, depth)?;
+        Reader::new(definitions, decode_nested, parts).message(self.raw, id, &mut map, depth)?;
         Ok(Value::Object(map))
     }
 }

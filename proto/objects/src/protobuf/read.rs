@@ -1,5 +1,6 @@
 //! From a message to the JSON value that Go would write of it.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -17,18 +18,24 @@ const MOST_DEPTH: usize = 120;
 /// Fields and items of one request; a small message can stand for a large object, so bytes alone are no bound.
 const MOST_PARTS: usize = 400_000;
 
-/// Reads an object that lies in an envelope of its own within another, at this depth.
-pub(super) type Nested = fn(&[u8], usize) -> Result<Value, Error>;
+/// Reads an object that lies in an envelope of its own within another, at this depth, and counts its parts.
+pub(super) type Nested = fn(&[u8], usize, &Cell<usize>) -> Result<Value, Error>;
 
 pub(super) struct Reader<'d> {
     definitions: &'d Definitions,
     nested: Nested,
-    parts: usize,
+    /// Of the whole request, with the objects that lie within it.
+    parts: &'d Cell<usize>,
 }
 
 impl<'d> Reader<'d> {
-    pub fn new(definitions: &'d Definitions, nested: Nested) -> Reader<'d> {
-        Reader { definitions, nested, parts: 0 }
+    pub fn new(definitions: &'d Definitions, nested: Nested, parts: &'d Cell<usize>) -> Reader<'d> {
+        Reader { definitions, nested, parts }
+    }
+
+    fn count(&self, parts: usize) -> Result<(), Error> {
+        self.parts.set(self.parts.get() + parts);
+        if self.parts.get() > MOST_PARTS { Err(Error::TooManyParts { limit: MOST_PARTS }) } else { Ok(()) }
     }
 
     /// Reads a message of a type into `map`, which may hold apiVersion and kind already.
@@ -40,8 +47,9 @@ impl<'d> Reader<'d> {
         depth: usize,
     ) -> Result<(), Error> {
         self.embedded(message, id, map, depth)?;
+        let sent = map.len();
         schema::complete(self.definitions, id, map);
-        Ok(())
+        self.count(map.len() - sent)
     }
 
     /// The fields of a message, without what Go adds to the whole: an embedded struct shares its owner's object.
@@ -59,10 +67,7 @@ impl<'d> Reader<'d> {
         let fields = definitions.fields_of(id);
         let mut parts = Parts::new(message);
         while let Some((number, part)) = parts.next()? {
-            self.parts += 1;
-            if self.parts > MOST_PARTS {
-                return Err(Error::TooManyParts { limit: MOST_PARTS });
-            }
+            self.count(1)?;
             // Unknown numbers are skipped: a newer client may know more.
             let Ok(place) = fields.binary_search_by_key(&number, |field| u32::from(field.number)) else { continue };
             let field = &fields[place];
@@ -98,6 +103,7 @@ impl<'d> Reader<'d> {
                     Part::Length(packed) if self.is_varint(item) => {
                         let mut rest = packed;
                         while !rest.is_empty() {
+                            self.count(1)?;
                             let number = Part::Varint(take_varint(&mut rest)?);
                             items.push(self.value(number, item, field, depth)?);
                         }
@@ -177,6 +183,7 @@ impl<'d> Reader<'d> {
                 let mut parts = Parts::new(self.length(part, field)?);
                 while let Some((number, part)) = parts.next()? {
                     if number == 1 {
+                        self.count(1)?;
                         items.push(self.value(part, NodeId(node.inner), field, depth + 1)?);
                     }
                 }
@@ -203,7 +210,7 @@ impl<'d> Reader<'d> {
             Shape::Time | Shape::MicroTime => self.time(self.length(part, field)?, node.shape, field)?,
             Shape::RawObject => match self.member(part, field, 1)? {
                 None | Some([]) => Value::Null,
-                Some(raw) if raw.starts_with(MAGIC) => (self.nested)(raw, depth + 1)?,
+                Some(raw) if raw.starts_with(MAGIC) => (self.nested)(raw, depth + 1, self.parts)?,
                 Some(raw) => self.json(raw, field)?,
             },
             Shape::FieldsV1 | Shape::Json => match self.member(part, field, 1)? {
@@ -224,6 +231,7 @@ impl<'d> Reader<'d> {
         let mut allows = false;
         let mut parts = Parts::new(message);
         while let Some((number, part)) = parts.next()? {
+            self.count(1)?;
             if number == schema_number {
                 props = Some(self.value(part, NodeId(node.inner), field, depth + 1)?);
             } else if number == other_number {

@@ -3,6 +3,8 @@
 //! What the patch names stands in the patch's order; what only the server has keeps its place relative to its
 //! neighbours of before.
 
+use std::collections::HashMap;
+
 use serde_json::Value;
 
 use super::{DIRECTIVE, Error, malformed, no_merge_key};
@@ -15,9 +17,9 @@ fn identity<'a>(element: &'a Value, key: Option<&str>) -> Option<&'a Value> {
     }
 }
 
-fn position(list: &[Value], element: &Value, key: Option<&str>) -> Option<usize> {
-    let wanted = identity(element, key)?;
-    list.iter().position(|candidate| identity(candidate, key) == Some(wanted))
+/// Where each identity first stands in a list. Lists may be long, so none is searched once for each element of another.
+pub(super) fn positions<'a>(list: &'a [Value], key: Option<&str>) -> HashMap<&'a Value, usize> {
+    list.iter().enumerate().rev().filter_map(|(index, element)| Some((identity(element, key)?, index))).collect()
 }
 
 /// The patch's list must be a subsequence of the order that the patch states.
@@ -46,6 +48,8 @@ pub(super) fn enforce_order(
     present: &[Value],
     key: Option<&str>,
 ) -> Result<Vec<Value>, Error> {
+    let (order, present) = (positions(order, key), positions(present, key));
+    let position = |list: &HashMap<&Value, usize>, element: &Value| list.get(identity(element, key)?).copied();
     let mut named: Vec<(usize, Value)> = Vec::new();
     let mut server_only: Vec<(usize, Value)> = Vec::new();
     for element in merged {
@@ -54,17 +58,17 @@ pub(super) fn enforce_order(
         {
             return Err(no_merge_key(fields, key));
         }
-        match position(order, &element, key) {
+        match position(&order, &element) {
             Some(place) => named.push((place, element)),
             None => {
-                let place = position(present, &element, key).unwrap_or(usize::MAX);
+                let place = position(&present, &element).unwrap_or(usize::MAX);
                 server_only.push((place, element));
             }
         }
     }
     named.sort_by_key(|(place, _)| *place);
     server_only.sort_by_key(|(place, _)| *place);
-    let place_before = |element: &Value| position(present, element, key);
+    let place_before = |element: &Value| position(&present, element);
     let mut named = named.into_iter().map(|(_, element)| element).peekable();
     let mut server_only = server_only.into_iter().map(|(_, element)| element).peekable();
     let mut ordered = Vec::new();
