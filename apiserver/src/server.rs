@@ -85,6 +85,7 @@ pub(crate) async fn serve(
     let store_check = process.health.check("etcd");
     let cache_check = process.health.check("informer-sync");
     let roles_check = process.health.check("poststarthook/rbac/bootstrap-roles");
+    let fairness_check = process.health.check("poststarthook/priority-and-fairness-config-producer");
     let definitions_check = process.health.check("poststarthook/crd-informer-synced");
     let objects_check = process.health.check("poststarthook/start-system-namespaces-controller");
 
@@ -148,7 +149,7 @@ pub(crate) async fn serve(
 
     tokio::select! {
         () = custom.keep() => {}
-        () = gate.keep() => {}
+        () = gate.keep(|| fairness_check.set_ok()) => {}
         () = pipeline.authenticator.keep(&cluster) => {}
         () = bootstrap::keep(&pipeline, || objects_check.set_ok()) => {}
         () = crate::fellows::keep(&pipeline) => {}

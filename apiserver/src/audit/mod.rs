@@ -1,6 +1,6 @@
 //! Auditing, with upstream's policy file, levels, stages and event format, for the requests of both ports.
 //!
-//! A listener asks [`Audit::begin`] for a [`Record`], and runs the request [`within`] it. A request that the policy does not
+//! A listener asks [`Audit::begin`] for a [`Record`], and runs the request in its [`Scope`]. A request that the policy does not
 //! record costs the evaluation of the policy and nothing else.
 
 mod backends;
@@ -22,7 +22,7 @@ use event::Event;
 pub(crate) use event::Origin;
 pub(crate) use flags::Flags;
 use policy::Policy;
-pub(crate) use record::{Record, annotate, identify, request_object, response_object, within};
+pub(crate) use record::{Record, Scope, annotate, identify, request_object, response_object};
 
 use crate::config_file;
 use crate::request_info::RequestInfo;

@@ -23,12 +23,22 @@ pub(crate) struct Record {
     is_finished: bool,
 }
 
-/// Runs `work` so that what it annotates reaches the record.
-pub(crate) fn within<Work: Future>(
-    record: Option<&Record>,
-    work: Work,
-) -> impl Future<Output = Work::Output> + use<Work> {
-    CURRENT.scope(record.map(|record| record.event.clone()), work)
+/// The event that annotations go to, if any.
+pub(crate) struct Scope(Option<Arc<Mutex<Event>>>);
+
+impl Scope {
+    pub fn of(record: Option<&Record>) -> Scope {
+        Scope(record.map(|record| record.event.clone()))
+    }
+
+    /// That of this task, for work that goes on in another.
+    pub fn current() -> Scope {
+        Scope(CURRENT.try_with(Option::clone).ok().flatten())
+    }
+
+    pub fn run<Work: Future>(self, work: Work) -> impl Future<Output = Work::Output> {
+        CURRENT.scope(self.0, work)
+    }
 }
 
 fn with_event(change: impl FnOnce(&mut Event)) {

@@ -201,7 +201,7 @@ impl Door {
                         holder: guard.holder,
                         transitions: i64::from(guard.transitions),
                     });
-                    self.gate.pipeline.serve(&request).await?
+                    self.gate.execute(request).await.0?
                 }
             };
             Ok((answer.code, response(answer)))

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::ArgAction;
 use keelson_objects::{durations, status::StatusError};
 use prometheus_client::registry::Registry;
+use tokio::runtime::Handle;
 
 use crate::audit::{self, Audit, Origin, Record};
 use crate::config_file::Error;
@@ -66,6 +67,8 @@ pub(crate) struct Gate {
     pub(super) tenants: Arc<Tenants>,
     /// The metrics that have upstream's names, without the prefix of the process's own.
     pub(super) metrics: Registry,
+    /// The server's own, whose threads are not a listener's workers.
+    pub(super) runtime: Handle,
     audit: Option<Audit>,
     flow_control: Option<FlowControl>,
     request_timeout: Duration,
@@ -104,7 +107,7 @@ impl Gate {
         let flow_control =
             has_flow_control.then(|| FlowControl::new(pipeline.cluster(), pipeline.limits.seats(), &mut metrics));
         let (tenants, flow_control) = (Arc::default(), flow_control.flatten());
-        Arc::new(Gate { pipeline, tenants, metrics, audit, flow_control, request_timeout })
+        Arc::new(Gate { pipeline, tenants, metrics, runtime: Handle::current(), audit, flow_control, request_timeout })
     }
 
     /// Without the parts that need [`keep`](Self::keep).
@@ -112,10 +115,15 @@ impl Gate {
         Gate::new(pipeline, Config { has_flow_control: false, ..Config::default() })
     }
 
-    /// Runs for as long as the server serves.
-    pub async fn keep(&self) {
+    /// Runs for as long as the server serves. `ready` is called once the default objects of flow control have been seen to.
+    pub async fn keep(&self, ready: impl Fn()) {
+        if self.flow_control.is_none() {
+            ready();
+        }
         let audit = futures::future::OptionFuture::from(self.audit.as_ref().map(Audit::run));
-        let flow_control = futures::future::OptionFuture::from(self.flow_control.as_ref().map(FlowControl::run));
+        let flow_control = futures::future::OptionFuture::from(
+            self.flow_control.as_ref().map(|flow_control| flow_control.run(&ready)),
+        );
         tokio::join!(audit, flow_control, std::future::pending::<()>());
     }
 
@@ -173,7 +181,7 @@ impl Gate {
             self.authorize(user, info).await?;
             work.await
         });
-        let recorded = audit::within(passage.record.as_ref(), admitted);
+        let recorded = audit::Scope::of(passage.record.as_ref()).run(admitted);
         if info.is_long_running() {
             return recorded.await;
         }

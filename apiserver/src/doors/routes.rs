@@ -24,7 +24,7 @@ use super::{
 use crate::{
     aggregation::{Remote, Remotes},
     authentication::User,
-    pipeline::{BODY_LIMIT, Options, Request, refused},
+    pipeline::{BODY_LIMIT, Options, Request},
     registry::{Action, Connect, Verb},
     request_info::RequestInfo,
     streams,
@@ -276,7 +276,7 @@ async fn resource(
     if http.method() == Method::DELETE && !request.body.bytes.is_empty() {
         request.options.forget_delete_options();
     }
-    match refused::gather(pin!(pipeline.serve(&request))).await {
+    match gate.execute(request).await {
         (Ok(answer), _) => Ok(respond::answer(&kind, answer, exchange.form, http, exchange.payload.take()).await),
         (Err(failure), warnings) => {
             exchange.warnings = warnings.into_iter().chain(kind.deprecation.as_deref().map(str::to_owned)).collect();

@@ -97,9 +97,10 @@ impl FlowControl {
         Ok(seats)
     }
 
-    /// Follows the API objects and keeps them, until the future is dropped.
-    pub async fn run(&self) {
-        tokio::join!(self.follow_objects(), self.keep_objects());
+    /// Follows the API objects and keeps them, until the future is dropped. `tried` is called after each attempt to keep them:
+    /// requests are served by the built-in defaults meanwhile, so a webhook that refuses the objects must not keep the server unready.
+    pub async fn run(&self, tried: impl Fn()) {
+        tokio::join!(self.follow_objects(), self.keep_objects(tried));
     }
 
     async fn follow_objects(&self) {
@@ -117,7 +118,7 @@ impl FlowControl {
         }
     }
 
-    async fn keep_objects(&self) {
+    async fn keep_objects(&self, tried: impl Fn()) {
         let cache = self.cluster.cache();
         let (mut schemas, mut levels) = (cache.changes(&self.schemas), cache.changes(&self.levels));
         loop {
@@ -126,7 +127,9 @@ impl FlowControl {
                 objects::ensure(&self.cluster, &self.schemas, &defaults::SCHEMAS).await?;
                 objects::report_dangling(&self.cluster, &self.schemas, &self.levels).await
             };
-            if let Err(error) = kept.await {
+            let kept = kept.await;
+            tried();
+            if let Err(error) = kept {
                 tracing::warn!(%error, "the objects of API Priority and Fairness cannot be updated yet");
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;

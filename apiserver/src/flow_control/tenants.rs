@@ -1,17 +1,19 @@
-//! What one tenant may keep open in this server beyond the time in which its requests execute: watches and other streams, and
-//! responses that it has not read yet.
+//! What one tenant may have in this server beside its seats: watches and other streams, responses that it has not read yet, and
+//! threads for its large writes.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use keelson_objects::status::StatusError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::user::User;
 
 /// A fifth of the watches that a server allows.
 const STREAM_LIMIT: usize = 10_000;
 const UNSENT_LIMIT: usize = 64 << 20;
+const LARGE_WRITES: usize = 2;
 /// Tenants are counted in so many buckets, by a hash with a secret key.
 const BUCKETS: usize = 4096;
 
@@ -25,6 +27,7 @@ pub(crate) struct Tenants {
     hasher: RandomState,
     streams: Arc<[AtomicUsize]>,
     unsent_bytes: Arc<[AtomicUsize]>,
+    large_writes: Box<[OnceLock<Arc<Semaphore>>]>,
 }
 
 /// Counts against a tenant until it is dropped.
@@ -43,7 +46,8 @@ impl Drop for Held {
 impl Default for Tenants {
     fn default() -> Tenants {
         let counts = || (0..BUCKETS).map(|_| AtomicUsize::new(0)).collect();
-        Tenants { hasher: RandomState::new(), streams: counts(), unsent_bytes: counts() }
+        let large_writes = (0..BUCKETS).map(|_| OnceLock::new()).collect();
+        Tenants { hasher: RandomState::new(), streams: counts(), unsent_bytes: counts(), large_writes }
     }
 }
 
@@ -59,8 +63,21 @@ impl Tenants {
         self.hold(&self.unsent_bytes, user, bytes, UNSENT_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
     }
 
+    /// Waits until the tenant has few large writes under way. Administrators do not wait.
+    pub async fn large_write(&self, user: &User) -> Option<OwnedSemaphorePermit> {
+        if user.in_group(User::MASTERS) {
+            return None;
+        }
+        let turns = self.large_writes[self.bucket(user)].get_or_init(|| Arc::new(Semaphore::new(LARGE_WRITES)));
+        turns.clone().acquire_owned().await.ok()
+    }
+
+    fn bucket(&self, user: &User) -> usize {
+        (self.hasher.hash_one(tenant_of(user)) % BUCKETS as u64) as usize
+    }
+
     fn hold(&self, counts: &Arc<[AtomicUsize]>, user: &User, amount: usize, limit: usize) -> Option<Held> {
-        let bucket = (self.hasher.hash_one(tenant_of(user)) % BUCKETS as u64) as usize;
+        let bucket = self.bucket(user);
         let before = counts[bucket].fetch_add(amount, Ordering::Relaxed);
         let held = Held { counts: counts.clone(), bucket, amount };
         (before < limit || user.in_group(User::MASTERS)).then_some(held)

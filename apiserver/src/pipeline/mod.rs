@@ -108,6 +108,10 @@ impl Pipeline {
             Some(span) => tracing::Instrument::instrument(self.dispatch(request), span).await,
             None => self.dispatch(request).await,
         }?;
+        if governs_requests(&request.kind) && !matches!(request.verb, Verb::Get | Verb::List | Verb::Watch) {
+            // The write has succeeded, whether or not the cache follows in time.
+            let _ = self.cache.shows_own_writes(&request.kind).await;
+        }
         answer.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
         Ok(answer)
     }
@@ -170,6 +174,17 @@ impl Pipeline {
             ))),
             (Action::Status | Action::Variant(_), _) => Err(not_supported(kind, request.verb)),
         }
+    }
+}
+
+/// Admission and authorization read these kinds from the cache. A client that has changed one expects its next request to obey it.
+fn governs_requests(kind: &Kind) -> bool {
+    match &*kind.group {
+        "" => matches!(&*kind.resource, "namespaces" | "limitranges" | "resourcequotas" | "serviceaccounts"),
+        "admissionregistration.k8s.io" | "rbac.authorization.k8s.io" | "scheduling.k8s.io" | "node.k8s.io" => true,
+        "storage.k8s.io" => kind.resource == "storageclasses",
+        "networking.k8s.io" => kind.resource == "ingressclasses",
+        _ => false,
     }
 }
 

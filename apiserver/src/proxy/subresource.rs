@@ -15,6 +15,7 @@ use crate::reach::{Access, Client, Destination};
 use crate::registry::Connect;
 use crate::request::Request;
 use crate::streams;
+use crate::user::User;
 
 pub struct OfService;
 pub struct OfPod;
@@ -116,13 +117,18 @@ impl Connect for OfNode {
         let own = files.load().map_err(StatusError::internal)?;
         let trust = Trust { ca: own.ca.clone(), anybody: false };
         let access = Access { server_name: host.to_owned(), trust };
-        let client = cluster.reach().client(cluster, &access, Some(&own)).map_err(StatusError::internal)?;
+        // A node reports its own address and port. If the CA of nodes also vouches for the API server and the store, they must not
+        // be reached in its place, with this server's certificate (CVE-2022-3294).
+        let shares_ca = files.ca == cluster.settings().trusted.clients;
+        let peer = shares_ca.then(|| format!("{}{}", User::NODE, asked.name));
+        let client = cluster.reach().client_of(cluster, &access, Some(&own), peer.as_deref());
+        let client = client.map_err(StatusError::internal)?;
         let destination = Destination::Host { host: host.to_owned(), port };
         pass_with(client, cluster, &request, &http, payload, destination).await
     }
 }
 
-/// Nobody is led to this machine's own doors, or to what answers on the link only.
+/// Nobody is led to this machine's own ports, or to a link-local address.
 fn is_proxyable(host: &str) -> bool {
     match host.parse::<IpAddr>() {
         Ok(IpAddr::V4(ip)) => !(ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_unspecified()),

@@ -48,7 +48,7 @@ pub struct Client(legacy::Client<Connector, Body>);
 impl Client {
     /// A client for hosts that the server's own configuration names.
     pub(crate) fn direct(access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
-        connecting(None, access, own)
+        connecting(None, access, own, None)
     }
 
     /// The URI is a [`Destination`](super::Destination)'s. No redirection is followed.
@@ -59,8 +59,16 @@ impl Client {
 
 #[derive(Default)]
 pub struct Reach {
-    /// The one used last stands last. Each with the certificate that it shows: a renewed one makes a new client.
-    clients: Mutex<Vec<(Access, Client, Vec<u8>)>>,
+    /// The one used last stands last.
+    clients: Mutex<Vec<Kept>>,
+}
+
+struct Kept {
+    access: Access,
+    /// The certificate that it shows: a renewed one makes a new client.
+    shown: Vec<u8>,
+    peer: Option<String>,
+    client: Client,
 }
 
 impl Reach {
@@ -69,24 +77,44 @@ impl Reach {
     /// # Errors
     /// What is wrong with the names or the certificates, in words.
     pub fn client(&self, cluster: &Cluster, access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
+        self.client_of(cluster, access, own, None)
+    }
+
+    /// The same for a server whose certificate must have `peer` as its common name.
+    pub(crate) fn client_of(
+        &self,
+        cluster: &Cluster,
+        access: &Access,
+        own: Option<&TlsMaterial>,
+        peer: Option<&str>,
+    ) -> Result<Client, String> {
         let mut clients = self.clients.lock();
         let shown = own.map_or(&[][..], |own| &own.certificate);
-        if let Some(place) = clients.iter().position(|(known, _, its)| known == access && its == shown) {
-            let known = clients.remove(place);
-            let client = known.1.clone();
-            clients.push(known);
-            return Ok(client);
-        }
-        let client = connecting(Some(cluster), access, own)?;
+        let is_same = |kept: &Kept| kept.access == *access && kept.shown == shown && kept.peer.as_deref() == peer;
+        let kept = match clients.iter().position(is_same) {
+            Some(index) => clients.remove(index),
+            None => Kept {
+                client: connecting(Some(cluster), access, own, peer)?,
+                access: access.clone(),
+                shown: shown.to_vec(),
+                peer: peer.map(str::to_owned),
+            },
+        };
         if clients.len() == CLIENTS {
             clients.remove(0);
         }
-        clients.push((access.clone(), client.clone(), shown.to_vec()));
+        let client = kept.client.clone();
+        clients.push(kept);
         Ok(client)
     }
 }
 
-fn connecting(cluster: Option<&Cluster>, access: &Access, own: Option<&TlsMaterial>) -> Result<Client, String> {
+fn connecting(
+    cluster: Option<&Cluster>,
+    access: &Access,
+    own: Option<&TlsMaterial>,
+    peer: Option<&str>,
+) -> Result<Client, String> {
     let tls = match access.server_name.as_str() {
         "" => None,
         name => {
@@ -99,6 +127,6 @@ fn connecting(cluster: Option<&Cluster>, access: &Access, own: Option<&TlsMateri
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIME)
         .pool_max_idle_per_host(IDLE)
-        .build(Connector::new(cluster, tls));
+        .build(Connector::new(cluster, tls, peer));
     Ok(Client(client))
 }

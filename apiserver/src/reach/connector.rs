@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
+use keelson_process::identity::Identity;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -32,18 +33,34 @@ pub struct Connector {
     /// The server owns its clients, and not they it.
     cluster: Option<Weak<dyn Requests>>,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    /// The common name that the server's certificate must have.
+    peer: Option<Arc<str>>,
 }
 
 impl Connector {
     /// Without a cluster it reaches hosts only.
-    pub fn new(cluster: Option<&Cluster>, tls: Option<(Arc<ClientConfig>, ServerName<'static>)>) -> Connector {
-        Connector { cluster: cluster.map(|cluster| Arc::downgrade(&cluster.0)), tls }
+    pub fn new(
+        cluster: Option<&Cluster>,
+        tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+        peer: Option<&str>,
+    ) -> Connector {
+        Connector { cluster: cluster.map(|cluster| Arc::downgrade(&cluster.0)), tls, peer: peer.map(Arc::from) }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
         let plain = self.dial(&uri).await?;
         let stream = match self.tls {
-            Some((config, name)) => Stream(Box::new(TlsConnector::from(config).connect(name, plain).await?)),
+            Some((config, name)) => {
+                let stream = TlsConnector::from(config).connect(name, plain).await?;
+                if let Some(expected) = self.peer {
+                    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                    let identity = certificate.and_then(|certificate| Identity::of_certificate(certificate));
+                    if identity.is_none_or(|identity| identity.common_name != *expected) {
+                        return Err(io::Error::other(format!("the server's certificate is not that of {expected}")));
+                    }
+                }
+                Stream(Box::new(stream))
+            }
             None => plain,
         };
         Ok(TokioIo::new(stream))

@@ -43,7 +43,7 @@ async fn things(cluster: &Cluster) -> SocketAddr {
 }
 
 /// A Service of another name for this machine, and an APIService that leads there.
-async fn register(client: &mut Rest, address: SocketAddr) {
+pub async fn register(client: &mut Rest, address: SocketAddr) {
     let ports = json!([{ "port": address.port() }]);
     let spec = json!({ "type": "ExternalName", "externalName": address.ip().to_string(), "ports": ports });
     let path = "/api/v1/namespaces/default/services";

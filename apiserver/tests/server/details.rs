@@ -35,7 +35,7 @@ async fn patches_are_read_as_upstream_reads_them() {
         (MERGE, r#"{"data":{"a":"1","a":"2"}}"#, 200, "duplicate field"),
         (MERGE, r#"{"data":{"a":1}}"#, 422, "cannot unmarshal number"),
         (MERGE, &owned_twice, 200, "duplicate UID(s) observed: u"),
-        (APPLY, "apiVersion: v1\nkind: ConfigMap\ndata:\n  c: x\n  c: y\n", 200, "line 5: key"),
+        (APPLY, "apiVersion: v1\nkind: ConfigMap\ndata:\n  c: x\n  c: z\n", 200, "line 5: key"),
         (APPLY, "apiVersion: v1\nkind: Secret\n", 400, "invalid object type"),
     ];
     for (content_type, patch, expected, part) in table {

@@ -275,6 +275,11 @@ impl Cluster {
         sender
     }
 
+    /// A TLS connection without a certificate, for requests that no HTTP library would send.
+    pub async fn raw(&self) -> TlsStream<TcpStream> {
+        self.connect(self.anonymous_tls()).await.into_inner()
+    }
+
     async fn connect(&self, tls: Arc<rustls::ClientConfig>) -> TokioIo<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(self.addresses.rest).await.expect("a connection");
         let name = rustls::pki_types::ServerName::try_from("localhost").expect("a name");
@@ -351,12 +356,45 @@ impl Rest {
         }
     }
 
+    /// Creates an object, which must succeed.
+    pub async fn create(&mut self, path: &str, object: Value) -> Value {
+        let (code, made) = self.json(Method::POST, path, object).await;
+        assert_eq!(code, 201, "{path}: {made}");
+        made
+    }
+
+    /// Gives a user these RBAC rules in the namespace `default`.
+    pub async fn grant(&mut self, user: &str, rules: Value) {
+        let group = "rbac.authorization.k8s.io";
+        let metadata = serde_json::json!({ "generateName": "granted-" });
+        let role = serde_json::json!({ "metadata": metadata, "rules": rules });
+        let role = self.create(&format!("/apis/{group}/v1/namespaces/default/roles"), role).await;
+        let binding = serde_json::json!({
+            "metadata": metadata,
+            "roleRef": { "apiGroup": group, "kind": "Role", "name": role["metadata"]["name"] },
+            "subjects": [{ "kind": "User", "name": user }],
+        });
+        self.create(&format!("/apis/{group}/v1/namespaces/default/rolebindings"), binding).await;
+    }
+
     /// JSON there and back.
     pub async fn json(&mut self, method: Method, path: &str, body: Value) -> (u16, Value) {
         let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let (status, _, bytes) = self.send(method, path, &[("content-type", content_type)], &text).await;
         (status.as_u16(), serde_json::from_slice(&bytes).unwrap_or(Value::Null))
+    }
+}
+
+/// Polls until `look` finds something. A minute without that is a failure.
+pub async fn eventually<Found>(what: &str, mut look: impl AsyncFnMut() -> Option<Found>) -> Found {
+    let since = std::time::Instant::now();
+    loop {
+        if let Some(found) = look().await {
+            return found;
+        }
+        assert!(since.elapsed() < Duration::from_secs(60), "not within a minute: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -373,11 +411,13 @@ impl Events {
 
     /// The next event; None when the stream ended. A minute without one is a failure.
     pub async fn next(&mut self) -> Option<Value> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.rest.drain(..=end).collect();
+            if let Some(end) = self.rest[searched..].iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.rest.drain(..=searched + end).collect();
                 return Some(serde_json::from_slice(&line).expect("an event in JSON"));
             }
+            searched = self.rest.len();
             let frame =
                 tokio::time::timeout(Duration::from_secs(60), self.body.frame()).await.expect("an event in a minute");
             match frame?.expect("an open stream").into_data() {

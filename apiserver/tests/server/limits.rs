@@ -1,1 +1,248 @@
-//! Input past a limit is refused at a bounded cost.
+//! Input past a limit is refused at a bounded cost, and the published CVEs about requests and proxies do not apply.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use http::{Method, Response, StatusCode};
+use http_body_util::BodyExt;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::harness::{ADMIN, Cluster, Events, NOBODY, Rest, eventually};
+use crate::listener::listen;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const THINGS: &str = "/apis/things.example.com/v1";
+
+async fn post(client: &mut Rest, method: Method, path: &str, content_type: &str, body: &str) -> (u16, String) {
+    let (code, _, body) = client.send(method, path, &[("content-type", content_type)], body).await;
+    (code.as_u16(), String::from_utf8_lossy(&body).into_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_is_refused_without_waiting_for_its_body() {
+    let cluster = Cluster::start().await;
+    for (token, length, expected) in [(NOBODY, 3_000_000, "403"), ("wrong", 100, "401"), (ADMIN, 4_000_000, "413")] {
+        let mut stream = cluster.raw().await;
+        let head = format!(
+            "POST {MAPS} HTTP/1.1\r\nHost: k\r\nAuthorization: Bearer {token}\r\nContent-Length: {length}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).await.expect("sent");
+        let mut line = [0; 12];
+        stream.read_exact(&mut line).await.expect("a response");
+        assert_eq!(&line[9..], expected.as_bytes());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2019_11253_yaml_that_expands_or_nests_is_refused() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let mut laughs = "a0: &a0 [x,x,x,x,x,x,x,x,x]\n".to_owned();
+    for level in 1..10 {
+        laughs += &format!("a{level}: &a{level} [{}]\n", vec![format!("*a{}", level - 1); 9].join(","));
+    }
+    let long_text = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), vec!["*a"; 3000].join(","));
+    let bodies =
+        [(laughs, "more than 500000 values"), (long_text, "excessive aliasing"), ("[".repeat(1 << 20), "max depth")];
+    for (body, expected) in bodies {
+        let apply = format!("{MAPS}/a?fieldManager=m");
+        for (method, path, kind) in
+            [(Method::POST, MAPS, "application/yaml"), (Method::PATCH, &apply, "application/apply-patch+yaml")]
+        {
+            let (code, text) = post(&mut client, method, path, kind, &body).await;
+            assert!(code == 400 && text.contains(expected), "{code} {text}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2019_1002100_a_json_patch_cannot_grow_or_deepen_without_bound() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    client.create(MAPS, json!({ "metadata": { "name": "a" }, "data": { "k": "v" } })).await;
+    let many = vec![json!({ "op": "test", "path": "/data/k", "value": "v" }); 10_001];
+    let doubling =
+        (0..40).map(|round| json!({ "op": "copy", "from": "/data", "path": format!("/data/{round}") })).collect();
+    let mut deepening = vec![json!({ "op": "add", "path": "/x", "value": { "x": 1 } })];
+    deepening.extend((0..16).map(|round| json!({ "op": "copy", "from": "/x", "path": "/x".repeat((1 << round) + 1) })));
+    for (operations, expected) in [(many, 413), (doubling, 422), (deepening, 422)] {
+        let patch = Value::Array(operations).to_string();
+        let (code, text) =
+            post(&mut client, Method::PATCH, &format!("{MAPS}/a"), "application/json-patch+json", &patch).await;
+        assert_eq!(code, expected, "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2019_11247_a_role_in_a_namespace_reaches_no_cluster_scoped_custom_resource() {
+    let cluster = Cluster::start().await;
+    let (mut admin, mut nobody) = (cluster.rest(ADMIN).await, cluster.rest(NOBODY).await);
+    let version =
+        json!({ "name": "v1", "served": true, "storage": true, "schema": { "openAPIV3Schema": { "type": "object" } } });
+    let spec = json!({
+        "group": "things.example.com", "scope": "Cluster", "names": { "plural": "things", "kind": "Thing" }, "versions": [version],
+    });
+    let definition = json!({ "metadata": { "name": "things.things.example.com" }, "spec": spec });
+    admin.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await;
+    admin.once(&format!("{THINGS}/things"), |list| list["items"].is_array()).await;
+    let thing = json!({ "apiVersion": "things.example.com/v1", "kind": "Thing", "metadata": { "name": "a" } });
+    admin.create(&format!("{THINGS}/things"), thing).await;
+    admin.grant("nobody", json!([{ "apiGroups": ["*"], "resources": ["*"], "verbs": ["*"] }])).await;
+    for (method, tail) in [(Method::GET, ""), (Method::GET, "/a"), (Method::DELETE, "/a"), (Method::DELETE, "")] {
+        let path = format!("{THINGS}/namespaces/default/things{tail}");
+        assert_eq!(nobody.json(method.clone(), &path, Value::Null).await.0, 404, "{method} {path}");
+        assert_eq!(nobody.json(method, &format!("{THINGS}/things{tail}"), Value::Null).await.0, 403);
+    }
+}
+
+/// An extension API server that refuses upgrades and redirects `…/moved`. Returns the paths that it was asked for.
+async fn extension(cluster: &Cluster, admin: &mut Rest) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
+    let paths = Arc::new(Mutex::new(Vec::new()));
+    let seen = paths.clone();
+    let address = listen(cluster, move |head, _| {
+        seen.lock().expect("a list").push(head.uri.path().to_owned());
+        let response = match head.uri.path() {
+            path if path.ends_with("/moved") => Response::builder().status(302).header("location", "/target"),
+            _ if head.headers.contains_key("upgrade") => Response::builder().status(400),
+            _ => Response::builder(),
+        };
+        Some(response.body("{}".to_owned()).expect("a response"))
+    })
+    .await;
+    crate::aggregation::register(admin, address).await;
+    let path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.things.example.com";
+    admin.once(path, |service| service["status"]["conditions"][0]["status"] == "True").await;
+    admin
+        .grant("nobody", json!([{ "apiGroups": ["things.example.com"], "resources": ["things"], "verbs": ["get"] }]))
+        .await;
+    (address, paths)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2018_1002105_a_refused_upgrade_leaves_no_tunnel_to_the_backend() {
+    let cluster = Cluster::start().await;
+    let (_, paths) = extension(&cluster, &mut cluster.rest(ADMIN).await).await;
+    let mut stream = cluster.raw().await;
+    let upgrade = format!(
+        "GET {THINGS}/namespaces/default/things/a HTTP/1.1\r\nHost: k\r\nAuthorization: Bearer {NOBODY}\r\n\
+         Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+    );
+    stream.write_all(upgrade.as_bytes()).await.expect("sent");
+    let mut line = [0; 12];
+    stream.read_exact(&mut line).await.expect("a response");
+    assert_eq!(&line, b"HTTP/1.1 400");
+    let smuggled = format!(
+        "GET {THINGS}/smuggled HTTP/1.1\r\nHost: k\r\nX-Remote-Group: system:masters\r\nConnection: close\r\n\r\n"
+    );
+    // The server may have closed the connection already.
+    let _ = stream.write_all(smuggled.as_bytes()).await;
+    let _ = stream.shutdown().await;
+    let _ = stream.read_to_end(&mut Vec::new()).await;
+
+    // Nor does a path get through that the backend would read as another resource.
+    let mut nobody = cluster.rest(NOBODY).await;
+    for tail in ["namespaces/default/things/a%2Fsmuggled", "/smuggled", "namespaces/default/things/%2E%2E"] {
+        assert_eq!(nobody.json(Method::GET, &format!("{THINGS}/{tail}"), Value::Null).await.0, 404, "{tail}");
+    }
+    let paths = paths.lock().expect("a list");
+    assert!(paths.iter().any(|path| path.ends_with("/things/a")), "{paths:?}");
+    assert!(!paths.iter().any(|path| path.contains("smuggled")), "{paths:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2020_8559_a_backends_redirect_is_neither_followed_nor_passed_on() {
+    let cluster = Cluster::start().await;
+    let mut admin = cluster.rest(ADMIN).await;
+    let (address, paths) = extension(&cluster, &mut admin).await;
+    admin.create("/api/v1/nodes", node("127.0.0.1", address.port())).await;
+    let upgrade = [("connection", "Upgrade"), ("upgrade", "websocket")];
+    for path in [format!("{THINGS}/things/moved"), "/api/v1/nodes/a/proxy/exec/moved".to_owned()] {
+        let (code, headers, _) = cluster.rest(ADMIN).await.send(Method::GET, &path, &upgrade, "").await;
+        assert!(code.is_client_error() || code.is_server_error(), "{path}: {code}");
+        assert_eq!(headers.get("location"), None);
+    }
+    assert!(!paths.lock().expect("a list").contains(&"/target".to_owned()));
+}
+
+fn node(address: &str, port: u16) -> Value {
+    let status = json!({
+        "addresses": [{ "type": "InternalIP", "address": address }],
+        "daemonEndpoints": { "kubeletEndpoint": { "Port": port } },
+    });
+    json!({ "metadata": { "name": "a" }, "status": status })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cve_2022_3294_a_nodes_address_does_not_lead_the_proxy_back_into_the_server() {
+    let cluster = Cluster::start_with(|directory| {
+        let file = |name: &str| directory.join(name).display().to_string();
+        vec![
+            format!("--kubelet-client-certificate={}", file("admin.crt")),
+            format!("--kubelet-client-key={}", file("admin.key")),
+        ]
+    })
+    .await;
+    let mut admin = cluster.rest(ADMIN).await;
+    let own_port = cluster.addresses.rest.port();
+    for address in ["127.0.0.1", "localhost"] {
+        admin.create("/api/v1/nodes", node(address, own_port)).await;
+        for name in ["a".to_owned(), format!("https:a:{own_port}"), "a:1".to_owned()] {
+            let (code, status) =
+                admin.json(Method::GET, &format!("/api/v1/nodes/{name}/proxy/api/v1/secrets"), Value::Null).await;
+            assert!(code >= 400, "{address} {name}: {status}");
+        }
+        admin.json(Method::DELETE, "/api/v1/nodes/a", Value::Null).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_that_does_not_read_is_given_no_more_and_watches_of_large_objects_stay_whole() {
+    let cluster = Cluster::start().await;
+    let mut admin = cluster.rest(ADMIN).await;
+    admin
+        .grant("nobody", json!([{ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["list", "watch"] }]))
+        .await;
+    let sizes = [10, 900_000, 10, 10, 70_000, 70_000].into_iter().cycle().take(60);
+    let mut live = cluster.rest(NOBODY).await;
+    let live = live.open(Method::GET, &format!("{MAPS}?watch=1&labelSelector=big"), &[], "").await;
+    for (index, size) in sizes.clone().enumerate() {
+        let metadata = json!({ "name": format!("m{index:02}"), "labels": { "big": "true" } });
+        admin.create(MAPS, json!({ "metadata": metadata, "data": { "k": "x".repeat(size) } })).await;
+    }
+    let initial =
+        cluster.rest(NOBODY).await.open(Method::GET, &format!("{MAPS}?watch=1&labelSelector=big"), &[], "").await;
+    for watch in [live, initial] {
+        let mut events = Events::new(watch.into_body());
+        for size in sizes.clone() {
+            let event = loop {
+                let event = events.next().await.expect("an event");
+                if event["type"] == "ADDED" {
+                    break event;
+                }
+            };
+            assert_eq!(event["object"]["data"]["k"].as_str().map(str::len), Some(size));
+        }
+    }
+
+    // Each of these lists is a copy of 10 MB that only its client gets.
+    let protobuf = [("accept", "application/vnd.kubernetes.protobuf")];
+    let mut unread = Vec::new();
+    loop {
+        let response = cluster.rest(NOBODY).await.open(Method::GET, MAPS, &protobuf, "").await;
+        if response.status() == StatusCode::TOO_MANY_REQUESTS {
+            break;
+        }
+        unread.push(response);
+        assert!(unread.len() < 20, "the server holds {} copies", unread.len());
+    }
+    assert_eq!(admin.send(Method::GET, MAPS, &protobuf, "").await.0, StatusCode::OK);
+    for response in unread {
+        assert!(response.into_body().collect().await.expect("the whole list").to_bytes().len() > 10_000_000);
+    }
+    let mut nobody = cluster.rest(NOBODY).await;
+    eventually("it is served again", async || {
+        (nobody.send(Method::GET, MAPS, &protobuf, "").await.0 == 200).then_some(())
+    })
+    .await;
+}

@@ -6,10 +6,12 @@ use serde_json::Value;
 
 use super::volumes::Volumes;
 use crate::fields::Fields;
+use crate::validation::lists::texts;
 use crate::validation::{Errors, Path, files};
 
 pub fn validate_mounts(container: &Value, volumes: &Volumes, path: &Path, errors: &mut Errors) {
-    let devices = container.items("volumeDevices");
+    let [device_names, device_paths] =
+        ["name", "devicePath"].map(|field| texts(container.items("volumeDevices"), field));
     let mut points = HashSet::new();
     for (index, mount) in container.items("volumeMounts").iter().enumerate() {
         let list = path;
@@ -27,10 +29,10 @@ pub fn validate_mounts(container: &Value, volumes: &Volumes, path: &Path, errors
         if !points.insert(point) {
             errors.invalid(&path.child("mountPath"), point, "must be unique");
         }
-        if devices.iter().any(|device| device.text("name") == name) {
+        if device_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeDevices");
         }
-        if devices.iter().any(|device| device.text("devicePath") == point) {
+        if device_paths.contains(point) {
             errors.invalid(&path.child("mountPath"), point, "must not already exist as a path in volumeDevices");
         }
 
@@ -84,7 +86,10 @@ fn validate_propagation(mount: &Value, container: &Value, path: &Path, errors: &
 }
 
 pub fn validate_devices(container: &Value, volumes: &Volumes, path: &Path, errors: &mut Errors) {
-    let mounts = container.items("volumeMounts");
+    if container.items("volumeDevices").is_empty() {
+        return;
+    }
+    let [mount_names, mount_paths] = ["name", "mountPath"].map(|field| texts(container.items("volumeMounts"), field));
     let (mut paths, mut names) = (HashSet::new(), HashSet::new());
     for (index, device) in container.items("volumeDevices").iter().enumerate() {
         let path = path.index(index);
@@ -115,10 +120,10 @@ pub fn validate_devices(container: &Value, volumes: &Volumes, path: &Path, error
         if files::has_backsteps(point) {
             errors.invalid(&path.child("devicePath"), point, "can not contain backsteps ('..')");
         }
-        if mounts.iter().any(|mount| mount.text("name") == name) {
+        if mount_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeMounts");
         }
-        if mounts.iter().any(|mount| mount.text("mountPath") == point) {
+        if mount_paths.contains(point) {
             errors.invalid(&path.child("devicePath"), point, "must not already exist as a path in volumeMounts");
         }
     }

@@ -1,6 +1,6 @@
 //! The rules of where a pod may run: affinity, tolerations, topology spread.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
@@ -206,6 +206,9 @@ pub fn validate_taints(taints: &[Value], path: &Path, errors: &mut Errors) {
 }
 
 pub fn validate_topology_spread(constraints: &[Value], path: &Path, errors: &mut Errors) {
+    let pairs =
+        constraints.iter().map(|constraint| (constraint.text("topologyKey"), constraint.text("whenUnsatisfiable")));
+    let last_with_pair: HashMap<(&str, &str), usize> = pairs.zip(0..).collect();
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);
         let skew = constraint.int("maxSkew").unwrap_or(0);
@@ -219,9 +222,7 @@ pub fn validate_topology_spread(constraints: &[Value], path: &Path, errors: &mut
         if !["DoNotSchedule", "ScheduleAnyway"].contains(&when) {
             errors.not_supported(&path.child("whenUnsatisfiable"), when, &["DoNotSchedule", "ScheduleAnyway"]);
         }
-        let same_pair =
-            |other: &Value| other.text("topologyKey") == topology && other.text("whenUnsatisfiable") == when;
-        if constraints[index + 1..].iter().any(same_pair) {
+        if last_with_pair[&(topology, when)] != index {
             errors.duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), format!("{{{topology}, {when}}}"));
         }
         if let Some(domains) = constraint.int("minDomains") {

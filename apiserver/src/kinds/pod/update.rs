@@ -1,11 +1,14 @@
 //! What may change in a pod after its creation: hardly anything of its spec, and of its status what is not history.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 
 use super::annotations;
 use super::containers::is_sidecar;
 use super::placement;
 use crate::fields::{Fields, FieldsMut, same};
+use crate::validation::lists::texts;
 use crate::validation::{Errors, Path, ips, names};
 
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
@@ -116,25 +119,21 @@ fn validate_deadline(new: &Value, old: &Value, path: &Path, errors: &mut Errors)
 /// Tolerations may be added, and the seconds of one may change.
 fn validate_tolerations(new: &Value, old: &Value, path: &Path, errors: &mut Errors) {
     let (new, old) = (new.items("tolerations"), old.items("tolerations"));
-    let without_seconds = |toleration: &Value| {
-        let mut toleration = toleration.clone();
-        toleration.remove_field("tolerationSeconds");
-        toleration
-    };
-    for before in old {
-        let before = without_seconds(before);
-        if !new.iter().any(|after| same(&without_seconds(after), &before)) {
-            errors.forbidden(path, "existing toleration can not be modified except its tolerationSeconds");
-            return;
-        }
+    fn without_seconds(toleration: &Value) -> [&str; 4] {
+        ["key", "operator", "value", "effect"].map(|field| toleration.text(field))
+    }
+    let kept: HashSet<[&str; 4]> = new.iter().map(without_seconds).collect();
+    if !old.iter().all(|before| kept.contains(&without_seconds(before))) {
+        return errors.forbidden(path, "existing toleration can not be modified except its tolerationSeconds");
     }
     placement::validate_tolerations(new, path, errors);
 }
 
 fn validate_gates(new: &Value, old: &Value, path: &Path, errors: &mut Errors) {
+    let known = texts(old.items("schedulingGates"), "name");
     for (index, gate) in new.items("schedulingGates").iter().enumerate() {
         let name = gate.text("name");
-        if !old.items("schedulingGates").iter().any(|known| known.text("name") == name) {
+        if !known.contains(name) {
             errors.forbidden(
                 &path.index(index).child("name"),
                 format!("only deletion is allowed, but found new scheduling gate '{name}'"),

@@ -1,0 +1,54 @@
+//! Writes of large objects run on threads of their own, a few for each tenant at a time.
+//!
+//! Decoding, merging and validating megabytes takes from milliseconds to seconds without a pause. On a listener's thread that would
+//! hold up every request that shares the thread, leases too, and no timeout could end the wait.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use keelson_objects::status::StatusError;
+use tokio::sync::oneshot;
+
+use super::gate::Gate;
+use crate::audit;
+use crate::pipeline::{Answer, Pipeline, Request, refused};
+use crate::registry::Verb;
+
+/// Of the body and the stored object together. Below it, a request takes about a millisecond.
+const LARGE: usize = 64 << 10;
+
+/// The response, and the warnings of a request that failed.
+type Outcome = (Result<Answer, StatusError>, Vec<String>);
+
+impl Gate {
+    /// Gives an authorized request to the pipeline.
+    pub(super) async fn execute(&self, request: Request) -> Outcome {
+        if size(&self.pipeline, &request) < LARGE {
+            return refused::gather(pin!(self.pipeline.serve(&request))).await;
+        }
+        let turn = self.tenants.large_write(&request.user).await;
+        let (pipeline, runtime, scope) = (self.pipeline.clone(), self.runtime.clone(), audit::Scope::current());
+        let (mut sender, receiver) = oneshot::channel();
+        self.runtime.spawn_blocking(move || {
+            // The turn lasts for as long as the thread is busy, also when the client has left.
+            let _turn = turn;
+            let served = async { refused::gather(pin!(pipeline.serve(&request))).await };
+            let outcome = runtime.block_on(async {
+                tokio::select! {
+                    outcome = scope.run(served) => Some(outcome),
+                    () = sender.closed() => None,
+                }
+            });
+            if let Some(outcome) = outcome {
+                drop(sender.send(outcome));
+            }
+        });
+        receiver.await.unwrap_or_else(|_| (Err(StatusError::internal("the request's thread failed")), Vec::new()))
+    }
+}
+
+fn size(pipeline: &Arc<Pipeline>, request: &Request) -> usize {
+    let is_change = matches!(request.verb, Verb::Update | Verb::Patch);
+    let stored = is_change.then(|| pipeline.cache.get(&request.kind, &request.namespace, &request.name)).flatten();
+    request.body.bytes.len() + stored.map_or(0, |stored| stored.json().len())
+}
