@@ -115,6 +115,7 @@ impl Cache {
                 (snapshot, revision)
             }
         };
+        snapshot.require_selection(kind, selection)?;
         let start = token.as_ref().map(|token| token.start.as_str());
         if kind.converter().is_some() && !selection.is_everything() {
             // Selectors speak of the converted objects.
@@ -224,6 +225,7 @@ async fn historic(store: &Store, kind: &Kind, revision: i64) -> Result<Snapshot,
     let mut snapshot = Snapshot { revision, ..Snapshot::default() };
     pages::read(store, &kind.storage_prefix, revision, |pair| {
         let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&*kind.storage_prefix));
+        let key = key.filter(|key| !snapshot.note_undecryptable(kind, key, &pair.value, pair.mod_revision));
         if let Some(Ok(entry)) = key.map(|key| decode(kind, key, &pair.value, pair.mod_revision)) {
             snapshot.slots.insert(Slot(Arc::new(entry)));
         }

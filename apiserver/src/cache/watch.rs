@@ -212,6 +212,7 @@ impl Cache {
             }
             let revision = self.revision();
             let snapshot = self.snapshot(kind);
+            snapshot.require_selection(kind, &stream.selection)?;
             let revision = revision.max(snapshot.revision);
             stream.after = revision;
             let end_bookmark = options.allow_watch_bookmarks;

@@ -19,7 +19,9 @@ impl Pipeline {
                 self.cache.reached(revision).await?;
             }
         }
-        let mut entry = self.cache.get(&request.kind, &request.namespace, &request.name);
+        let snapshot = self.cache.snapshot(&request.kind);
+        snapshot.require_object(&request.kind, &request.namespace, &request.name)?;
+        let mut entry = snapshot.get(&request.kind.relative_key(&request.namespace, &request.name));
         if let (Some(entry), Some(node)) = (&mut entry, node_reading_pods(request)) {
             *entry = node_view::of_entry(&request.kind, entry, node)?;
         }

@@ -325,3 +325,19 @@ async fn a_kms_plugin_rotates_its_key_fails_and_recovers() {
     eventually("readiness tells of it", async || shows(&mut admin, "/readyz", "[-]kms-providers").await).await;
     create(&mut admin, SECRETS, secret("within-three-minutes")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_would_include_a_value_without_its_key_fails() {
+    let cluster = with_a_lost_key().await;
+    let mut admin = cluster.rest(ADMIN).await;
+    let (_, other) = admin.json(Method::GET, "/api/v1/namespaces/other", Value::Null).await;
+    let past = format!("?resourceVersionMatch=Exact&resourceVersion={}", other["metadata"]["resourceVersion"]);
+    for rest in ["/lost", "", "?labelSelector=a=b", "?watch=1&timeoutSeconds=1", &past.replace('"', "")] {
+        assert_undecryptable(admin.json(Method::GET, &format!("{SECRETS}{rest}"), Value::Null).await);
+    }
+    assert_undecryptable(admin.json(Method::GET, "/api/v1/secrets", Value::Null).await);
+    assert_undecryptable(admin.json(Method::DELETE, SECRETS, Value::Null).await);
+    for path in ["/api/v1/namespaces/other/secrets", &format!("{SECRETS}?fieldSelector=metadata.name=another")] {
+        assert_eq!(admin.json(Method::GET, path, Value::Null).await.0, 200, "{path}");
+    }
+}
