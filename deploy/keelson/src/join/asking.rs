@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::line::Token;
 use super::pinned::fingerprint;
 use super::shared::KNOWS_KEYRING;
-use super::token::Token;
 use super::{Answer, PATIENCE, PROTOCOL, Request, Welcome, pinned, reach, receive, send};
 use crate::error::{Error, Result};
 use crate::pki::SigningRequest;

@@ -6,7 +6,7 @@ use clap::Args;
 use keelson_objects::names;
 
 use super::asking::{Asked, ask};
-use super::token::Token;
+use super::line::Token;
 use super::{pinned, shared};
 use crate::cluster::{Cluster, Joined, Network};
 use crate::error::{Error, Result};

@@ -7,12 +7,12 @@
 mod asking;
 mod door;
 mod joiner;
+mod line;
 mod pinned;
 mod reach;
 mod shared;
 mod token;
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,7 @@ use crate::servers::Server;
 
 pub use door::serve;
 pub use joiner::{Options, join};
+use line::Request;
 pub use token::{TokenAction, act};
 
 /// The version of the two messages.
@@ -30,24 +31,6 @@ const PROTOCOL: u32 = 3;
 /// Longer than any message is.
 const LONGEST: u64 = 64 << 10;
 const PATIENCE: Duration = Duration::from_secs(20);
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Request {
-    protocol: u32,
-    /// Of the program, for a sentence about two that do not fit together.
-    version: String,
-    id: String,
-    secret: String,
-    node: String,
-    address: IpAddr,
-    /// Unix seconds: certificates are worth nothing on a machine whose clock is elsewhere.
-    now: i64,
-    /// In PEM.
-    signing_request: String,
-    /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
-    #[serde(default)]
-    slot: Option<u8>,
-}
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -17,8 +17,7 @@ use crate::layout::Layout;
 /// A name that only the API server's certificate has, whatever address it is reached at.
 pub const SERVER: &str = "kubernetes.default.svc";
 
-/// Bytes of the CA's hash in a token: so many that nobody can make another CA with the same.
-pub const AUTHORITY: usize = 16;
+use super::line::AUTHORITY;
 
 pub fn fingerprint(certificate: &[u8]) -> String {
     hex::encode(&Sha256::digest(certificate)[..AUTHORITY])

@@ -2,21 +2,19 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use clap::{Subcommand, ValueEnum};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::pinned::{AUTHORITY, fingerprint};
+use super::line::{ID, SECRET, Token};
+use super::pinned::fingerprint;
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::{machine, output, plan, supervisor, up};
 
-const ID: usize = 4;
-const SECRET: usize = 16;
 const LONGEST: SignedDuration = SignedDuration::from_hours(24 * 365);
 
 #[derive(Subcommand)]
@@ -63,36 +61,6 @@ fn time_to_live(text: &str) -> std::result::Result<SignedDuration, String> {
         Ok(time) if time > SignedDuration::ZERO && time <= LONGEST => Ok(time),
         Ok(_) => Err("a token is good for a year at most".to_owned()),
         Err(_) => Err("write a time such as 30m or 24h".to_owned()),
-    }
-}
-
-/// What a machine is given. Written as `id.secret.authority`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Token {
-    pub id: String,
-    pub secret: String,
-    /// The beginning of the hash of the CA's certificate.
-    pub authority: String,
-}
-
-impl fmt::Display for Token {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}.{}.{}", self.id, self.secret, self.authority)
-    }
-}
-
-impl FromStr for Token {
-    type Err = String;
-
-    fn from_str(text: &str) -> std::result::Result<Token, String> {
-        let parts: Vec<&str> = text.trim().split('.').collect();
-        let is_hex = |part: &str, bytes: usize| part.len() == 2 * bytes && hex::decode(part).is_ok();
-        match parts[..] {
-            [id, secret, authority] if is_hex(id, ID) && is_hex(secret, SECRET) && is_hex(authority, AUTHORITY) => {
-                Ok(Token { id: id.to_owned(), secret: secret.to_owned(), authority: authority.to_owned() })
-            }
-            _ => Err("this is no whole token: copy all that `keelson token create` printed".to_owned()),
-        }
     }
 }
 
@@ -229,6 +197,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
 
 #[cfg(test)]
 mod tests {
+    use super::super::line::AUTHORITY;
     use super::*;
 
     #[test]
