@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Method, Request};
@@ -17,6 +18,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConnection;
 
+const START: Duration = Duration::from_secs(60);
+
 /// Where the API server is and as whom to speak with it. Cheap to clone.
 #[derive(Clone)]
 pub struct Server {
@@ -28,8 +31,22 @@ impl Server {
     /// The cluster whose configuration lies in `directory`, at `port`.
     pub fn new(directory: &Path, port: u16) -> Result<Self> {
         let pki = directory.join("pki");
-        let files = TlsFiles::new(pki.join("ca.crt"), pki.join("admin.crt"), pki.join("admin.key"));
+        Self::with_identity(&TlsFiles::new(pki.join("ca.crt"), pki.join("admin.crt"), pki.join("admin.key")), port)
+    }
+
+    pub fn with_identity(files: &TlsFiles, port: u16) -> Result<Self> {
         Ok(Self { address: format!("127.0.0.1:{port}"), tls: TlsConnector::from(Arc::new(files.client_config()?)) })
+    }
+
+    /// Waits for a server that has just been started.
+    pub async fn until_ready(&self) -> Result<()> {
+        let deadline = Instant::now() + START;
+        loop {
+            match async { self.connect().await?.call(Method::GET, "/readyz", "").await }.await {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(100)).await,
+                outcome => return outcome.map(drop),
+            }
+        }
     }
 
     /// A connection as it is, before any request.

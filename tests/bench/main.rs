@@ -13,6 +13,7 @@ mod load;
 mod memory;
 mod plain;
 mod rows;
+mod standalone;
 mod table;
 mod watch;
 mod wires;
@@ -36,6 +37,7 @@ struct Options {
     /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
     /// (`upstream`: the groups watch, api and list on the `kube-apiserver` and `etcd` of the PATH)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
+    /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
     #[arg(long)]
     only: Vec<String>,
     /// Nodes that the groups `placing` and `full` play; each of these runs only if named, and alone
@@ -49,6 +51,12 @@ struct Options {
 fn main() -> Result<()> {
     let options = Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if options.only == ["sharing"] {
+        let mut table = table::Table::default();
+        runtime.block_on(rows::sharing::measure(options.secs, &mut table))?;
+        println!("\n{}", table.render());
+        return Ok(());
+    }
     let directory = tempfile::Builder::new().prefix("keelson-bench-").tempdir_in("/tmp")?;
     let own = options.root.is_none();
     let root = options.root.clone().unwrap_or_else(|| directory.path().to_owned());

@@ -8,6 +8,7 @@ mod pods;
 mod scale;
 mod schedule;
 mod servers;
+pub mod sharing;
 mod start;
 mod upgrade;
 mod upstream;

@@ -2,16 +2,12 @@
 
 use std::net::TcpListener;
 
-use http::Method;
 use keelson_tests::harness::{Background, Cluster, Result};
-use tokio::time::{Duration, Instant, sleep};
 
 use super::api;
 use crate::connection::Server;
 use crate::memory::resident;
 use crate::table::Table;
-
-const START: Duration = Duration::from_secs(60);
 
 /// Takes `etcd` and `kube-apiserver` from the PATH, and the keys of `cluster`. No controllers watch them, which is to their advantage.
 pub async fn measure(cluster: &Cluster, seconds: u64, table: &mut Table) -> Result<()> {
@@ -40,13 +36,8 @@ pub async fn measure(cluster: &Cluster, seconds: u64, table: &mut Table) -> Resu
         ),
     )?;
     let server = Server::new(&cluster.configuration(), port)?;
-    let deadline = Instant::now() + START;
-    while let Err(error) = async { server.connect().await?.call(Method::GET, "/readyz", "").await }.await {
-        if Instant::now() > deadline {
-            return Err(format!("kube-apiserver is not ready: {error}\n{}", api_server.printed()).into());
-        }
-        sleep(Duration::from_millis(100)).await;
-    }
+    let ready = server.until_ready().await;
+    ready.map_err(|error| format!("kube-apiserver is not ready: {error}\n{}", api_server.printed()))?;
     table.about = "kube-apiserver on etcd: ";
     api::watch(&server, cluster.root(), table).await?;
     let created = api::create_and_get(&server, seconds, table).await?;
