@@ -22,6 +22,7 @@ use tonic::{Request as Call, Response, Status, metadata::MetadataMap};
 use super::{
     body, credentials, discovery,
     gate::{Gate, Load, Passage},
+    grpc::received::Received,
     relay::{self, Relay},
 };
 use crate::{
@@ -49,6 +50,7 @@ struct Caller {
     user: Arc<User>,
     peer: Option<SocketAddr>,
     metadata: MetadataMap,
+    _received: Option<Received>,
 }
 
 /// What a call says. Authorization and execution both read it from here.
@@ -64,8 +66,8 @@ impl Caller {
     #[allow(clippy::result_large_err)]
     fn of<Message>(call: Call<Message>, gate: &Gate) -> Result<(Caller, Message), Status> {
         let (user, peer) = (credentials::of_call(&call, &gate.pipeline)?, call.remote_addr());
-        let (metadata, _, message) = call.into_parts();
-        Ok((Caller { user, peer, metadata }, message))
+        let (metadata, mut extensions, message) = call.into_parts();
+        Ok((Caller { user, peer, metadata, _received: extensions.remove() }, message))
     }
 
     fn header(&self, name: &str) -> Option<&str> {

@@ -1,6 +1,7 @@
 //! The gRPC listener: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside the messages.
 
 mod accepted;
+pub(super) mod received;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -55,7 +56,7 @@ pub(crate) async fn serve_through(
     let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
     let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
     let incoming = secured(listener, config, gate.pipeline.clone());
-    let service = ApiServer::new(Door::new(gate))
+    let service = ApiServer::new(Door::new(gate.clone()))
         .max_decoding_message_size(2 * BODY_LIMIT)
         .max_encoding_message_size(ANSWER_LIMIT);
     let server = Server::builder()
@@ -64,6 +65,7 @@ pub(crate) async fn serve_through(
         .initial_connection_window_size(8 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(15)))
         .layer(tower::util::MapRequestLayer::new(accepted::with_addresses))
+        .layer(tower::util::MapRequestLayer::new(move |request| received::counted(&gate, request)))
         .add_service(service);
     tokio::spawn(async move {
         let ended = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned()).await;

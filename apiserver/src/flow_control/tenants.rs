@@ -1,5 +1,5 @@
-//! What one tenant may have in this server beside its seats: watches and other streams, responses that it has not read yet, and
-//! threads for its large writes.
+//! What one tenant may have in this server beside its seats: watches and other streams, responses that it has not read yet, gRPC
+//! messages that it has sent, and threads for its large writes.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,6 +13,7 @@ use crate::user::User;
 /// A fifth of the watches that a server allows.
 const STREAM_LIMIT: usize = 10_000;
 const UNSENT_LIMIT: usize = 64 << 20;
+const RECEIVED_LIMIT: usize = 64 << 20;
 const LARGE_WRITES: usize = 2;
 /// Tenants are counted in so many buckets, by a hash with a secret key.
 const BUCKETS: usize = 4096;
@@ -27,6 +28,7 @@ pub(crate) struct Tenants {
     hasher: RandomState,
     streams: Arc<[AtomicUsize]>,
     unsent_bytes: Arc<[AtomicUsize]>,
+    received_bytes: Arc<[AtomicUsize]>,
     large_writes: Box<[OnceLock<Arc<Semaphore>>]>,
 }
 
@@ -35,6 +37,13 @@ pub(crate) struct Held {
     counts: Arc<[AtomicUsize]>,
     bucket: usize,
     amount: usize,
+}
+
+impl Held {
+    /// Takes over what another holds of the same count.
+    pub fn absorb(&mut self, mut other: Held) {
+        self.amount += std::mem::take(&mut other.amount);
+    }
 }
 
 impl Drop for Held {
@@ -47,7 +56,13 @@ impl Default for Tenants {
     fn default() -> Tenants {
         let counts = || (0..BUCKETS).map(|_| AtomicUsize::new(0)).collect();
         let large_writes = (0..BUCKETS).map(|_| OnceLock::new()).collect();
-        Tenants { hasher: RandomState::new(), streams: counts(), unsent_bytes: counts(), large_writes }
+        Tenants {
+            hasher: RandomState::new(),
+            streams: counts(),
+            unsent_bytes: counts(),
+            received_bytes: counts(),
+            large_writes,
+        }
     }
 }
 
@@ -61,6 +76,11 @@ impl Tenants {
     pub fn buffer_response(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
         let why = || format!("{} has not read {} MiB of earlier responses yet", tenant_of(user), UNSENT_LIMIT >> 20);
         self.hold(&self.unsent_bytes, user, bytes, UNSENT_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+    }
+
+    /// A part of a message that must be read before it can be authorized.
+    pub fn receive(&self, user: &User, bytes: usize) -> Option<Held> {
+        self.hold(&self.received_bytes, user, bytes, RECEIVED_LIMIT)
     }
 
     /// Waits until the tenant has few large writes under way. Administrators do not wait.

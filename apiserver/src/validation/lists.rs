@@ -41,6 +41,6 @@ pub fn keyed(owner: &Value, field: &str, key: &str, path: &Path, errors: &mut Er
 }
 
 /// One field of every item. Two lists are compared through it, since searching one for each item of the other is quadratic.
-pub(crate) fn texts<'a>(items: &'a [Value], field: &str) -> std::collections::HashSet<&'a str> {
+pub(crate) fn texts<'a>(items: &'a [Value], field: &str) -> HashSet<&'a str> {
     items.iter().map(|item| item.text(field)).collect()
 }

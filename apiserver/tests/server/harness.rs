@@ -294,15 +294,19 @@ impl Cluster {
         Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
     }
 
-    /// The gRPC door with the identity of `file` (admin, kcm).
+    /// The gRPC port with the identity of `file` (admin, kcm).
     pub async fn grpc(&self, file: &str) -> ApiClient<Channel> {
+        ApiClient::new(self.grpc_connection(file).await)
+    }
+
+    pub async fn grpc_connection(&self, file: &str) -> Channel {
         let read = |name: String| std::fs::read(self.directory.path().join(name)).expect("an identity");
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(read("ca.crt".to_owned())))
             .identity(Identity::from_pem(read(format!("{file}.crt")), read(format!("{file}.key"))));
         let url = format!("https://localhost:{}", self.addresses.grpc.port());
         let endpoint = Channel::from_shared(url).expect("a URL").tls_config(tls).expect("TLS");
-        ApiClient::new(endpoint.connect().await.expect("a connection"))
+        endpoint.connect().await.expect("a connection")
     }
 }
 

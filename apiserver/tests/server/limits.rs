@@ -3,12 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
+use futures::{StreamExt, stream::FuturesUnordered};
 use http::{Method, Response, StatusCode};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, StreamBody};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tower::{Service, ServiceExt};
 
-use crate::harness::{ADMIN, Cluster, Events, NOBODY, Rest, eventually};
+use crate::harness::{ADMIN, Cluster, Events, NOBODY, Rest, eventually, write_identity};
 use crate::listener::listen;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -245,4 +248,27 @@ async fn a_tenant_that_does_not_read_is_given_no_more_and_watches_of_large_objec
         (nobody.send(Method::GET, MAPS, &protobuf, "").await.0 == 200).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenants_grpc_messages_take_bounded_memory_before_they_are_authorized() {
+    let cluster = Cluster::start().await;
+    write_identity(cluster.directory.path(), "ada", "ada", "");
+    let (mut client, mut unfinished) = (cluster.grpc_connection("ada").await, Vec::new());
+    let mut calls = FuturesUnordered::new();
+    // Each announces 6 MB, brings 5 MB and then stalls.
+    let part = Bytes::from([&[0, 0, 0x5b, 0x8d, 0x80], &vec![0; 5_000_000][..]].concat());
+    for _ in 0..20 {
+        let (sender, frames) = futures::channel::mpsc::unbounded::<Result<_, std::convert::Infallible>>();
+        sender.unbounded_send(Ok(hyper::body::Frame::data(part.clone()))).expect("room");
+        unfinished.push(sender);
+        let request = http::Request::post("/keelson.api.v1.Api/Call").header("content-type", "application/grpc");
+        let request = request.body(tonic::body::Body::new(StreamBody::new(frames))).expect("a request");
+        calls.push(client.ready().await.expect("a connection").call(request));
+    }
+    let response = calls.next().await.expect("a call").expect("a response");
+    assert_eq!(
+        tonic::Status::from_header_map(response.headers()).map(|status| status.code()),
+        Some(tonic::Code::ResourceExhausted)
+    );
 }
