@@ -15,7 +15,6 @@ mod down;
 mod error;
 mod files;
 mod firewall;
-mod flags;
 mod health;
 mod images;
 mod join;

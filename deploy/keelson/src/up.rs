@@ -278,6 +278,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
             .hint("leave --nodes and --members out"));
     }
     cluster.binaries = binaries;
+    options.addresses.refuse_overlap(layout, &cluster.ranges)?;
     options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;
     permissions::restrict(layout, &cluster)?;

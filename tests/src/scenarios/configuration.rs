@@ -5,9 +5,12 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::{World, life_cycle};
-use crate::harness::{Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run};
+use crate::harness::{
+    Fleet, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run,
+};
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("configuration", configuration)];
+pub const SCENARIOS: [Scenario<World>; 2] =
+    [Scenario::apart("configuration", configuration), Scenario::apart("chosen-ranges", chosen_ranges)];
 
 const CONFIG: &str = "\u{feff}# Edited on Windows.\r\nnode-name: blue\r\n\r\nnode-labels:\r\n  rack: a\r\n\
     node-taints: [tried=well:PreferNoSchedule]\r\nnodeagent:\r\n  config: kubelet.yaml\r\n";
@@ -23,6 +26,31 @@ fn configuration() -> Result<()> {
         };
         catching(|| story(&mut world)).map_err(|error| format!("{error}\n{}", world.report()).into())
     })
+}
+
+/// A machine that joins takes the cluster's ranges, unless it uses them itself.
+fn chosen_ranges() -> Result<()> {
+    let fleet = Fleet::new()?;
+    let (first, second) = (fleet.machine("alpha")?, fleet.machine("beta")?);
+    first.start(
+        "up --node-name=alpha --cluster-cidr=10.200.0.0/16 --node-cidr-mask-size=26 --service-cidr=10.201.0.0/20",
+    )?;
+    second.shell("ip route add blackhole 10.200.9.0/24")?;
+    let refused = second.join(&first, "server").err().map(|error| error.to_string()).unwrap_or_default();
+    assert!(refused.contains("10.200.0.0/16, overlaps this machine's network 10.200.9.0/24"), "{refused}");
+    second.shell("ip route delete blackhole 10.200.9.0/24")?;
+
+    let invitation = first.invitation("server")?;
+    let words: Vec<&str> = invitation.split_whitespace().collect();
+    let [.., server, _, token] = words[..] else { return Err(invitation.into()) };
+    fs::write(
+        second.cluster.configuration().join("config.yaml"),
+        format!("server: {server}\ntoken: {token}\nnode-name: b\n"),
+    )?;
+    second.start("join")?;
+    assert_eq!(second.kubectl("get node b --output=jsonpath={.spec.podCIDR}")?.trim(), "10.200.0.64/26");
+    eventually("the API is reached at its Service", || second.kubectl("get nodes --server=https://10.201.0.1"))
+        .map(drop)
 }
 
 fn write(world: &World, file: &str, text: &str) -> Result<()> {

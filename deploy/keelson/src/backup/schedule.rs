@@ -94,8 +94,8 @@ pub async fn take_next(layout: &Layout) -> Result<()> {
 pub async fn show(layout: &Layout) -> Result<()> {
     let Some(schedule) = Schedule::load(layout)? else { return output::show(&format!("{NONE}\n")) };
     let Schedule { shelf, every, keep, .. } = &schedule;
-    let names = schedule.taken(layout).await?.join("\n");
-    output::show(&format!("Every {every:#} to {shelf}, where the last {keep} stay:\n{names}\n"))?;
+    let names = schedule.taken(layout).await?;
+    output::lines([format!("Every {every:#} to {shelf}, where the last {keep} stay:")].into_iter().chain(names))?;
     match schedule.overdue(layout) > SignedDuration::from_mins(15) {
         true => Err(Error::new("the next backup is overdue").hint("`keelson backup --now` takes it, or says why not")),
         false => Ok(()),

@@ -92,10 +92,11 @@ async fn list(layout: &Layout) -> Result<()> {
             lines.push(format!("{name:<24} {:<11} {renewal:<11} {}{mark}", day(certificate.ends), certificate.issuer));
         }
     }
-    lines.push(format!("\n{:<24} {:<11} TRUSTS (THE FIRST SIGNS)", "NODE", "ENDS"));
+    lines.push(String::new());
+    lines.push(format!("{:<24} {:<11} TRUSTS (THE FIRST SIGNS)", "NODE", "ENDS"));
     match report::all(layout).await {
         Ok(all) => lines.extend(all.iter().map(|(node, its)| format!("{node:<24} {:<11} {}", its.ends, its.trusts))),
         Err(error) => lines.push(error.to_string()),
     }
-    output::show(&format!("{}\n", lines.join("\n")))
+    output::lines(lines)
 }

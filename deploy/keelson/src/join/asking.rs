@@ -60,6 +60,7 @@ pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, 
         now: jiff::Timestamp::now().as_second(),
         signing_request: request.pem,
         slot: Some(slot),
+        knows_ranges: true,
     };
     let spoken = async {
         send(&mut stream, &question).await?;

@@ -111,6 +111,10 @@ async fn judge(
         let why = format!("this machine has keelson {version}, and the cluster {VERSION}");
         return refuse(why, "install the cluster's version here: only versions next to each other work together");
     }
+    if !request.knows_ranges && !cluster.ranges.is_default() {
+        let why = format!("this machine's keelson {version} knows only the default address ranges");
+        return refuse(why, "install the cluster's version here");
+    }
     let apart = Timestamp::now().as_second().abs_diff(request.now);
     if apart > CLOCKS {
         return refuse(format!("the clocks of the two machines differ by {apart} s"), "let both follow a time server");
@@ -212,7 +216,7 @@ fn welcome(
     let api = url(plan::api_address(cluster, facts), cluster.ports().api_grpc);
     let (cluster_dns, cluster_domain) = (cluster.dns_address(), cluster.cluster_domain.clone());
     let servers = Server::own(cluster).into_iter().chain(servers::known(layout)).collect();
-    Ok(Welcome { certificate, authority, api, servers, cluster_dns, cluster_domain, server })
+    Ok(Welcome { certificate, authority, api, servers, cluster_dns, cluster_domain, ranges: cluster.ranges, server })
 }
 
 #[cfg(test)]

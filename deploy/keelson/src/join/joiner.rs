@@ -9,8 +9,8 @@ use super::asking::{Asked, ask};
 use super::line::Token;
 use super::{pinned, shared};
 use crate::cluster::{Cluster, Joined, Network};
+use crate::config::ComponentFlags;
 use crate::error::{Error, Result};
-use crate::flags::ComponentFlags;
 use crate::layout::Layout;
 use crate::output::say;
 use crate::plan::Facts;
@@ -72,6 +72,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
         let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given));
         let asked = ask(&options.server, &options.token, &name, from, cluster.slot);
         let asked = progress.step("Asking the cluster", asked).await?;
+        options.addresses.refuse_overlap(layout, &asked.welcome.ranges)?;
         Mark::Joining.set(layout)?;
         take_over(layout, &mut cluster, name, asked)?;
     }
@@ -119,6 +120,7 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
     let Asked { key, address, welcome } = asked;
     cluster.address = Some(address);
     cluster.cluster_dns = Some(welcome.cluster_dns);
+    cluster.ranges = welcome.ranges;
     cluster.cluster_domain = welcome.cluster_domain;
     servers::remember(layout, &welcome.servers)?;
     crate::files::directory(&layout.pki(), 0o700)?;

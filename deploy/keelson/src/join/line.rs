@@ -60,4 +60,7 @@ pub struct Request {
     /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
     #[serde(default)]
     pub slot: Option<u8>,
+    /// Whether it takes the address ranges from the response. An earlier release would use the default ones.
+    #[serde(default)]
+    pub knows_ranges: bool,
 }

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use crate::cluster::Member;
+use crate::ranges::Ranges;
 use crate::servers::Server;
 
 pub use door::serve;
@@ -51,6 +52,8 @@ struct Welcome {
     /// None: the usual one.
     #[serde(default)]
     cluster_domain: Option<String>,
+    #[serde(default)]
+    ranges: Ranges,
     /// The one that answers first.
     #[serde(default)]
     servers: Vec<Server>,

@@ -154,9 +154,6 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
         return Err(Error::new("this machine has no address by which others could reach it")
             .hint("connect it to their network, and name its address there: keelson up --node-ip ADDRESS"));
     }
-    if !cluster.ranges.is_default() {
-        return Err(Error::new("machines cannot join a cluster whose address ranges are not the default ones yet"));
-    }
     if role == Role::Server {
         up::open_store(layout, &mut cluster).await?;
     }

@@ -62,15 +62,19 @@ impl Addresses {
         }
     }
 
+    /// For a machine that has no cluster yet. One that is there starts in any case.
+    pub fn refuse_overlap(&self, layout: &Layout, ranges: &Ranges) -> Result<()> {
+        if self.allow_overlap || layout.cluster_file().exists() {
+            return Ok(());
+        }
+        ranges.refuse_overlap(&super::routes()?)
+    }
+
     /// Settles the cluster's addresses. What is not given stays as it was.
     pub fn give(&self, layout: &Layout, cluster: &mut Cluster) -> Result<()> {
         if cluster.network == Network::Namespaces && self.node_ip.or(self.advertise_address).is_some() {
             return Err(Error::new("nodes in namespaces have addresses of their own")
                 .hint("leave --node-ip and --advertise-address out"));
-        }
-        // A cluster that is there starts in any case.
-        if !layout.cluster_file().exists() && !self.allow_overlap {
-            cluster.ranges.refuse_overlap(&super::routes()?)?;
         }
         if let Some(address) = self.given()? {
             (cluster.address, cluster.address_is_given) = (Some(address), true);
@@ -80,11 +84,6 @@ impl Addresses {
         cluster.advertise_address = advertised.filter(|address| Some(*address) != cluster.address);
         if !self.tls_sans.is_empty() {
             cluster.tls_sans.clone_from(&self.tls_sans);
-        }
-        // Pods reach the API server at this address. That of the default range is in every certificate.
-        let of_service = cluster.ranges.api_address().to_string();
-        if cluster.ranges.services != Ranges::default().services && !cluster.tls_sans.contains(&of_service) {
-            cluster.tls_sans.push(of_service);
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         addresses: addresses.to_vec(),
         ..subject
     };
-    let mut api_addresses = vec![local[0], IpAddr::from(Ipv4Addr::new(10, 96, 0, 1)), IpAddr::from(cluster.gateway())];
+    let mut api_addresses = vec![local[0], IpAddr::from(cluster.ranges.api_address()), IpAddr::from(cluster.gateway())];
     let given: Vec<IpAddr> = cluster.tls_sans.iter().filter_map(|name| name.parse().ok()).collect();
     for address in host_addresses.iter().chain(&cluster.advertise_address).chain(&given) {
         if !api_addresses.contains(address) {
