@@ -154,9 +154,18 @@ fn check(pod: &Pod) -> Result<(), String> {
         return Err(format!("metadata.name: Invalid value: {:?}: {why}", spec::name(pod)));
     }
     let has_account = spec.service_account_name.as_ref().is_some_and(|name| !name.is_empty());
-    if has_account || references::names_any(pod) || !payload::token_requests(pod).is_empty() {
+    // The API server refuses the mirror of a pod with any of these.
+    let names_others = spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty())
+        || spec.volumes.iter().flatten().any(|volume| {
+            let mut sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
+            volume.csi.is_some()
+                || volume.glusterfs.is_some()
+                || sources.any(|source| source.cluster_trust_bundle.is_some() || source.pod_certificate.is_some())
+        });
+    if has_account || names_others || references::names_any(pod) || !payload::token_requests(pod).is_empty() {
         return Err(
-            "static pods may not reference API objects: service accounts, ConfigMaps, Secrets, claims".to_owned()
+            "static pods may not reference API objects: service accounts, ConfigMaps, Secrets, claims, CSI drivers"
+                .to_owned(),
         );
     }
     Ok(())

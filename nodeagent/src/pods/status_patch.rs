@@ -33,7 +33,7 @@ pub fn patch(uid: &str, known: &PodStatus, wanted: &PodStatus) -> Option<Value> 
 
 /// Fields that the agent never writes, and so never takes away.
 fn is_others(name: &str) -> bool {
-    matches!(name, "nominatedNodeName" | "resourceClaimStatuses" | "resize")
+    matches!(name, "nominatedNodeName" | "resourceClaimStatuses" | "extendedResourceClaimStatus" | "resize")
 }
 
 fn fields(status: &PodStatus) -> Map<String, Value> {
