@@ -8,29 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use keelson_process::identity::revocation::{Entry, STORE_KEY};
 use keelson_wire::etcdserverpb::RangeRequest;
-use serde::Deserialize;
 use tokio::sync::{Mutex, watch};
 
 use super::{Failure, User, x509::ClientCertificate};
 use crate::storage::{self, Store};
 
-const KEY: &str = "/keelson/revoked-certificates";
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// A new connection with a revoked certificate stays open for this long, so that its client gets an error that it can show.
 /// Then it is closed, so that a client which has a new certificate by then connects with that.
 const GRACE: Duration = Duration::from_secs(3);
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Entry {
-    /// The certificate's common name.
-    name: String,
-    /// In milliseconds since the epoch.
-    revoked_at: i64,
-    /// With it, the name's certificates for this key are revoked. Without, all that were issued until then.
-    key_sha256: Option<String>,
-}
 
 #[derive(Default)]
 struct List {
@@ -71,7 +59,7 @@ impl Revocations {
 
     async fn read(&self, store: &Store) -> Result<(), storage::Error> {
         let _reading = self.reading.lock().await;
-        let request = RangeRequest { key: KEY.into(), ..RangeRequest::default() };
+        let request = RangeRequest { key: STORE_KEY.into(), ..RangeRequest::default() };
         let found = store.range(RangeRequest { keys_only: true, ..request.clone() }).await?.kvs.pop();
         let known = self.list.load_full().map(|list| list.revision);
         if known == Some(found.map_or(0, |found| found.mod_revision)) {
@@ -81,7 +69,7 @@ impl Revocations {
         if let Some(found) = store.range(request).await?.kvs.pop() {
             list.revision = found.mod_revision;
             let entries: Vec<Entry> = serde_json::from_slice(&found.value).unwrap_or_else(|error| {
-                tracing::error!(%error, key = KEY, "the list of revoked certificates is damaged, and is ignored");
+                tracing::error!(%error, key = STORE_KEY, "the list of revoked certificates is damaged, and is ignored");
                 Vec::new()
             });
             tracing::info!(entries = entries.len(), "read the list of revoked certificates");
@@ -125,9 +113,7 @@ impl Revocations {
     fn is_revoked(&self, certificate: &ClientCertificate) -> bool {
         let list = self.list.load();
         let entries = list.as_ref().and_then(|list| list.by_name.get(&certificate.user.name));
-        entries.into_iter().flatten().any(|entry| match &entry.key_sha256 {
-            Some(key) => *key == certificate.key_sha256,
-            None => certificate.issued_at <= entry.revoked_at,
-        })
+        let ClientCertificate { user, key_sha256, issued_at, .. } = certificate;
+        entries.into_iter().flatten().any(|entry| entry.covers(&user.name, key_sha256, *issued_at))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keelson_process::identity::Identity;
+use keelson_process::identity::{Identity, revocation};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -10,10 +10,6 @@ use super::{CREDENTIAL_ID, User, authenticated};
 
 /// The attribute of a subject that holds the user's uid.
 const UID: &str = "1.3.6.1.4.1.57683.2";
-/// Certificates are backdated, so their validity does not say when they were issued, which a revocation by name needs to know.
-/// The cluster's signers (this server and `keelson`) put it into the serial number: this mark, the milliseconds since the
-/// epoch in 8 bytes, and 8 random bytes.
-const SERIAL_MARK: &[u8] = b"KLS";
 
 #[derive(Debug)]
 pub(crate) struct ClientCertificate {
@@ -45,19 +41,9 @@ impl ClientCertificate {
         Some(ClientCertificate {
             user: authenticated(user),
             key_sha256: hex::encode(Sha256::digest(certificate.public_key().raw)),
-            issued_at: time_in(certificate.raw_serial()).unwrap_or(validity.not_before.timestamp() * 1000),
+            issued_at: revocation::issued_at(certificate.raw_serial())
+                .unwrap_or(validity.not_before.timestamp() * 1000),
             expires_at: validity.not_after.timestamp() * 1000,
         })
     }
-}
-
-/// For a certificate that is issued now.
-pub(crate) fn serial_number() -> Vec<u8> {
-    let now = jiff::Timestamp::now().as_millisecond();
-    [SERIAL_MARK, &now.to_be_bytes(), &rand::random::<[u8; 8]>()].concat()
-}
-
-fn time_in(serial_number: &[u8]) -> Option<i64> {
-    let (time, random) = serial_number.strip_prefix(SERIAL_MARK)?.split_first_chunk()?;
-    (random.len() == 8).then(|| i64::from_be_bytes(*time))
 }

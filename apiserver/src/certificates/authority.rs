@@ -67,7 +67,9 @@ impl Authority {
         let extensions = sequence(&self.extensions(request, usages));
         let signed = sequence(&[
             construct_der(|out| out.write_tagged(Tag::context(0), |version| version.write_u8(2))),
-            construct_der(|serial| serial.write_bigint_bytes(&crate::authentication::x509::serial_number(), true)),
+            construct_der(|serial| {
+                serial.write_bigint_bytes(&keelson_process::identity::revocation::serial_number(rand::random()), true)
+            }),
             self.algorithm.clone(),
             self.name.clone(),
             validity,

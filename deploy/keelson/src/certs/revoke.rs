@@ -192,7 +192,10 @@ mod tests {
         for text in [pem, kubeconfig] {
             let found = certificates_in(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
             let entry = |revoked_at| revoked::Entry { name: "system:node:a".to_owned(), revoked_at, key_sha256: None };
-            assert!(!entry(before - 1).covers(&found[0]) && entry(Timestamp::now().as_millisecond()).covers(&found[0]));
+            assert!(
+                !found[0].is_revoked_by(&entry(before - 1))
+                    && found[0].is_revoked_by(&entry(Timestamp::now().as_millisecond()))
+            );
         }
         Ok(())
     }

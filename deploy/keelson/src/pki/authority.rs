@@ -147,7 +147,7 @@ fn parameters(subject: &Subject) -> std::result::Result<CertificateParams, rcgen
     parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     // Strict verifiers, such as Python's, demand it.
     parameters.use_authority_key_identifier_extension = true;
-    parameters.serial_number = Some(super::certificate::serial_number().into());
+    parameters.serial_number = Some(keelson_process::identity::revocation::serial_number(rand::random()).into());
     set_validity(&mut parameters, LIFETIME_DAYS);
     Ok(parameters)
 }

@@ -3,24 +3,12 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
+use keelson_process::identity::revocation;
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{GeneralName, Pem, parse_x509_certificate};
 
 use crate::error::{Error, Result};
 use crate::layout::Layout;
-
-/// Certificates are backdated, so the time of issue, which a revocation by name needs, is in the serial number: this mark,
-/// the milliseconds since the epoch in 8 bytes, and 8 random bytes. API servers read it (apiserver/src/authentication/x509.rs).
-const SERIAL_MARK: &[u8] = b"KLS";
-
-pub(super) fn serial_number() -> Vec<u8> {
-    [SERIAL_MARK, &Timestamp::now().as_millisecond().to_be_bytes(), &rand::random::<[u8; 8]>()].concat()
-}
-
-fn time_in(serial_number: &[u8]) -> Option<Timestamp> {
-    let (time, _) = serial_number.strip_prefix(SERIAL_MARK)?.split_first_chunk().filter(|(_, rest)| rest.len() == 8)?;
-    Timestamp::from_millisecond(i64::from_be_bytes(*time)).ok()
-}
 
 #[derive(Clone, Debug, Default)]
 pub struct Certificate {
@@ -30,13 +18,17 @@ pub struct Certificate {
     pub addresses: Vec<IpAddr>,
     pub begins: Timestamp,
     pub ends: Timestamp,
-    /// When it begins, if its serial number does not say.
-    pub issued: Timestamp,
+    /// In milliseconds since the epoch. When it begins, if its serial number does not say.
+    pub issued_at: i64,
     /// Of its public key, in hex.
     pub key_sha256: String,
 }
 
 impl Certificate {
+    pub fn is_revoked_by(&self, entry: &revocation::Entry) -> bool {
+        entry.covers(&self.name, &self.key_sha256, self.issued_at)
+    }
+
     /// All that can be read of a text in PEM.
     pub fn all(pem: &str) -> Vec<Self> {
         Pem::iter_from_buffer(pem.as_bytes()).map_while(|block| Self::of_der(&block.ok()?.contents)).collect()
@@ -67,7 +59,7 @@ impl Certificate {
             issuer,
             addresses: addresses.collect(),
             begins,
-            issued: time_in(certificate.raw_serial()).unwrap_or(begins),
+            issued_at: revocation::issued_at(certificate.raw_serial()).unwrap_or(begins.as_millisecond()),
             key_sha256: hex::encode(Sha256::digest(certificate.public_key().raw)),
             ends: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
         })

@@ -6,6 +6,7 @@
 
 mod access;
 mod files;
+pub mod key;
 mod maintenance;
 mod members;
 mod own;

@@ -5,6 +5,7 @@
 mod files;
 mod live;
 mod peer;
+pub mod revocation;
 mod trust;
 
 pub use files::{ClientAuth, Error, TlsFiles, TlsMaterial};
