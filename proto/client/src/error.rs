@@ -12,7 +12,7 @@ pub enum Error {
     #[error("cannot reach the API server at {endpoint}: {message}")]
     Transport { endpoint: String, message: String },
     /// The answer is not what was asked for.
-    #[error("cannot read {what} from the API server's answer: {message}")]
+    #[error("cannot read {what} from the API server's response: {message}")]
     Decode { what: &'static str, message: String },
     /// The object cannot be written as JSON.
     #[error("cannot encode {what}: {message}")]
@@ -90,6 +90,6 @@ impl From<StatusError> for Error {
 pub(crate) fn status_error(body: &[u8], code: i32) -> StatusError {
     match serde_json::from_slice::<Status>(body) {
         Ok(status) => status.into(),
-        Err(_) => StatusError::internal(format!("the API server answered {code} without a status")),
+        Err(_) => StatusError::internal(format!("the API server responded with {code} but no Status")),
     }
 }

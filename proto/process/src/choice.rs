@@ -109,7 +109,7 @@ impl Choice {
     pub async fn look(&self, answers: &Question<'_>) {
         let (current, first) = (self.current(), self.first());
         if let Some(other) = self.quicker_than(&current, answers).await {
-            tracing::warn!(from = &*current, to = &*other, "a server does not answer, going on with another");
+            tracing::warn!(from = &*current, to = &*other, "a server does not respond, failing over to another");
             self.change(&current, &other);
         } else if current == first || timeout(SILENCE, answers(first.clone())).await != Ok(true) {
             self.answers_of_first.store(0, Ordering::Relaxed);

@@ -128,7 +128,7 @@ impl Health {
                     accepted = listener.accept() => match accepted {
                         Ok((stream, _)) => stream,
                         Err(error) => {
-                            tracing::warn!(%error, "health door cannot accept");
+                            tracing::warn!(%error, "the health listener cannot accept a connection");
                             tokio::time::sleep(Duration::from_millis(100)).await;
                             continue;
                         }

@@ -69,7 +69,7 @@ impl Reflector {
     pub(super) fn start(self) {
         keelson_process::spawn(async move {
             while let Err(error) = keelson_process::spawn(self.clone().run()).await {
-                tracing::error!(resource = self.resource(), %error, "informer failed, starting it anew");
+                tracing::error!(resource = self.resource(), %error, "an informer failed, restarting it");
                 tokio::time::sleep(MAX_BACKOFF).await;
             }
             self.cache.close();

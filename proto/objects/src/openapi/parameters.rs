@@ -15,7 +15,7 @@ const fn query(name: &'static str, kind: &'static str, description: &'static str
     Parameter { name, kind, place: "query", description }
 }
 
-pub(super) static PRETTY: Parameter = query("pretty", "string", "If 'true', the answer is indented.");
+pub(super) static PRETTY: Parameter = query("pretty", "string", "If 'true', the response is indented.");
 pub(super) static NAMESPACE: Parameter =
     Parameter { name: "namespace", kind: "string", place: "path", description: "namespace of the object" };
 pub(super) static NAME: Parameter =
@@ -38,10 +38,10 @@ pub(super) static FORCE: Parameter =
 pub(super) static LIST: &[Parameter] = &[
     query("allowWatchBookmarks", "boolean", "Asks for BOOKMARK events on a watch."),
     query("continue", "string", "Where to go on, as a previous list with the same query said."),
-    query("fieldSelector", "string", "Restricts the answer by fields."),
-    query("labelSelector", "string", "Restricts the answer by labels."),
-    query("limit", "integer", "At most so many items; the answer's `continue` leads to the rest."),
-    query("resourceVersion", "string", "Constrains the versions that the answer may come from."),
+    query("fieldSelector", "string", "Selects objects by their fields."),
+    query("labelSelector", "string", "Selects objects by their labels."),
+    query("limit", "integer", "Maximum number of items; the response's `continue` token fetches the rest."),
+    query("resourceVersion", "string", "Constrains the resource versions from which the request may be served."),
     query("resourceVersionMatch", "string", "How resourceVersion is applied: Exact or NotOlderThan."),
     query(
         "sendInitialEvents",

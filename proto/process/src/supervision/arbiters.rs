@@ -37,7 +37,7 @@ impl Arbiters {
     pub(crate) fn start(metrics: &Metrics) -> Self {
         let restarts = metrics.register(
             "role_restarts",
-            "Restarts of supervised roles by cause: panic, error or stuck",
+            "Number of restarts of supervised actors, by cause: panic, error or stuck",
             Family::<RestartLabels, Counter>::default(),
         );
         let handles = (0..ARBITERS).map(|_| Arbiter::new().handle()).collect();

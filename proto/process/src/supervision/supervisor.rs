@@ -78,7 +78,9 @@ impl Supervisor {
         let Err(give_up) = self.run(mail).await else { return };
         match give_up.escalation {
             Escalation::StopProcess => shutdown.fail(give_up.reason),
-            Escalation::StopRole => tracing::error!(reason = give_up.reason, "role ended for good"),
+            Escalation::StopRole => {
+                tracing::error!(reason = give_up.reason, "an actor has stopped and will not be restarted")
+            }
         }
     }
 
@@ -117,7 +119,7 @@ impl Supervisor {
         }
         abort.abort();
         if tokio::time::timeout(ABORT_GRACE, outcome).await.is_err() {
-            tracing::error!(role = self.spec.name, "the role blocks its thread; replacing the thread");
+            tracing::error!(role = self.spec.name, "an actor blocks its thread; replacing the thread");
             self.arbiters.replace(incarnation.place);
         }
         Err(Failure::Stuck)
@@ -136,7 +138,7 @@ impl Supervisor {
         self.arbiters.restarts.get_or_create(&labels).inc();
         if recent > self.spec.max_restarts {
             let reason = format!(
-                "role {} failed {recent} times within {} s, the last time it {failure}",
+                "actor {} failed {recent} times within {} s, the last time it {failure}",
                 self.spec.name,
                 self.spec.restart_window.as_secs(),
             );
@@ -144,7 +146,7 @@ impl Supervisor {
         }
         let doublings = (recent - 1).min(16);
         let backoff = self.spec.initial_backoff.saturating_mul(1 << doublings).min(self.spec.max_backoff);
-        tracing::error!(role = self.spec.name, cause = %failure, restarts = recent, backoff_ms = backoff.as_millis(), "role failed, making it anew");
+        tracing::error!(role = self.spec.name, cause = %failure, restarts = recent, backoff_ms = backoff.as_millis(), "an actor failed, restarting it");
         tokio::time::sleep(backoff).await;
         Ok(())
     }
@@ -157,7 +159,7 @@ fn settled(outcome: Result<Outcome, MailboxError>) -> Result<(), Failure> {
         Ok(Outcome::Panicked(message)) => Err(Failure::Panic(message)),
         Ok(Outcome::Aborted) => Err(Failure::Stuck),
         // The actor went without an answer: its factory panicked, or its arbiter is gone.
-        Err(_) => Err(Failure::Panic("outside of a mail".to_owned())),
+        Err(_) => Err(Failure::Panic("outside of a message handler".to_owned())),
     }
 }
 

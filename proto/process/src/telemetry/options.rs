@@ -8,23 +8,23 @@ use clap::{Args, ValueEnum};
 // Components flatten these flags into their own `Options`, whose name the group would share.
 #[group(id = "telemetry")]
 pub struct Options {
-    /// What is logged: a level (error, warn, info, debug, trace), or directives such as info,apiserver=debug
+    /// Log level (error, warn, info, debug or trace), or levels for each module such as info,apiserver=debug
     #[arg(long, default_value = "info", env = "KEELSON_LOG")]
     pub log_level: String,
 
-    /// Verbosity in Kubernetes' numbers: 4 and 5 mean debug, 6 and more trace (none in a release build); wins over --log-level
+    /// Log verbosity as in Kubernetes: 4 and 5 mean debug, 6 and above trace (not in a release build). Overrides --log-level
     #[arg(short = 'v', long = "v", value_name = "LEVEL")]
     pub verbosity: Option<u8>,
 
-    /// The form of log lines
+    /// Format of log lines
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
 
-    /// Directory in which the process keeps its newest spans, for `keelson trace`
+    /// Directory in which the process keeps its newest trace spans, for `keelson trace`
     #[arg(long, value_name = "DIR")]
     pub trace_dir: Option<PathBuf>,
 
-    /// OTLP collector that gets the spans too (gRPC), such as http://127.0.0.1:4317
+    /// OpenTelemetry collector to which trace spans are also sent (OTLP over gRPC), such as http://127.0.0.1:4317
     #[arg(long, value_name = "URL")]
     pub otlp_endpoint: Option<String>,
 }
