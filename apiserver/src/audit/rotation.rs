@@ -45,11 +45,10 @@ impl RotatingFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let mut now = Timestamp::now();
-        while self.backup_path(now).exists() {
-            now += SignedDuration::from_millis(1);
-        }
-        match fs::rename(&self.path, self.backup_path(now)) {
+        // Names give the order, also within one millisecond and after the clock was set back.
+        let after_newest = self.backups()?.pop().map(|(newest, _)| newest + SignedDuration::from_millis(1));
+        let time = after_newest.unwrap_or_default().max(Timestamp::now());
+        match fs::rename(&self.path, self.backup_path(time)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => self.file = open(&self.path)?,
         }
@@ -68,7 +67,8 @@ impl RotatingFile {
         self.path.with_file_name(format!("{before}{}{after}", time.strftime(TIME_FORMAT)))
     }
 
-    fn prune(&self) -> io::Result<()> {
+    /// The rotated files, the oldest first.
+    fn backups(&self) -> io::Result<Vec<(Timestamp, PathBuf)>> {
         let (before, after) = self.affixes();
         let time_of = |name: &str| {
             let time = DateTime::strptime(TIME_FORMAT, name.strip_prefix(&before)?.strip_suffix(&after)?).ok()?;
@@ -80,7 +80,11 @@ impl RotatingFile {
             backups.extend(entry.file_name().to_str().and_then(time_of).map(|time| (time, entry.path())));
         }
         backups.sort();
-        for (newer, (time, path)) in backups.iter().rev().enumerate() {
+        Ok(backups)
+    }
+
+    fn prune(&self) -> io::Result<()> {
+        for (newer, (time, path)) in self.backups()?.iter().rev().enumerate() {
             let age = Duration::try_from(Timestamp::now().duration_since(*time)).unwrap_or_default();
             let is_surplus = self.retention.backups.is_some_and(|most| newer >= most);
             if is_surplus || self.retention.age.is_some_and(|most| age > most) {
