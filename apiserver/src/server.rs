@@ -41,9 +41,9 @@ pub enum Error {
     Authentication(#[from] authentication::Error),
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, std::io::Error),
-    #[error("the REST door's TLS is not usable: {0}")]
+    #[error("the TLS configuration of the REST port is not usable: {0}")]
     Tls(#[from] identity::Error),
-    #[error("the REST door cannot listen at {0}: {1}")]
+    #[error("cannot listen for the REST API at {0}: {1}")]
     Bind(SocketAddr, std::io::Error),
     #[error(transparent)]
     Grpc(#[from] doors::grpc::Error),

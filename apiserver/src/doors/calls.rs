@@ -235,7 +235,7 @@ impl Door {
             let request = self.request(caller, &route).await?;
             match self.gate.pipeline.serve(&request).await?.content {
                 Content::Watch(stream) => Ok((200, events(stream).boxed())),
-                _ => Err(StatusError::internal("a watch was answered with an object")),
+                _ => Err(StatusError::internal("the response to a watch is an object")),
             }
         });
         let (events, passage) = self.pass((caller, &route), 0, work).await?;

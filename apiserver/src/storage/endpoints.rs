@@ -61,7 +61,7 @@ impl Endpoints {
             let endpoint = self.choice.current();
             let dialed = tokio::select! {
                 dialed = self.dial(&endpoint) => dialed,
-                () = self.left(&endpoint) => Err("it does not answer".to_owned()),
+                () = self.left(&endpoint) => Err("it does not respond".to_owned()),
             };
             match dialed {
                 Ok(channel) => return Ok(Connection { channel, endpoint }),

@@ -8,13 +8,13 @@ pub enum Error {
     #[error("no store endpoint can be reached: {0}")]
     Unreachable(String),
     /// The connection broke while the call was under way.
-    #[error("the store's answer was lost: {0}")]
+    #[error("the store's response was lost: {0}")]
     Lost(String),
-    #[error("the store answered {code:?}: {message}")]
+    #[error("the store responded with {code:?}: {message}")]
     Refused { code: Code, message: String },
-    #[error("the store did not answer in time")]
+    #[error("the store did not respond in time")]
     TimedOut,
-    #[error("unexpected answer from the store: {0}")]
+    #[error("unexpected response from the store: {0}")]
     Protocol(&'static str),
     #[error("the store client has stopped")]
     Stopped,

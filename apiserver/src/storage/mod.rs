@@ -153,7 +153,7 @@ impl Store {
     /// Also whether any of the values would be written with another encryption key now.
     async fn decrypted_range(&self, request: RangeRequest) -> Result<(RangeResponse, bool), Error> {
         let answer::Response::Range(mut response) = self.persistent(call::Request::Range(request)).await? else {
-            return Err(Error::Protocol("a range was answered with something else"));
+            return Err(Error::Protocol("the response to a range is of another type"));
         };
         let is_stale = match self.encryption.rules() {
             Some(rules) => encrypted::decrypt(&rules, &mut response.kvs).await,
@@ -191,7 +191,7 @@ impl Store {
     pub async fn read_index(&self) -> Result<i64, Error> {
         match self.persistent(call::Request::ReadIndex(ReadIndexRequest {})).await? {
             answer::Response::ReadIndex(response) => Ok(response.header.map_or(0, |header| header.revision)),
-            _ => Err(Error::Protocol("a read index was answered with something else")),
+            _ => Err(Error::Protocol("the response to a read index is of another type")),
         }
     }
 
@@ -220,7 +220,7 @@ impl Store {
                         }
                         return write.outcome(response, doubtful);
                     }
-                    Ok(_) => return Err(Error::Protocol("a transaction was answered with something else")),
+                    Ok(_) => return Err(Error::Protocol("the response to a transaction is of another type")),
                     Err(error) if error.is_transient() => {
                         tracing::debug!(%error, key = write.key, "transaction is tried again");
                         doubtful |= error.may_have_committed();

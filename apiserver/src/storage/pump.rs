@@ -136,7 +136,7 @@ async fn open(endpoints: &Endpoints) -> Result<(Line, Arc<str>), Error> {
         .max_encoding_message_size(unary::MESSAGE_LIMIT);
     let opened = tokio::select! {
         opened = client.pipeline(ReceiverStream::new(requests)) => opened,
-        () = endpoints.left(&endpoint) => return Err(Error::Unreachable(format!("{endpoint} does not answer"))),
+        () = endpoints.left(&endpoint) => return Err(Error::Unreachable(format!("{endpoint} does not respond"))),
     };
     match opened {
         Ok(answers) => Ok((Line::Pipelined(sender, answers.into_inner()), endpoint)),
@@ -242,7 +242,7 @@ fn resolve(waiting: &mut HashMap<u64, Reply>, response: PipelineResponse) {
                 Err(Error::from_code(Code::from_i32(failure.code), failure.message))
             }
             Some(response) => Ok(response),
-            None => Err(Error::Protocol("an empty answer")),
+            None => Err(Error::Protocol("an empty response")),
         };
         // Who asked may have gone.
         let _ = reply.send(result);

@@ -107,9 +107,9 @@ impl Write {
         }
         let mut ranges = response.responses.into_iter().map(|response| match response.response {
             Some(response_op::Response::ResponseRange(range)) => Ok(range.kvs.into_iter().next().map(Stored::from)),
-            _ => Err(Error::Protocol("a range in a transaction was answered with something else")),
+            _ => Err(Error::Protocol("the response to a range in a transaction is of another type")),
         });
-        let mut next = || ranges.next().unwrap_or(Err(Error::Protocol("a transaction's answer is too short")));
+        let mut next = || ranges.next().unwrap_or(Err(Error::Protocol("the response to a transaction is too short")));
         let current = next()?;
         if let Some(current) = &current {
             require_decrypted(&self.key, &current.value)?;

@@ -22,7 +22,7 @@ impl Failure {
     }
 
     fn malformed(what: impl std::fmt::Display) -> Self {
-        Failure(io::Error::new(io::ErrorKind::InvalidData, format!("malformed netlink answer: {what}")))
+        Failure(io::Error::new(io::ErrorKind::InvalidData, format!("malformed netlink response: {what}")))
     }
 }
 

@@ -53,13 +53,13 @@ pub async fn nodes(client: &Client) -> Result<Vec<Node>> {
 
 /// Waits until the API server answers.
 pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> Result<()> {
-    let mut last = String::from("no answer");
+    let mut last = String::from("no response");
     let answered = async {
         loop {
             match tokio::time::timeout(Duration::from_secs(2), nodes(client)).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(error)) => last = error.to_string(),
-                Err(_) => last = "no answer".to_owned(),
+                Err(_) => last = "no response".to_owned(),
             }
             tokio::time::sleep(PATIENCE).await;
         }
@@ -68,7 +68,7 @@ pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> 
     if in_time {
         return Ok(());
     }
-    Err(Error::new(format!("the API server does not answer after {} s: {last}", limit.as_secs()))
+    Err(Error::new(format!("the API server does not respond after {} s: {last}", limit.as_secs()))
         .hint(format!("look into {logs}")))
 }
 

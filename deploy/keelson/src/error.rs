@@ -71,7 +71,7 @@ pub async fn in_time<Done>(
 ) -> Result<Done> {
     match tokio::time::timeout(limit, work).await {
         Ok(outcome) => outcome.map_err(|error| Error::tried(what, error)),
-        Err(_) => Err(Error::tried(what, format!("no answer in {} s", limit.as_secs()))),
+        Err(_) => Err(Error::tried(what, format!("no response in {} s", limit.as_secs()))),
     }
 }
 

@@ -225,7 +225,8 @@ pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     let facts = machine::facts();
     // The supervisor gives such a process no new flags.
     if !cluster.open_store && upgrade::outdated(layout, cluster, &facts).iter().any(|process| process.is("raftstore")) {
-        return Err(Error::new("the store runs another program than is installed").hint("type `keelson upgrade` first"));
+        return Err(Error::new("the store runs another binary than the one that is installed")
+            .hint("type `keelson upgrade` first"));
     }
     let address = plan::host_address(cluster, &facts);
     (cluster.open_store, cluster.address) = (true, Some(address));

@@ -49,7 +49,7 @@ pub fn only_api_servers(peer: Option<&Identity>) -> Result<(), Status> {
     match peer {
         Some(identity) if identity.common_name == API_SERVER => Ok(()),
         Some(identity) => Err(Status::permission_denied(format!(
-            "{:?} may not use the node's door: only the API server may",
+            "{:?} may not use the node agent's gRPC API: only the API server may",
             identity.common_name
         ))),
         None => Err(Status::unauthenticated("no client certificate")),

@@ -15,7 +15,7 @@ pub enum Error {
     /// The plugin's own error result.
     #[error("plugin type={plugin:?} failed ({command}): {message}")]
     Plugin { plugin: String, command: &'static str, code: u64, message: String },
-    #[error("plugin type={plugin:?} failed ({command}): no answer within {seconds} s")]
+    #[error("plugin type={plugin:?} failed ({command}): no response within {seconds} s")]
     Timeout { plugin: String, command: &'static str, seconds: u64 },
     #[error("plugin type={plugin:?} printed no result")]
     NoResult { plugin: String },

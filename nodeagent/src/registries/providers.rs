@@ -63,7 +63,7 @@ impl Providers {
             if provider.name.contains('/') || !directory.join(&provider.name).is_file() {
                 let (name, directory) = (&provider.name, directory.display());
                 return Err(format!(
-                    "there is no program {name:?} in {directory} (--image-credential-provider-bin-dir)"
+                    "there is no binary {name:?} in {directory} (--image-credential-provider-bin-dir)"
                 )
                 .into());
             }
@@ -101,7 +101,7 @@ impl Provider {
             Some("Image") => repository,
             Some("Registry") => registry,
             Some("Global") => "",
-            _ => return Err("its answer has no cacheKeyType of Image, Registry or Global".into()),
+            _ => return Err("its response has no cacheKeyType of Image, Registry or Global".into()),
         };
         let life = durations::parse(said["cacheDuration"].as_str().unwrap_or(&self.default_cache_duration))?;
         answers.insert(key.to_owned(), Answer { auth: said["auth"].clone(), since: Instant::now(), life });

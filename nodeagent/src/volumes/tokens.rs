@@ -88,10 +88,9 @@ impl Tokens {
             .await
             .map_err(|error| ConfigError(format!("failed to fetch token: {error}")))?;
         let (token, expires) =
-            answer
-                .status
-                .and_then(|status| Some((status.token?, status.expiration_timestamp?.0)))
-                .ok_or_else(|| ConfigError("failed to fetch token: the API server's answer has no token".to_owned()))?;
+            answer.status.and_then(|status| Some((status.token?, status.expiration_timestamp?.0))).ok_or_else(
+                || ConfigError("failed to fetch token: the API server's response has no token".to_owned()),
+            )?;
         Ok((token, expires))
     }
 }

@@ -131,7 +131,7 @@ impl Bucket {
         }
         let text = self.text(answer).await?;
         let why: Vec<&str> = elements(&text, "Code").chain(elements(&text, "Message")).collect();
-        Err(Error::new(format!("{} answers {status}: {}", self.endpoint, why.join(": ")))
+        Err(Error::new(format!("{} responded with {status}: {}", self.endpoint, why.join(": ")))
             .hint("check bucket, name, --s3-region, the keys and this machine's clock"))
     }
 
@@ -140,7 +140,7 @@ impl Bucket {
         while let Some(chunk) = answer.chunk().await.map_err(|error| self.failed(&error))? {
             text.extend_from_slice(&chunk);
             if text.len() > LONGEST_ANSWER {
-                return Err(Error::new(format!("{} answers more than S3 would", self.endpoint)));
+                return Err(Error::new(format!("the response of {} is larger than any of S3", self.endpoint)));
             }
         }
         Ok(String::from_utf8_lossy(&text).into_owned())

@@ -83,7 +83,7 @@ pub async fn serve(layout: &Layout, cluster: &Cluster) -> io::Result<()> {
     let listener = TcpListener::bind((any, cluster.ports().certificates)).await?;
     let callers = futures::stream::poll_fn(|context| listener.poll_accept(context).map(io::Result::ok));
     let served = callers.for_each_concurrent(AT_ONCE, |(stream, peer)| async move {
-        if let Err(error) = in_time("answer", PATIENCE, converse(layout, acceptor, stream)).await {
+        if let Err(error) = in_time("respond", PATIENCE, converse(layout, acceptor, stream)).await {
             tracing::debug!(%peer, %error, "a caller for certificates went away");
         }
     });

@@ -42,7 +42,7 @@ pub fn server(layout: &Layout) -> Result<ServerConfig> {
     let ca = read("ca", "crt")?;
     let chain = [read("apiserver", "crt")?, ca.clone()].concat();
     let material = TlsMaterial { ca, certificate: chain, key: read("apiserver", "key")? };
-    material.server_config(ClientAuth::None).map_err(|error| Error::tried("open the door for machines", error))
+    material.server_config(ClientAuth::None).map_err(|error| Error::tried("listen for joining machines", error))
 }
 
 pub fn client(authority: &str) -> ClientConfig {

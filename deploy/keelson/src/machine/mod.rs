@@ -33,7 +33,7 @@ pub fn check(binaries: &Path) -> Result<Facts> {
         let programs: Vec<_> = missing.iter().map(|(program, _)| *program).collect();
         let packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
         return Err(Error::new(format!("this machine has no {}", programs.join(", "))).hint(format!(
-            "on Debian or Ubuntu: apt-get install {}; elsewhere install what brings these programs",
+            "on Debian or Ubuntu: apt-get install {}; elsewhere install the packages that have these binaries",
             packages.join(" ")
         )));
     }

@@ -76,7 +76,7 @@ pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()>
     let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(agent_door);
     let runs = is_open(agent).await;
     if !runs {
-        say!("{name} does not answer, so its pods are deleted without waiting for their end.");
+        say!("{name} does not respond, so its pods are deleted without waiting for their end.");
     }
 
     let mut progress = Progress::new(if leaving.is_empty() { 2 } else { 3 });

@@ -13,13 +13,13 @@ pub fn judge(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
     }
     if let Some(silent) = without_quorum(&now) {
         return Err(Error::new(format!(
-            "the store has lost its quorum and can change nothing: no answer from {silent}"
+            "the store has lost its quorum and can change nothing: no response from {silent}"
         ))
         .hint("start the servers that are away; if they are lost for good, see `keelson store recover --help`"));
     }
     match without_quorum(&after) {
         Some(silent) => {
-            Err(Error::new(format!("without {node} the store would lose its quorum: no answer from {silent}"))
+            Err(Error::new(format!("without {node} the store would lose its quorum: no response from {silent}"))
                 .hint("first start or remove the servers that are away"))
         }
         None => Ok(()),

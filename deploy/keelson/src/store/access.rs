@@ -127,7 +127,7 @@ impl Access {
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        Err(Error::new(format!("no member answers: {}", reasons.join("; "))).hint(
+        Err(Error::new(format!("no member responds: {}", reasons.join("; "))).hint(
             "start the members (`keelson up`); if most of them are lost for good, see `keelson store recover --help`",
         ))
     }
@@ -168,7 +168,7 @@ impl Access {
         let mut client = MaintenanceClient::new(self.connect(url).await?);
         // One that has stopped takes the call and says nothing.
         let answer = tokio::time::timeout(ANSWER, client.status(StatusRequest {})).await;
-        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not answer")));
+        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
         answer.map(tonic::Response::into_inner).map_err(|status| refused("ask the member", &status))
     }
 

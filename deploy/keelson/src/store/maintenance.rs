@@ -61,7 +61,7 @@ pub async fn status(access: &Access) -> Result<()> {
     if answered >= quorum {
         return Ok(());
     }
-    Err(Error::new(format!("{answered} of {} members answer, {quorum} are needed", reports.len()))
+    Err(Error::new(format!("{answered} of {} members respond, {quorum} are needed", reports.len()))
         .hint("start the others (`keelson up`); if they are lost for good, see `keelson store recover --help`"))
 }
 

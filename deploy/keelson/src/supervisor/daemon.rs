@@ -211,7 +211,7 @@ async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Opt
                     }
                 };
                 if Record::read(&layout, &spec.name).is_some_and(|record| !record.runs(&spec.program)) {
-                    tracing::info!(process = spec.name, outcome, "starting its new program");
+                    tracing::info!(process = spec.name, outcome, "starting its new binary");
                     (restarts, backoff) = (0, FIRST_BACKOFF);
                     continue;
                 }

@@ -100,7 +100,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     files::write(&draft.join(UNDER_WAY), b"", 0o644)?;
     files::remove(&kept)?;
     files::rename(&draft, &kept)?;
-    say!("The programs are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
+    say!("The binaries are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
     files::sync(&place(layout, ""))
 }
 
@@ -111,13 +111,13 @@ pub fn returned_to(layout: &Layout) -> Option<PathBuf> {
 
 pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let Ok(then) = files::text(&previous(layout, FORMATS)) else {
-        return Err(Error::new("this machine has kept no earlier programs")
+        return Err(Error::new("this machine has kept no earlier binaries")
             .hint("install the version that you want, and type `keelson upgrade`"));
     };
     let now = formats(layout, cluster);
     let needs_keys = keys::load(layout)?.is_in_use() || keys::users_configuration(cluster).is_some();
     let obstacle = if now != then {
-        Some(format!("the old programs cannot read what is stored: its formats were {then} and are {now}"))
+        Some(format!("the old binaries cannot read what is stored: its formats were {then} and are {now}"))
     } else if needs_keys && !can_decrypt(&previous(layout, "apiserver")) {
         Some("the previous binaries cannot decrypt Secrets or use rotated keys, which this cluster has now".to_owned())
     } else {

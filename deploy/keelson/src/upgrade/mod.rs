@@ -23,7 +23,7 @@ pub use rolling::{outdated, roll};
 /// After `--back`, an `up` is the old version's business, also at the next start of the machine. Returns if it is not.
 pub fn hand_over(layout: &Layout, arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
     let Some(keelson) = returned_to(layout).filter(|keelson| !is_this(keelson)) else { return Ok(()) };
-    say!("This machine runs the programs from before its last upgrade, until `keelson upgrade`.\n");
+    say!("This machine runs the binaries from before its last upgrade, until `keelson upgrade`.\n");
     Err(Error::file("run", &keelson, Command::new(&keelson).args(arguments).exec()))
 }
 

@@ -111,7 +111,7 @@ fn answer_some(server: &Server, socket: &Arc<UdpSocket>) -> io::Result<()> {
 /// A client that cannot be reached asks again, or is gone.
 fn send(socket: &UdpSocket, reply: &[u8], client: SocketAddr) {
     if let Err(error) = socket.try_send_to(reply, client) {
-        tracing::debug!(%client, %error, "an answer cannot be sent");
+        tracing::debug!(%client, %error, "a DNS response cannot be sent");
     }
 }
 

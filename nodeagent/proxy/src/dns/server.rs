@@ -62,9 +62,9 @@ impl Server {
         let count = |name, help| metrics.register(name, help, Counter::default());
         let counts = Counts {
             cluster: count("dns_cluster_answers", "Questions about names of the cluster"),
-            kept: count("dns_kept_answers", "Questions about other names that were answered from the cache"),
+            kept: count("dns_kept_answers", "DNS queries for external names that were served from the cache"),
             asked: count("dns_asked_answers", "Questions about other names that had to be asked of others"),
-            refused: count("dns_refusals", "Packets without a question that can be answered"),
+            refused: count("dns_refusals", "DNS packets that hold no valid query"),
         };
         Server { zone, index: RwLock::new(index), others, turn: AtomicUsize::new(0), counts }
     }
@@ -127,7 +127,7 @@ impl Server {
 impl Step {
     fn after(written: Result<(), hickory_proto::ProtoError>) -> Step {
         let Err(error) = written else { return Step::Send };
-        tracing::debug!(%error, "an answer cannot be written");
+        tracing::debug!(%error, "a DNS response cannot be encoded");
         Step::Nothing
     }
 }

@@ -38,7 +38,7 @@ pub fn from_the_oldest_data_forth_and_back() -> Result<()> {
     has_oldest_data(&machine)?;
     load_image(&machine)?;
     let container = start_pod(&machine, "node-1")?;
-    assert_refused(machine.keelson("upgrade", &["--back"]), "no earlier programs");
+    assert_refused(machine.keelson("upgrade", &["--back"]), "no earlier binaries");
 
     let before = pids(&machine)?;
     let new = Installed::new()?;
