@@ -26,7 +26,7 @@ pub use schedule::keep;
 #[derive(Args)]
 pub struct Options {
     /// A file or s3://BUCKET/KEY; with --every a directory or s3://BUCKET/PREFIX. Without it, automatic backups are shown
-    #[arg(value_name = "PLACE")]
+    #[arg(value_name = "LOCATION")]
     target: Option<String>,
 
     #[command(flatten)]

@@ -20,7 +20,7 @@ use crate::{files, machine, slot, store};
 #[group(id = "restore")]
 pub struct Options {
     /// A file of `keelson backup`, or s3://BUCKET/KEY
-    #[arg(value_name = "PLACE")]
+    #[arg(value_name = "LOCATION")]
     target: String,
 
     #[command(flatten)]

@@ -27,7 +27,7 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let Ok(ca) = Certificate::read(layout, "ca") else { return Ok(()) };
     let now = Timestamp::now();
     if ca.ends.duration_since(now) < CA_WARNING {
-        say!("The cluster's CA is good until {}. Change it: keelson certs ca add", ca.ends.strftime("%F"));
+        say!("The cluster's CA is valid until {}. Change it: keelson certs ca add", ca.ends.strftime("%F"));
     }
     if cluster.is_server() {
         return Ok(());
@@ -36,7 +36,7 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
     if (begins..ends).contains(&now) {
         return Ok(());
     }
-    Err(Error::new(format!("this node's certificate is good from {begins} to {ends}, and the clock says {now:.0}"))
+    Err(Error::new(format!("this node's certificate is valid from {begins} to {ends}, and the clock says {now:.0}"))
         .hint("set the clock; if it is right, join again with a new token"))
 }
 
@@ -122,7 +122,7 @@ fn sign(layout: &Layout, all: bool) -> Result<()> {
 async fn ask(layout: &Layout, cluster: &Cluster, place: SocketAddr, anyway: bool) -> Result<()> {
     let node = &cluster.node_names()[0];
     let odd =
-        || Error::new(format!("{place} sent no certificate that is good now")).hint("compare the machines' clocks");
+        || Error::new(format!("{place} sent no certificate that is valid now")).hint("compare the machines' clocks");
     let authorities = door::ask(layout, cluster, place, None).await?.authorities;
     let signer = Certificate::all(&authorities).into_iter().next().ok_or_else(odd)?;
     Pairs::lock(layout)

@@ -132,7 +132,7 @@ async fn connect(server: &str, from: Option<IpAddr>) -> Result<TcpStream> {
                 "the port of {server} is closed"
             ))
             .hint(
-                "it is open while a token of that server is good: if yours has expired or was revoked, make a new one \
+                "it is open while a token of that server is valid: if yours has expired or was revoked, make a new one \
                      there (sudo keelson token create); else open the port in its firewall",
             ),
             Err(error) => Error::tried(format!("reach {server}"), error)

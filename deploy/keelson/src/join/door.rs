@@ -1,4 +1,4 @@
-//! Where machines that want to join knock. It is open while there is a token that is good.
+//! Where machines that want to join knock. It is open while there is a token that is valid.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -69,7 +69,7 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
 
 async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster, plan::Facts)) -> std::io::Result<()> {
     let peer = stream.peer_addr()?.ip();
-    // Certificates are renewed while a token is good.
+    // Certificates are renewed while a token is valid.
     let acceptor = TlsAcceptor::from(Arc::new(pinned::server(layout).map_err(std::io::Error::other)?));
     let mut stream = acceptor.accept(stream).await?;
     let request: Request = receive(&mut stream).await?;

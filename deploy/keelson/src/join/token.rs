@@ -24,11 +24,11 @@ pub enum TokenAction {
         /// What the machine becomes: a worker runs pods, a server also has a part in running the cluster
         #[arg(long, value_enum, default_value_t = Role::Worker)]
         role: Role,
-        /// How long it is good, such as 30m or 24h
+        /// How long it is valid, such as 30m or 24h
         #[arg(long, default_value = "24h", value_parser = time_to_live)]
         ttl: SignedDuration,
     },
-    /// Show the tokens that are good
+    /// Show the tokens that are valid
     List,
     /// Make a token worthless
     Revoke {
@@ -59,7 +59,7 @@ impl fmt::Display for Role {
 fn time_to_live(text: &str) -> std::result::Result<SignedDuration, String> {
     match text.parse::<SignedDuration>() {
         Ok(time) if time > SignedDuration::ZERO && time <= LONGEST => Ok(time),
-        Ok(_) => Err("a token is good for a year at most".to_owned()),
+        Ok(_) => Err("a token is valid for a year at most".to_owned()),
         Err(_) => Err("write a time such as 30m or 24h".to_owned()),
     }
 }
@@ -82,7 +82,7 @@ fn directory(layout: &Layout) -> PathBuf {
     layout.configuration().join("tokens")
 }
 
-/// The tokens that are good now, each with its end. Those that are not any more are removed.
+/// The tokens that are valid now, each with its end. Those that are not any more are removed.
 fn kept(layout: &Layout) -> Vec<(String, Kept)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory(layout)).into_iter().flatten().flatten() {
@@ -100,12 +100,12 @@ fn kept(layout: &Layout) -> Vec<(String, Kept)> {
     found
 }
 
-/// Until when there is a token that is good. None: there is none.
+/// Until when there is a token that is valid. None: there is none.
 pub fn last_end(layout: &Layout) -> Option<Timestamp> {
     kept(layout).last().and_then(|(_, kept)| Timestamp::from_second(kept.expires).ok())
 }
 
-/// What a machine with this token may become, if the token is good.
+/// What a machine with this token may become, if the token is valid.
 pub fn role(layout: &Layout, id: &str, secret: &str) -> Option<Role> {
     let hash = hash(secret);
     let found = kept(layout).into_iter().find(|(known, kept)| known == id && kept.secret_hash == hash);
@@ -188,7 +188,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     };
     output::show(&format!(
         "On the machine that shall join as a {role}, with Keelson installed:\n\n    \
-         sudo keelson join {address} --token {token}\n\nThe token is good until {end:.0}.{secrecy}\n"
+         sudo keelson join {address} --token {token}\n\nThe token is valid until {end:.0}.{secrecy}\n"
     ))
 }
 

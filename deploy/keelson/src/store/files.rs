@@ -57,7 +57,7 @@ pub struct Recover {
     /// The member that is left
     #[arg(long, default_value = "member-1")]
     member: String,
-    /// The members that cannot be reached, or whose data is still here, are gone for good
+    /// The members that cannot be reached, or whose data is still here, are permanently lost
     #[arg(long)]
     others_are_gone: bool,
 }

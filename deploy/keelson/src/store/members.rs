@@ -27,7 +27,7 @@ pub enum Action {
         /// Its name or its id
         member: String,
     },
-    /// Take a member out for good: it can come back only as a new one, with an empty data directory
+    /// Remove a member permanently: it can come back only as a new one, with an empty data directory
     Remove {
         /// Its name or its id
         member: String,
