@@ -38,8 +38,9 @@ pub fn hang_move_and_leave() -> Result<()> {
         eventually("the first leads", || first.keelson("store", &["move-leader", "member-1"]))?;
         first.signal("raftstore", Signal::SIGSTOP)?;
         writers.go_on(&[0, 1, 2])?;
-        let commands = [("status", &[][..]), ("store", &["status"]), ("store", &["member", "list"])];
-        side_by_side(&commands, |(action, words)| until(1, "unreachable", || first.keelson(action, words)))?;
+        let commands = [&["status"][..], &["member", "list"]];
+        side_by_side(&commands, |words| until(1, "unreachable", || first.keelson("store", words)))?;
+        refused(first.keelson("status", &[]), "store member member-1: cannot reach");
         first.signal("raftstore", Signal::SIGCONT)?;
 
         // Two API servers hang: controllers, scheduler and every agent find the third.
