@@ -101,7 +101,9 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     }
     match status.problems.len() {
         0 => Ok(()),
-        count => Err(Error::new(format!("{count} problem(s)")).listing(status.problems)),
+        count => Err(Error::new(format!("{count} problem(s)"))
+            .listing(status.problems)
+            .hint("read the log of what is not ready: keelson logs COMPONENT")),
     }
 }
 
