@@ -11,7 +11,20 @@ static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     TARGETS.iter().find(|target| target.name == name).expect("KEELSON_FUZZ_TARGET names a target: use tests/fuzz/run")
 });
 
+/// libFuzzer aborts at every panic, also at the one of libyaml-safer that `parse_yaml` turns into an error.
+fn allow_the_known_panic() {
+    let abort = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if panic.payload().downcast_ref::<&str>() != Some(&"TODO: What is expected here?") {
+            abort(panic);
+        }
+    }));
+}
+
 libfuzzer_sys::fuzz_target!(
-    init: keelson_fuzz::write_seeds(*TARGET),
+    init: {
+        allow_the_known_panic();
+        keelson_fuzz::write_seeds(*TARGET);
+    },
     |input: &[u8]| (TARGET.run)(input)
 );

@@ -6,6 +6,8 @@
 mod scalar;
 
 use std::collections::HashMap;
+use std::io::{Chain, Read};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use libyaml_safer::{Event, EventData, Parser, ScalarStyle};
 use serde_json::{Map, Value};
@@ -20,9 +22,12 @@ pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
     if bytes.len() > limits.bytes {
         return Err(ParseError::TooLarge { bytes: bytes.len(), limit: limits.bytes });
     }
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let added = AddedBreak::to(bytes);
     let mut parser = Parser::new();
-    parser.set_input(bytes);
-    let mut reader = Reader { parser, limits, nodes: Vec::new(), anchors: HashMap::new(), total: Size::default() };
+    parser.set_input(bytes.chain(if added.is_some() { &b"\n"[..] } else { b"" }));
+    let mut reader =
+        Reader { parser, added, limits, nodes: Vec::new(), anchors: HashMap::new(), total: Size::default() };
     let mut duplicates = Vec::new();
     let value = match reader.only_document()? {
         Some(root) => expand(&reader.nodes, root, &mut duplicates)?,
@@ -33,6 +38,30 @@ pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
 
 fn syntax(problem: impl std::fmt::Display) -> ParseError {
     ParseError::Syntax(format!("error converting YAML to JSON: yaml: {problem}"))
+}
+
+/// libyaml-safer 0.3 panics where the input ends inside a line of a block scalar. So input without a last line break gets one,
+/// which is then taken off that scalar.
+struct AddedBreak {
+    offset: u64,
+    is_after_text: bool,
+}
+
+impl AddedBreak {
+    fn to(bytes: &[u8]) -> Option<Self> {
+        let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        let last_line = bytes.rsplit(|byte| matches!(byte, b'\n' | b'\r')).next()?;
+        (!is_utf16 && !last_line.is_empty())
+            .then(|| Self { offset: bytes.len() as u64, is_after_text: last_line.iter().any(|byte| *byte != b' ') })
+    }
+
+    fn take_off(&self, block_scalar: &mut String, end: u64) {
+        let Some(rest) = block_scalar.strip_suffix('\n').filter(|_| end > self.offset) else { return };
+        // A last line of mere indentation is in the scalar only if that keeps its blank lines.
+        if self.is_after_text || rest.trim_end_matches(' ').ends_with('\n') {
+            block_scalar.pop();
+        }
+    }
 }
 
 /// What a node comes to with its aliases expanded.
@@ -61,7 +90,8 @@ enum Content {
 }
 
 struct Reader<'a> {
-    parser: Parser<&'a [u8]>,
+    parser: Parser<Chain<&'a [u8], &'a [u8]>>,
+    added: Option<AddedBreak>,
     limits: &'a Limits,
     nodes: Vec<Node>,
     anchors: HashMap<String, usize>,
@@ -70,9 +100,13 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn event(&mut self) -> Result<Event, ParseError> {
-        self.parser.parse().map_err(|error| match error.problem_mark() {
-            Some(mark) => syntax(format_args!("line {}: {}", mark.line + 1, error.problem())),
-            None => syntax(error.problem()),
+        // The parser panics at a comma right after a tag, as in `[!a,b]`. It is not used again after an error.
+        let event = catch_unwind(AssertUnwindSafe(|| self.parser.parse()));
+        event.map_err(|_| syntax("did not find expected whitespace or line break"))?.map_err(|error| {
+            match error.problem_mark() {
+                Some(mark) => syntax(format_args!("line {}: {}", mark.line + 1, error.problem())),
+                None => syntax(error.problem()),
+            }
         })
     }
 
@@ -101,7 +135,10 @@ impl Reader<'_> {
         let (before, line) = (self.total, event.start_mark.line + 1);
         let (anchor, content) = match event.data {
             EventData::Alias { anchor } => return self.alias(&anchor, depth),
-            EventData::Scalar { anchor, tag, value, style, .. } => {
+            EventData::Scalar { anchor, tag, mut value, style, .. } => {
+                if let (Some(added), ScalarStyle::Literal | ScalarStyle::Folded) = (&self.added, style) {
+                    added.take_off(&mut value, event.end_mark.index);
+                }
                 self.count(Size { values: 1, text_bytes: value.len() })?;
                 let is_plain = style == ScalarStyle::Plain;
                 let is_merge = value == "<<" && tag.as_deref().map_or(is_plain, |tag| tag == MERGE_TAG);
@@ -254,6 +291,31 @@ mod tests {
         }
         assert_eq!(parse("# nothing\n").unwrap().value, Value::Null);
         assert!(parse("a: 1\n---\nb: 2\n").unwrap_err().to_string().contains("line 3: expected one document"));
+    }
+
+    #[test]
+    fn a_block_scalar_may_end_without_a_line_break() {
+        for (text, expected) in [
+            ("a: |\n  x\n  é", "x\né"),
+            ("\u{feff}a: >\r\n  x\r\n  y", "x y"),
+            ("a: |-\n  x", "x"),
+            ("a: |+\n  x\n\n  y", "x\n\ny"),
+            ("a: |\n  x\n  ", "x\n"),
+            ("a: |+\n  x\n  ", "x\n"),
+            ("a: |\n  x\n   ", "x\n "),
+            ("a: |\n  x\n#", "x\n"),
+            ("a: |\n  x\nb: 1", "x\n"),
+            ("a: |", ""),
+        ] {
+            assert_eq!(parse(text).unwrap().value["a"], expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn what_the_parser_panics_at_is_a_syntax_error() {
+        for text in ["a: [!a,b]", "a: \"x\\"] {
+            assert!(matches!(parse(text), Err(ParseError::Syntax(_))), "{text:?}");
+        }
     }
 
     #[test]
