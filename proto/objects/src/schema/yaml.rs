@@ -5,6 +5,7 @@
 
 mod scalar;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io::{Chain, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +23,8 @@ pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
     if bytes.len() > limits.bytes {
         return Err(ParseError::TooLarge { bytes: bytes.len(), limit: limits.bytes });
     }
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let text = decode(bytes)?;
+    let bytes = text.strip_prefix('\u{feff}').unwrap_or(&text).as_bytes();
     let added = AddedBreak::to(bytes);
     let mut parser = Parser::new();
     parser.set_input(bytes.chain(if added.is_some() { &b"\n"[..] } else { b"" }));
@@ -34,6 +36,17 @@ pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
         None => Value::Null,
     };
     Ok(Parsed { value, duplicates })
+}
+
+/// UTF-8, or UTF-16 with a byte-order mark. The parser's own decoder panics at some incomplete characters.
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, ParseError> {
+    let unit = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return str::from_utf8(bytes).map(Cow::Borrowed).map_err(syntax),
+    };
+    let (pairs, []) = bytes.as_chunks() else { return Err(syntax("incomplete UTF-16 character")) };
+    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().map_err(syntax)
 }
 
 fn syntax(problem: impl std::fmt::Display) -> ParseError {
@@ -49,9 +62,8 @@ struct AddedBreak {
 
 impl AddedBreak {
     fn to(bytes: &[u8]) -> Option<Self> {
-        let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
         let last_line = bytes.rsplit(|byte| matches!(byte, b'\n' | b'\r')).next()?;
-        (!is_utf16 && !last_line.is_empty())
+        (!last_line.is_empty())
             .then(|| Self { offset: bytes.len() as u64, is_after_text: last_line.iter().any(|byte| *byte != b' ') })
     }
 
@@ -316,6 +328,19 @@ mod tests {
         for text in ["a: [!a,b]", "a: \"x\\"] {
             assert!(matches!(parse(text), Err(ParseError::Syntax(_))), "{text:?}");
         }
+    }
+
+    #[test]
+    fn utf_16_is_read_and_incomplete_characters_are_errors() {
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = "\u{feff}a: |\r\n  é😀".encode_utf16().flat_map(order).collect();
+            assert_eq!(parse_yaml(&bytes, &Limits::default()).unwrap().value, json!({"a": "é😀"}));
+            for cut in 1..4 {
+                let error = parse_yaml(&bytes[..bytes.len() - cut], &Limits::default()).unwrap_err().to_string();
+                assert!(error.contains("UTF-16") || error.contains("surrogate"), "{error}");
+            }
+        }
+        assert!(parse_yaml(b"a: \xc3", &Limits::default()).unwrap_err().to_string().contains("utf-8"));
     }
 
     #[test]
