@@ -39,8 +39,9 @@ impl Seats {
         self.held.as_ref().map_or(1, |(_, grant)| grant.seats.into())
     }
 
-    pub(super) fn are_of_busy_tenant(&self) -> bool {
-        self.held.as_ref().is_some_and(|(_, grant)| grant.is_busy)
+    /// The bucket of the tenant that holds the seats, if it is busy.
+    pub(super) fn busy_tenant(&self) -> Option<usize> {
+        self.held.as_ref().and_then(|(_, grant)| grant.is_busy.then_some(grant.bucket))
     }
 }
 

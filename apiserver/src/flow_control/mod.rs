@@ -91,8 +91,8 @@ impl FlowControl {
         let seats = level.enter(demand, &schema.series, wait_limit).await;
         let seats =
             seats.ok_or_else(|| StatusError::too_many_requests("Too many requests, please try again later.", 1))?;
-        if seats.are_of_busy_tenant() {
-            pacing::take_turn().await;
+        if let Some(bucket) = seats.busy_tenant() {
+            pacing::take_turn(bucket).await;
         }
         Ok(seats)
     }

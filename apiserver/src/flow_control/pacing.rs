@@ -1,9 +1,12 @@
 //! Keeps a busy tenant's requests from standing in front of everybody else's on a worker thread.
 //!
 //! Seats bound how many requests execute, but a thread runs its ready tasks in turn, so a request that arrives behind two hundred
-//! of a flood waits for all their CPU time, at each of its steps. Therefore requests of busy tenants start one after the other, and
-//! after each slice of time the thread first looks for other work. Nothing waits while the thread is idle.
+//! of a flood waits for all their CPU time, at each of its steps. Therefore the requests of a busy tenant start one after the other,
+//! and after each slice of time the thread first looks for other work. Each tenant has its own queue, because one that sends a
+//! request at a time can count as busy too. Nothing waits while the thread is idle.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,15 +16,39 @@ use tokio::sync::Mutex;
 const SLICE: Duration = Duration::from_micros(500);
 
 thread_local! {
-    /// When the slice began. The mutex is fair, so it is the queue too.
-    static TURN: Arc<Mutex<Instant>> = Arc::new(Mutex::new(Instant::now()));
+    /// When the slice of each tenant's bucket began. The mutex is fair, so it is the queue too.
+    static TURNS: RefCell<HashMap<usize, Arc<Mutex<Instant>>>> = RefCell::default();
 }
 
-pub(super) async fn take_turn() {
-    let mut slice_began = TURN.with(Arc::clone).lock_owned().await;
+pub(super) async fn take_turn(bucket: usize) {
+    let new = || Arc::new(Mutex::new(Instant::now()));
+    let turn = TURNS.with_borrow_mut(|turns| turns.entry(bucket).or_insert_with(new).clone());
+    let mut slice_began = turn.lock().await;
     if slice_began.elapsed() >= SLICE {
         // Tokio polls for I/O before it comes back to a task that has yielded.
         tokio::task::yield_now().await;
         *slice_began = Instant::now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_busy_tenant_does_not_wait_for_the_flood_of_another() {
+        let (order, mut requests) = (Arc::new(parking_lot::Mutex::new(Vec::new())), tokio::task::JoinSet::new());
+        for bucket in [0; 40].into_iter().chain([1]) {
+            let order = order.clone();
+            requests.spawn(async move {
+                take_turn(bucket).await;
+                // Stands for a request that uses up a slice.
+                std::thread::sleep(SLICE);
+                order.lock().push(bucket);
+            });
+        }
+        requests.join_all().await;
+        let order = order.lock();
+        assert!(order[..5].contains(&1), "{order:?}");
     }
 }

@@ -49,7 +49,7 @@ pub(super) struct Grant {
     pub seats: u32,
     /// The tenant has used the server much of late.
     pub is_busy: bool,
-    bucket: usize,
+    pub bucket: usize,
     queue: Option<usize>,
 }
 
