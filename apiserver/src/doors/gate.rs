@@ -173,13 +173,13 @@ impl Gate {
         let admitted = std::pin::pin!(async move {
             // A watch holds its seats until it is set up. Other long-running requests take none.
             let verb = Verb::named(info.verb).filter(|verb| *verb == Verb::Watch || !info.is_long_running());
-            let _seats = self.take_seats(schema, (user, info), load, timeout).await?;
+            let seats = self.take_seats(schema, (user, info), load, timeout).await?;
             let _slot = match verb.filter(|_| self.flow_control.is_none()) {
                 Some(verb) => self.pipeline.limits.enter(verb).await?,
                 None => None,
             };
             self.authorize(user, info).await?;
-            work.await
+            crate::flow_control::paced(seats.as_ref().and_then(Seats::busy_tenant), work).await
         });
         let recorded = audit::Scope::of(passage.record.as_ref()).run(admitted);
         if info.is_long_running() {

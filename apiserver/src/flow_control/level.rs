@@ -40,7 +40,7 @@ impl Seats {
     }
 
     /// The bucket of the tenant that holds the seats, if it is busy.
-    pub(super) fn busy_tenant(&self) -> Option<usize> {
+    pub fn busy_tenant(&self) -> Option<usize> {
         self.held.as_ref().and_then(|(_, grant)| grant.is_busy.then_some(grant.bucket))
     }
 }

@@ -28,6 +28,7 @@ pub(crate) use configuration::Schema;
 pub(crate) use level::Seats;
 use matching::Method;
 use metrics::Metrics;
+pub(crate) use pacing::paced;
 use queues::Demand;
 pub(crate) use tenants::{Held, Tenants};
 
@@ -89,12 +90,7 @@ impl FlowControl {
         let hash = |distinguisher: &str| self.hasher.hash_one((&schema.name, distinguisher));
         let demand = Demand { flow: hash(flow), tenant: hash(tenant), seats: seats() };
         let seats = level.enter(demand, &schema.series, wait_limit).await;
-        let seats =
-            seats.ok_or_else(|| StatusError::too_many_requests("Too many requests, please try again later.", 1))?;
-        if let Some(bucket) = seats.busy_tenant() {
-            pacing::take_turn(bucket).await;
-        }
-        Ok(seats)
+        seats.ok_or_else(|| StatusError::too_many_requests("Too many requests, please try again later.", 1))
     }
 
     /// Follows the API objects and keeps them, until the future is dropped. `tried` is called after each attempt to keep them:
