@@ -3,6 +3,7 @@
 use clap::Parser;
 use keelson_process::{BoxError, Process};
 
+use crate::explain::Explain;
 use crate::server::{self, Addresses, Security};
 use crate::{Options, admission, authentication, authorization, doors::gate, encryption};
 
@@ -27,13 +28,14 @@ pub struct CommandLine {
 impl CommandLine {
     /// Serves until the process is asked to stop. `listening` is told the addresses, which matters where ports are chosen freely.
     pub async fn run(self, process: Process, listening: Box<dyn FnOnce(Addresses)>) -> Result<(), BoxError> {
-        let security = Security {
+        let mut security = Security {
             authentication: self.authentication.load()?,
             authorization: self.authorization.load()?,
             admission: self.admission.load()?,
             encryption: self.encryption.load()?,
             gate: self.gate.load()?,
         };
+        security.gate.explain = Explain::new(self.options.telemetry.trace_dir.as_deref());
         Ok(server::serve(self.options, security, process, listening).await?)
     }
 }

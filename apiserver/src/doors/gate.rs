@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use crate::audit::{self, Audit, Origin, Record};
 use crate::config_file::Error;
+use crate::explain::Explain;
 use crate::flow_control::{FlowControl, Held, Schema, Seats, Tenants};
 use crate::pipeline::Pipeline;
 use crate::registry::Verb;
@@ -44,11 +45,12 @@ pub(crate) struct Config {
     request_timeout: Duration,
     has_flow_control: bool,
     audit: Option<Audit>,
+    pub explain: Explain,
 }
 
 impl Default for Config {
     fn default() -> Config {
-        Config { request_timeout: DEFAULT_TIMEOUT, has_flow_control: true, audit: None }
+        Config { request_timeout: DEFAULT_TIMEOUT, has_flow_control: true, audit: None, explain: Explain::default() }
     }
 }
 
@@ -58,13 +60,19 @@ impl Flags {
             return Err(Error::in_flag("--request-timeout", "it must be longer than zero"));
         }
         let audit = Audit::open(&self.audit)?;
-        Ok(Config { request_timeout: self.request_timeout, has_flow_control: self.enable_priority_and_fairness, audit })
+        Ok(Config {
+            request_timeout: self.request_timeout,
+            has_flow_control: self.enable_priority_and_fairness,
+            audit,
+            ..Config::default()
+        })
     }
 }
 
 pub(crate) struct Gate {
     pub(super) pipeline: Arc<Pipeline>,
     pub(super) tenants: Arc<Tenants>,
+    pub(super) explain: Explain,
     /// The metrics that have upstream's names, without the prefix of the process's own.
     pub(super) metrics: Registry,
     /// The server's own, whose threads are not a listener's workers.
@@ -101,13 +109,22 @@ impl Passage {
 
 impl Gate {
     pub fn new(pipeline: Arc<Pipeline>, config: Config) -> Arc<Gate> {
-        let Config { request_timeout, has_flow_control, audit } = config;
+        let Config { request_timeout, has_flow_control, audit, explain } = config;
         let mut metrics = Registry::default();
         audit.iter().for_each(|audit| audit.register_metrics(&mut metrics));
         let flow_control =
             has_flow_control.then(|| FlowControl::new(pipeline.cluster(), pipeline.limits.seats(), &mut metrics));
         let (tenants, flow_control) = (Arc::default(), flow_control.flatten());
-        Arc::new(Gate { pipeline, tenants, metrics, runtime: Handle::current(), audit, flow_control, request_timeout })
+        Arc::new(Gate {
+            pipeline,
+            tenants,
+            explain,
+            metrics,
+            runtime: Handle::current(),
+            audit,
+            flow_control,
+            request_timeout,
+        })
     }
 
     /// Without the parts that need [`keep`](Self::keep).

@@ -15,6 +15,7 @@ pub(crate) mod gate;
 pub mod grpc;
 mod health;
 mod impersonation;
+mod keelson;
 mod large;
 mod openapi;
 mod openid;

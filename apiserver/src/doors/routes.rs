@@ -14,7 +14,7 @@ use super::{
     credentials,
     discovery::header_text,
     gate::{Gate, Load, Passage},
-    impersonation, origin,
+    impersonation, keelson, origin,
     pages::{Pages, not_found},
     path::{self, ResourcePath},
     query::{self, Query},
@@ -24,6 +24,7 @@ use super::{
 use crate::{
     aggregation::{Remote, Remotes},
     authentication::User,
+    caller,
     pipeline::{BODY_LIMIT, Options, Request},
     registry::{Action, Connect, Verb},
     request_info::RequestInfo,
@@ -215,6 +216,9 @@ async fn serve(
             return Ok(Box::pin(aggregated::pass(&door.gate.pipeline.cluster(), remote, user, http, payload)).await);
         }
         (None, Some(path)) => resource(&door.gate, route, path, user, exchange).await?,
+        (None, None) if http.path().starts_with(caller::PREFIX) => {
+            Box::pin(keelson::respond(&door.gate, user, http, &mut exchange.payload)).await?
+        }
         (None, None) => return door.pages.respond(http).await,
     };
     if http.method() == Method::GET && matches!(response.body().size(), BodySize::Sized(LARGE_RESPONSE..)) {

@@ -35,6 +35,7 @@ mod pki;
 mod plan;
 mod progress;
 mod ranges;
+mod remote;
 mod restart;
 mod rollout;
 mod room;
@@ -157,12 +158,9 @@ enum Action {
     /// to running containers
     Trace {
         #[command(flatten)]
-        place: Place,
+        remote: remote::Options,
         /// KIND/NAME, such as deployment/test-nginx
         object: String,
-        /// Namespace of the object
-        #[arg(short, long, default_value = "default")]
-        namespace: String,
     },
     /// Show when certificates expire, renew or revoke them, or rotate the CA
     Certs {
@@ -288,7 +286,7 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Config { place } => config::show(&layout(place)?),
         Action::Doctor { place } => doctor::doctor(&layout(place)?, &up::binaries(None)?),
         Action::Check { place, options } => check::check(&layout(place)?, &options).await,
-        Action::Trace { place, object, namespace } => trace::trace(&layout(place)?, &object, &namespace).await,
+        Action::Trace { remote, object } => trace::trace(&remote, &object).await,
         Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
         Action::Certs { place, action } => certs::act(&layout(place)?, action).await,
         Action::Keys { place, action } => keys::act(&layout(place)?, action).await,

@@ -1,27 +1,67 @@
 //! `keelson trace KIND/NAME`: the timeline of what made an object.
 //!
-//! The object carries the context of the request that made it (annotation `keelson.dev/traceparent`), every process
-//! keeps its newest spans in files; this joins the two.
+//! The object carries the context of the request that made it (annotation `keelson.dev/traceparent`), and every process
+//! keeps its newest spans in files. The API server joins the two for its machine; root on another machine sees that one's spans too.
 
 mod timeline;
+
+use std::collections::HashSet;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use keelson_client::{Client, Object};
-use keelson_process::telemetry::read_spans;
+use keelson_process::telemetry::{SpanRecord, read_spans};
+use serde::{Deserialize, Serialize};
 
+use crate::api;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
-use crate::{api, output};
+use crate::output::{self, Format};
+use crate::remote::{self, Remote};
 
 const ANNOTATION: &str = "keelson.dev/traceparent";
 
-pub async fn trace(layout: &Layout, object: &str, namespace: &str) -> Result<()> {
-    let Some((kind, name)) = object.split_once('/') else {
-        return Err(
-            Error::new(format!("{object} names no object")).hint("write KIND/NAME, such as deployment/test-nginx")
-        );
+#[derive(Default, Serialize, Deserialize)]
+struct Trace {
+    trace: String,
+    spans: Vec<SpanRecord>,
+    omitted: usize,
+}
+
+pub async fn trace(options: &remote::Options, object: &str) -> Result<()> {
+    let machine = options.machine();
+    let has_admin = machine.as_ref().is_none_or(|layout| layout.kubeconfig("admin").exists());
+    let mut trace = match &machine {
+        Some(layout) if !has_admin => {
+            of_worker(layout, object, options.namespace.as_deref().unwrap_or("default")).await?
+        }
+        _ => {
+            let remote = Remote::connect(options).await?;
+            let target = remote.resolve(object).await?;
+            remote.get(&remote::keelson_path("trace", &target.query())).await?
+        }
     };
+    if let Some(layout) = machine {
+        let directory = layout.traces();
+        let own = read_spans(&directory, &trace.trace).map_err(|error| Error::file("read", &directory, error))?;
+        let known: HashSet<String> = trace.spans.iter().map(|span| span.span.clone()).collect();
+        trace.spans.extend(own.into_iter().filter(|span| !known.contains(&span.span)));
+        trace.spans.sort_by_key(|span| (span.start, span.end));
+        trace.omitted = 0;
+    }
+    if trace.spans.is_empty() {
+        return Err(Error::new(format!("no process remembers the trace {} of {object}", trace.trace))
+            .hint("processes keep their newest spans only; act on the object and look again"));
+    }
+    match options.output {
+        Format::Json => output::json(&trace),
+        Format::Text => output::lines(timeline::draw(object, &trace.trace, &trace.spans)),
+    }
+}
+
+/// A worker has no kubeconfig for the REST API. Its node's identity gets the trace ID over gRPC.
+async fn of_worker(layout: &Layout, object: &str, namespace: &str) -> Result<Trace> {
+    let (kind, name) = remote::split_object(object)?;
     let client = api::client(layout)?;
     let traceparent = match kind.to_ascii_lowercase().as_str() {
         "pod" | "pods" | "po" => traceparent::<Pod>(&client, namespace, name).await?,
@@ -33,18 +73,11 @@ pub async fn trace(layout: &Layout, object: &str, namespace: &str) -> Result<()>
         }
         "service" | "services" | "svc" => traceparent::<Service>(&client, namespace, name).await?,
         _ => {
-            return Err(Error::new(format!("objects of kind {kind} are not traced"))
-                .hint("these are: pod, deployment, replicaset, service"));
+            return Err(Error::new(format!("a worker's own identity cannot read objects of kind {kind}"))
+                .hint("give --kubeconfig, or run the command on a server"));
         }
     };
-    let trace = traceparent.split('-').nth(1).unwrap_or_default();
-    let directory = layout.traces();
-    let spans = read_spans(&directory, trace).map_err(|error| Error::file("read", &directory, error))?;
-    if spans.is_empty() {
-        return Err(Error::new(format!("no process remembers the trace {trace} of {object}"))
-            .hint("processes keep their newest spans only; act on the object and look again"));
-    }
-    output::lines(timeline::draw(object, trace, &spans))
+    Ok(Trace { trace: traceparent.split('-').nth(1).unwrap_or_default().to_owned(), ..Trace::default() })
 }
 
 async fn traceparent<K: Object>(client: &Client, namespace: &str, name: &str) -> Result<String> {

@@ -1,0 +1,33 @@
+//! Keelson's own API below `/keelson/v1/`. Its requests have passed the gate like any other, which lets every authenticated user in:
+//! the handlers authorize each object that they read, through [`Caller`].
+
+use std::sync::Arc;
+
+use actix_web::{HttpRequest, HttpResponse, http::Method, web};
+use keelson_objects::status::StatusError;
+
+use super::{gate::Gate, pages::not_found};
+use crate::caller::{Caller, PREFIX};
+use crate::explain::{self, Parameters};
+use crate::user::User;
+
+pub(super) async fn respond(
+    gate: &Gate,
+    user: &Arc<User>,
+    http: &HttpRequest,
+    _payload: &mut Option<web::Payload>,
+) -> Result<HttpResponse, StatusError> {
+    let caller = Caller { cluster: gate.pipeline.cluster(), user: user.clone() };
+    // Who has just changed an object or a role asks about the result.
+    caller.cluster.caught_up().await?;
+    let parameters = Parameters::parse(http.query_string());
+    match (http.method(), http.path().strip_prefix(PREFIX).unwrap_or_default()) {
+        (&Method::GET, "trace") => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
+        _ => Ok(not_found()),
+    }
+}
+
+fn json(value: &impl serde::Serialize) -> Result<HttpResponse, StatusError> {
+    let body = serde_json::to_vec(value).map_err(StatusError::internal)?;
+    Ok(HttpResponse::Ok().content_type("application/json").body(body))
+}
