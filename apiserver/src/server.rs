@@ -2,9 +2,11 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use futures::{StreamExt as _, future::LocalBoxFuture, stream::FuturesUnordered};
 use keelson_process::{
     Process,
     identity::{self, ClientAuth, TlsFiles},
+    supervised,
 };
 
 use crate::{
@@ -126,7 +128,7 @@ pub(crate) async fn serve(
     }
     cache_check.set_ok();
     let cluster = pipeline.cluster();
-    let custom = tokio::select! {
+    let mut custom = tokio::select! {
         custom = Custom::start(cluster.clone()) => custom,
         () = process.shutdown.begun() => return Ok(()),
     };
@@ -147,18 +149,22 @@ pub(crate) async fn serve(
     tracing::info!(%rest, %grpc, "serving");
     listening(Addresses { rest, grpc });
 
+    // Each loop is an actor of its own: one that panics is started anew, and the server goes on. One more is one more line.
+    let actors: Vec<LocalBoxFuture<'_, ()>> = vec![
+        Box::pin(supervised!("custom-resources", custom.keep())),
+        Box::pin(gate.keep(|| fairness_check.set_ok())),
+        Box::pin(pipeline.authenticator.keep(&cluster)),
+        Box::pin(supervised!("system-objects", bootstrap::keep(&pipeline, || objects_check.set_ok()))),
+        Box::pin(supervised!("kubernetes-endpoints", crate::fellows::keep(&pipeline))),
+        Box::pin(supervised!("default-objects", basics::keep(&cluster))),
+        Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
+        Box::pin(supervised!("service-repair", repair::keep(&cluster))),
+        Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
+        Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),
+        Box::pin(supervised!("quota-usage", quota::recount::keep(&cluster))),
+    ];
     tokio::select! {
-        () = custom.keep() => {}
-        () = gate.keep(|| fairness_check.set_ok()) => {}
-        () = pipeline.authenticator.keep(&cluster) => {}
-        () = bootstrap::keep(&pipeline, || objects_check.set_ok()) => {}
-        () = crate::fellows::keep(&pipeline) => {}
-        () = basics::keep(&cluster) => {}
-        () = credentials::keep(&cluster, &options) => {}
-        () = repair::keep(&cluster) => {}
-        () = aggregation::keep(&cluster) => {}
-        () = roles::keep(&cluster, || roles_check.set_ok()) => {}
-        () = quota::recount::keep(&cluster) => {}
+        () = FuturesUnordered::from_iter(actors).collect::<()>() => {}
         () = process.shutdown.begun() => {}
     }
     crate::fellows::leave(&pipeline).await;

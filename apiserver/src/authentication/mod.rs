@@ -82,11 +82,15 @@ impl Authenticator {
     pub(crate) async fn keep(&self, cluster: &Cluster) {
         let oidc = async {
             if let Some(oidc) = &self.config.oidc {
-                oidc.keep(&cluster.settings().service_account_issuer).await;
+                keelson_process::supervised!("oidc", oidc.keep(&cluster.settings().service_account_issuer)).await;
             }
         };
-        let bootstrap_tokens = bootstrap::keep(cluster, self.config.has_bootstrap_tokens);
-        tokio::join!(self.revocations.keep(cluster.store()), bootstrap_tokens, oidc);
+        let bootstrap_tokens = keelson_process::supervised!(
+            "bootstrap-tokens",
+            bootstrap::keep(cluster, self.config.has_bootstrap_tokens)
+        );
+        let revocations = keelson_process::supervised!("revocations", self.revocations.keep(cluster.store()));
+        tokio::join!(revocations, bootstrap_tokens, oidc);
     }
 
     /// The user of a verified client certificate: CN is the name, O are the groups.

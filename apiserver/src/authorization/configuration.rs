@@ -227,12 +227,12 @@ impl Source {
 }
 
 /// Replaces the chain whenever the file has another valid content. Ends with the chain.
-pub(super) async fn follow(mut source: Source, chain: Weak<ArcSwap<Vec<Mode>>>) {
+pub(super) async fn follow(source: &mut Source, chain: &Weak<ArcSwap<Vec<Mode>>>) {
     let mut reported = String::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let in_force = source.clone();
-        let Ok(reloaded) = tokio::task::spawn_blocking(move || in_force.reload()).await else { return };
+        let Ok(reloaded) = tokio::task::spawn_blocking(move || in_force.reload()).await else { continue };
         let Some(chain) = chain.upgrade() else { return };
         let problem = reloaded.as_ref().err().map(ToString::to_string).unwrap_or_default();
         if !problem.is_empty() && problem != reported {
@@ -241,7 +241,7 @@ pub(super) async fn follow(mut source: Source, chain: Weak<ArcSwap<Vec<Mode>>>) 
         reported = problem;
         if let Ok(Some((newer, modes))) = reloaded {
             chain.store(Arc::new(modes));
-            source = newer;
+            *source = newer;
             tracing::info!(file = %source.path.display(), "reloaded the authorization configuration");
         }
     }

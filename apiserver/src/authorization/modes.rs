@@ -41,7 +41,10 @@ impl Modes {
     pub(crate) fn configured(config: Config, registry: &Registry, cache: &Arc<Cache>) -> Modes {
         let chain = Arc::new(ArcSwap::from_pointee(config.chain));
         if let Some(source) = config.source {
-            tokio::spawn(configuration::follow(source, Arc::downgrade(&chain)));
+            let (mut source, chain) = (source, Arc::downgrade(&chain));
+            tokio::spawn(async move {
+                keelson_process::supervised!("authorization-config", configuration::follow(&mut source, &chain)).await
+            });
         }
         let (node, rbac) = (NodeAuthorizer::new(registry, cache.clone()), Rbac::new(registry, cache.clone()));
         Modes { components: Components::new(), node, rbac, chain }

@@ -39,17 +39,23 @@ enum End {
 
 pub(super) async fn run(cache: Arc<Cache>, store: Store, check: HealthCheck, ready: impl FnOnce()) {
     let mut ready = Some(ready);
+    keelson_process::supervised!("watch-cache", feed(&cache, &store, &check, &mut ready)).await
+}
+
+/// Begins with a list, since a life before it may have left a change half applied.
+async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mut Option<impl FnOnce()>) {
+    cache.feed.lock().is_filled = false;
     let mut pause = FIRST_PAUSE;
     loop {
-        match fill(&cache, &store).await {
+        match fill(cache, store).await {
             Ok(()) => {
                 pause = FIRST_PAUSE;
                 if let Some(ready) = ready.take() {
                     ready();
                 }
                 let reason = tokio::select! {
-                    () = follow(&cache, &store, &check) => "the store has compacted past its position",
-                    () = undecryptable::until_one_recovers(&cache, &store) => "an object can be decrypted again",
+                    () = follow(cache, store, check) => "the store has compacted past its position",
+                    () = undecryptable::until_one_recovers(cache, store) => "an object can be decrypted again",
                 };
                 cache.feed.lock().is_filled = false;
                 tracing::warn!(reason, "the watch cache lists anew");

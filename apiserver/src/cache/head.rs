@@ -120,21 +120,25 @@ impl Relay {
         let groups = Arc::new(Groups { source: source.clone(), listeners: Listeners::new(), each: Mutex::default() });
         let followed = groups.clone();
         let task = tokio::spawn(async move {
-            while source.changed().await.is_ok() {
-                let reached = *source.borrow_and_update();
-                let mut last = 0;
-                while let Some(told) = followed.listeners.tell(last, GROUP) {
-                    last = told;
-                    let_others_run().await;
-                }
-                for group in followed.present() {
-                    group.send_replace(reached);
-                    let_others_run().await;
-                }
-                raise(&others, reached);
-            }
+            keelson_process::supervised!("watch-relay", Relay::run(&mut source, &followed, &others)).await
         });
         Relay::Task { groups, task: task.abort_handle() }
+    }
+
+    async fn run(source: &mut watch::Receiver<u64>, groups: &Groups, others: &watch::Sender<u64>) {
+        while source.changed().await.is_ok() {
+            let reached = *source.borrow_and_update();
+            let mut last = 0;
+            while let Some(told) = groups.listeners.tell(last, GROUP) {
+                last = told;
+                let_others_run().await;
+            }
+            for group in groups.present() {
+                group.send_replace(reached);
+                let_others_run().await;
+            }
+            raise(others, reached);
+        }
     }
 }
 

@@ -32,8 +32,11 @@ pub(super) struct ReadIndex {
 impl ReadIndex {
     pub fn start(store: Store, revision: watch::Receiver<i64>) -> ReadIndex {
         let readers = PerThread::new(move || {
-            let (readers, waiting) = mpsc::channel(WAITING);
-            tokio::spawn(serve(waiting, store.clone(), revision.clone()));
+            let (readers, mut waiting) = mpsc::channel(WAITING);
+            let (store, revision) = (store.clone(), revision.clone());
+            tokio::spawn(async move {
+                keelson_process::supervised!("read-index", serve(&mut waiting, &store, &revision)).await
+            });
             Readers(readers)
         });
         ReadIndex { readers }
@@ -47,7 +50,7 @@ impl ReadIndex {
     }
 }
 
-async fn serve(mut waiting: mpsc::Receiver<Reader>, store: Store, revision: watch::Receiver<i64>) {
+async fn serve(waiting: &mut mpsc::Receiver<Reader>, store: &Store, revision: &watch::Receiver<i64>) {
     loop {
         let mut readers = Vec::new();
         if waiting.recv_many(&mut readers, WAITING).await == 0 {

@@ -43,7 +43,7 @@ impl Custom {
     }
 
     /// Follows the definitions until the future is dropped.
-    pub async fn keep(mut self) {
+    pub async fn keep(&mut self) {
         let mut changes = self.cluster.cache().changes(&self.follower.kind);
         loop {
             changes.borrow_and_update();

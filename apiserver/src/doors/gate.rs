@@ -137,7 +137,11 @@ impl Gate {
         if self.flow_control.is_none() {
             ready();
         }
-        let audit = futures::future::OptionFuture::from(self.audit.as_ref().map(Audit::run));
+        let audit = futures::future::OptionFuture::from(
+            self.audit
+                .as_ref()
+                .map(|audit| async move { keelson_process::supervised!("audit-webhook", audit.run()).await }),
+        );
         let flow_control = futures::future::OptionFuture::from(
             self.flow_control.as_ref().map(|flow_control| flow_control.run(&ready)),
         );

@@ -46,7 +46,10 @@ impl Encryption {
         controller.publish(&configuration.hash);
         controller.report_health();
         let encryption = Encryption(Some(controller.rules.clone()));
-        keelson_process::spawn(controller.run(configuration.hash, config.reloads));
+        let (mut hash, reloads) = (configuration.hash, config.reloads);
+        keelson_process::spawn(async move {
+            keelson_process::supervised!("encryption-config", controller.run(&mut hash, reloads)).await
+        });
         encryption
     }
 
@@ -66,7 +69,7 @@ struct Controller {
 }
 
 impl Controller {
-    async fn run(self, mut hash: String, reloads: bool) {
+    async fn run(&self, hash: &mut String, reloads: bool) {
         let mut logged = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -74,7 +77,7 @@ impl Controller {
             if !reloads {
                 continue;
             }
-            let error = self.reload(&mut hash).await.err();
+            let error = self.reload(hash).await.err();
             if error.is_some() && error != logged {
                 tracing::error!(error, "the previous encryption configuration stays in force");
             }

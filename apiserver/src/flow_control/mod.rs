@@ -96,7 +96,10 @@ impl FlowControl {
     /// Follows the API objects and keeps them, until the future is dropped. `tried` is called after each attempt to keep them:
     /// requests are served by the built-in defaults meanwhile, so a webhook that refuses the objects must not keep the server unready.
     pub async fn run(&self, tried: impl Fn()) {
-        tokio::join!(self.follow_objects(), self.keep_objects(tried));
+        tokio::join!(
+            keelson_process::supervised!("flow-control", self.follow_objects()),
+            keelson_process::supervised!("flow-control-objects", self.keep_objects(&tried))
+        );
     }
 
     async fn follow_objects(&self) {

@@ -81,12 +81,13 @@ impl Agents {
     fn place(self: &Arc<Agents>, node: &str) -> Place {
         let mut places = self.0.lock();
         if places.is_empty() {
-            tokio::spawn(self.clone().forget_idle());
+            let agents = self.clone();
+            tokio::spawn(async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await });
         }
         places.entry(node.to_owned()).or_default().clone()
     }
 
-    async fn forget_idle(self: Arc<Agents>) {
+    async fn forget_idle(&self) {
         loop {
             tokio::time::sleep(IDLE).await;
             let mut places = self.0.lock();

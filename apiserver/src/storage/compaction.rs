@@ -21,11 +21,15 @@ pub trait History {
 
 /// Runs for ever; start it aside.
 pub async fn run(store: Store, cache: Arc<impl History>, interval: Duration) {
+    keelson_process::supervised!("compaction", compact_regularly(&store, &*cache, interval)).await
+}
+
+async fn compact_regularly(store: &Store, cache: &impl History, interval: Duration) {
     let mut marks = Marks::default();
     loop {
         if let Some(before) = marks.step(cache.revision()) {
             cache.give_up(before);
-            match compact(&store, before).await {
+            match compact(store, before).await {
                 Ok(()) => tracing::debug!(revision = before, "the store is compacted"),
                 Err(error) if error.is_compacted() => {}
                 Err(error) => tracing::warn!(%error, revision = before, "the store could not be compacted"),

@@ -27,6 +27,10 @@ struct Lookout {
 
 /// Ends with the endpoints.
 pub(super) async fn run(endpoints: Weak<Endpoints>) {
+    keelson_process::supervised!("store-failover", follow_members(&endpoints)).await
+}
+
+async fn follow_members(endpoints: &Weak<Endpoints>) {
     let lookout = Lookout::default();
     while let Some(endpoints) = endpoints.upgrade() {
         endpoints.choice().look(&|url| Box::pin(lookout.answers(&endpoints, url))).await;

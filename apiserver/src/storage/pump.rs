@@ -65,13 +65,17 @@ enum End {
 }
 
 pub(super) async fn run(mut calls: mpsc::Receiver<Pending>, endpoints: Arc<Endpoints>) {
+    keelson_process::supervised!("store-connection", serve(&mut calls, &endpoints)).await
+}
+
+async fn serve(calls: &mut mpsc::Receiver<Pending>, endpoints: &Endpoints) {
     let mut pause = FIRST_PAUSE;
     loop {
-        let (line, endpoint) = match open(&endpoints).await {
+        let (line, endpoint) = match open(endpoints).await {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(%error, "store is not reachable");
-                if !fail_waiting(&mut calls, &error, pause).await {
+                if !fail_waiting(calls, &error, pause).await {
                     return;
                 }
                 pause = (pause * 2).min(LONGEST_PAUSE);
@@ -84,12 +88,12 @@ pub(super) async fn run(mut calls: mpsc::Receiver<Pending>, endpoints: Arc<Endpo
             match line {
                 Line::Direct(line) => {
                     let (requests, answers) = line.split();
-                    pipelined(&mut calls, requests, answers, is_current).await
+                    pipelined(calls, requests, answers, is_current).await
                 }
                 Line::Pipelined(requests, answers) => {
-                    pipelined(&mut calls, PollSender::new(requests), answers, is_current).await
+                    pipelined(calls, PollSender::new(requests), answers, is_current).await
                 }
-                Line::Unary(channel) => unary_calls(&mut calls, channel).await,
+                Line::Unary(channel) => unary_calls(calls, channel).await,
             }
         };
         // Calls that are under way go with their line, and their callers take that as a lost answer.

@@ -110,6 +110,7 @@ pub(crate) fn identity_provider() {
 }
 
 fn listen_for_signals(shutdown: &Shutdown) -> Result<(), BoxError> {
+    crate::supervision::faults::listen()?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let shutdown = shutdown.clone();

@@ -80,11 +80,14 @@ impl Kms {
     pub async fn start(self: &Arc<Kms>) {
         let (mut pause, kms) = (self.poll().await, Arc::downgrade(self));
         keelson_process::spawn(async move {
-            loop {
-                tokio::time::sleep(pause).await;
-                let Some(kms) = kms.upgrade() else { return };
-                pause = kms.poll().await;
-            }
+            keelson_process::supervised!("kms-plugin", async {
+                loop {
+                    tokio::time::sleep(pause).await;
+                    let Some(kms) = kms.upgrade() else { return };
+                    pause = kms.poll().await;
+                }
+            })
+            .await
         });
     }
 

@@ -8,20 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix::{Arbiter, ArbiterHandle, System};
 use parking_lot::RwLock;
-use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 
 use crate::metrics::Metrics;
 
 /// Threads for roles. Roles wait far more than they compute.
 const ARBITERS: usize = 2;
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct RestartLabels {
-    pub role: String,
-    pub cause: &'static str,
-}
 
 /// The process' arbiters. Cheap to clone.
 #[derive(Clone)]
@@ -29,19 +20,14 @@ pub struct Arbiters {
     system: System,
     handles: Arc<RwLock<Vec<ArbiterHandle>>>,
     next: Arc<AtomicUsize>,
-    pub(super) restarts: Family<RestartLabels, Counter>,
 }
 
 impl Arbiters {
     /// Starts the threads; called on a thread of an actix system.
     pub(crate) fn start(metrics: &Metrics) -> Self {
-        let restarts = metrics.register(
-            "role_restarts",
-            "Number of restarts of supervised actors, by cause: panic, error or stuck",
-            Family::<RestartLabels, Counter>::default(),
-        );
+        super::counters::register(metrics);
         let handles = (0..ARBITERS).map(|_| Arbiter::new().handle()).collect();
-        Self { system: System::current(), handles: Arc::new(RwLock::new(handles)), next: Arc::default(), restarts }
+        Self { system: System::current(), handles: Arc::new(RwLock::new(handles)), next: Arc::default() }
     }
 
     /// The next arbiter in turn, by its place.

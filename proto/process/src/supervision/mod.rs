@@ -7,16 +7,22 @@
 //!
 //! actix's own Supervisor restarts an actor that stopped, but not one that panicked: its mailbox stays closed while the
 //! process lives on. Hence this layer.
+//!
+//! An actor that waits for events of its own instead of messages runs under [`supervised!`](crate::supervised).
 
 mod arbiters;
+mod counters;
 mod erased;
+pub(crate) mod faults;
 mod inbox;
+mod loops;
 mod role;
 mod spec;
 mod supervisor;
 
 pub use arbiters::Arbiters;
 pub use inbox::{Inbox, Rejected};
+pub use loops::LoopSupervisor;
 pub use role::Role;
 pub use spec::{Escalation, Spec};
 pub use supervisor::supervise;

@@ -1,6 +1,5 @@
 //! The supervisor: one task a role, outside the arbiters, so that a stuck role cannot hold it.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -13,9 +12,9 @@ use futures::FutureExt;
 use futures::future::{AbortHandle, Abortable};
 use tokio::time::Instant;
 
-use super::arbiters::RestartLabels;
+use super::counters::{count_restart, message_of};
 use super::erased::{AnyMail, AnyRole, Factory, Letter};
-use super::{Arbiters, Escalation, Inbox, Role, Spec};
+use super::{Arbiters, Escalation, Inbox, Role, Spec, faults};
 use crate::{BoxError, Process, Shutdown};
 
 /// How long an aborted role may take to notice; after that its thread counts as blocked.
@@ -86,8 +85,14 @@ impl Supervisor {
 
     async fn run(mut self, mut inbox: Box<dyn AnyMail>) -> Result<(), GiveUp> {
         let mut incarnation = self.incarnate().await?;
-        while let Some(mail) = inbox.next().await {
-            if let Err(failure) = self.deliver(&incarnation, Work::Handle(mail)).await {
+        loop {
+            let work = tokio::select! {
+                biased;
+                mail = inbox.next() => mail.map(Work::Handle),
+                () = faults::requested() => Some(Work::Panic),
+            };
+            let Some(work) = work else { break };
+            if let Err(failure) = self.deliver(&incarnation, work).await {
                 self.record(&failure, &incarnation).await?;
                 incarnation = self.incarnate().await?;
             }
@@ -134,8 +139,7 @@ impl Supervisor {
         }
         self.failures.push_back(now);
         let recent = u32::try_from(self.failures.len()).unwrap_or(u32::MAX);
-        let labels = RestartLabels { role: self.spec.name.clone(), cause: failure.kind() };
-        self.arbiters.restarts.get_or_create(&labels).inc();
+        count_restart(&self.spec.name, failure.kind());
         if recent > self.spec.max_restarts {
             let reason = format!(
                 "actor {} failed {recent} times within {} s, the last time it {failure}",
@@ -172,6 +176,7 @@ struct Incarnation {
 enum Work {
     Start,
     Handle(Letter),
+    Panic,
 }
 
 enum Outcome {
@@ -215,6 +220,7 @@ impl Handler<Deliver> for RoleActor {
                 match message.work {
                     Work::Start => role.started().await,
                     Work::Handle(mail) => role.handle(mail).await,
+                    Work::Panic => faults::panic(),
                 }
             };
             let effort = Abortable::new(AssertUnwindSafe(effort).catch_unwind(), message.registration);
@@ -242,15 +248,5 @@ impl Handler<Retire> for RoleActor {
 
     fn handle(&mut self, _: Retire, context: &mut Self::Context) {
         context.stop();
-    }
-}
-
-fn message_of(panic: &(dyn Any + Send)) -> String {
-    if let Some(text) = panic.downcast_ref::<&str>() {
-        (*text).to_owned()
-    } else if let Some(text) = panic.downcast_ref::<String>() {
-        text.clone()
-    } else {
-        "without a message".to_owned()
     }
 }

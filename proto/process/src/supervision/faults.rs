@@ -1,0 +1,30 @@
+//! Panics on request, for tests: in a process that was started with `KEELSON_TEST_PANICS` in its environment, SIGUSR2 makes
+//! every supervised actor panic once. A loop panics wherever it waits at that moment, any other actor between two messages.
+
+use std::sync::LazyLock;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+
+static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("KEELSON_TEST_PANICS").is_some());
+static REQUESTS: Notify = Notify::const_new();
+
+pub(crate) fn listen() -> std::io::Result<()> {
+    if *IS_ENABLED {
+        let mut signals = signal(SignalKind::user_defined2())?;
+        tokio::spawn(async move {
+            while signals.recv().await.is_some() {
+                REQUESTS.notify_waiters();
+            }
+        });
+    }
+    Ok(())
+}
+
+pub(super) async fn requested() {
+    if *IS_ENABLED { REQUESTS.notified().await } else { std::future::pending().await }
+}
+
+pub(super) fn panic() -> ! {
+    panic!("a test asked for it by SIGUSR2")
+}

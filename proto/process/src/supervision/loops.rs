@@ -1,0 +1,106 @@
+//! Actors that wait for their own events, such as a watch, a socket or a timer, instead of for messages.
+//!
+//! Such a loop is one future. It runs in the task that awaits it, so it may borrow, and supervision adds no thread to the way
+//! of a request. The restart policy: after a panic the future is dropped and made anew, after a back-off that doubles from
+//! 50 ms to 10 s, without limit. A new process would meet the same cause, and take all that still works with it. A loop that
+//! returns has ended, and its result goes to its owner.
+
+use std::borrow::Cow;
+use std::future::Future;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::time::Instant;
+
+use super::counters::{Running, count_restart, message_of};
+use super::faults;
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// After a life this long, the back-off starts over.
+const HEALTHY_AFTER: Duration = Duration::from_secs(60);
+
+/// A future that runs a loop under supervision, and resolves to what the loop returns. The second argument is evaluated anew
+/// after each panic, so what must survive one is borrowed: `supervised!("proposer", serve(&mut requests)).await`.
+#[macro_export]
+macro_rules! supervised {
+    ($name:expr, $body:expr $(,)?) => {
+        async {
+            let mut supervisor = $crate::supervision::LoopSupervisor::new($name);
+            loop {
+                if let Some(output) = supervisor.run(Box::pin($body)).await {
+                    break output;
+                }
+            }
+        }
+    };
+}
+
+/// The supervisor of one loop. [`supervised!`](crate::supervised) is the usual way to use it.
+pub struct LoopSupervisor {
+    name: Cow<'static, str>,
+    backoff: Duration,
+    _running: Running,
+}
+
+impl LoopSupervisor {
+    /// The name is a label of metrics: it must not come from an object.
+    pub fn new(name: impl Into<Cow<'static, str>>) -> Self {
+        let name = name.into();
+        Self { _running: Running::new(&name), name, backoff: FIRST_BACKOFF }
+    }
+
+    /// Runs one life of the loop. `None` means that it panicked, and that the back-off is over.
+    pub async fn run<Life: Future + Unpin>(&mut self, life: Life) -> Option<Life::Output> {
+        let begun = Instant::now();
+        let life = async {
+            tokio::select! {
+                biased;
+                output = life => output,
+                () = faults::requested() => faults::panic(),
+            }
+        };
+        let message = match AssertUnwindSafe(life).catch_unwind().await {
+            Ok(output) => return Some(output),
+            Err(panic) => message_of(panic.as_ref()),
+        };
+        self.back_off(&message, begun.elapsed()).await;
+        None
+    }
+
+    async fn back_off(&mut self, message: &str, lived: Duration) {
+        if lived >= HEALTHY_AFTER {
+            self.backoff = FIRST_BACKOFF;
+        }
+        count_restart(&self.name, "panic");
+        let (role, backoff_ms) = (&*self.name, self.backoff.as_millis());
+        tracing::error!(role, cause = format!("panicked: {message}"), backoff_ms, "an actor failed, restarting it");
+        tokio::time::sleep(self.backoff).await;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Metrics;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loop_keeps_what_it_borrows_and_is_restarted_ever_more_slowly() {
+        let metrics = Metrics::new("test");
+        super::super::counters::register(&metrics);
+        let mut starts = Vec::new();
+        let output = supervised!("fragile", async {
+            starts.push(Instant::now());
+            assert!(metrics.text().contains("actors{role=\"fragile\"} 1") && starts.len() > 12, "not yet");
+            "done"
+        })
+        .await;
+        assert_eq!(output, "done");
+        let pauses: Vec<_> = starts.windows(2).map(|pair| pair[1] - pair[0]).collect();
+        assert_eq!((pauses[0], pauses[1], pauses[11]), (FIRST_BACKOFF, FIRST_BACKOFF * 2, MAX_BACKOFF));
+        assert!(metrics.text().contains("role_restarts_total{role=\"fragile\",cause=\"panic\"} 12"));
+        assert!(metrics.text().contains("actors{role=\"fragile\"} 0"));
+    }
+}
