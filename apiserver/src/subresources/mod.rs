@@ -11,7 +11,14 @@ use crate::request::Answer;
 
 /// 201 with a Status: what was asked is done, and there is nothing to show.
 fn created() -> Answer {
+    created_with(None)
+}
+
+fn created_with(message: Option<String>) -> Answer {
     let mut status = Status::success().to_value();
+    if let Some(message) = message {
+        status["message"] = message.into();
+    }
     status["code"] = 201.into();
     Answer::value(201, &status)
 }

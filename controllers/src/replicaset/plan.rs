@@ -7,6 +7,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 
+use keelson_objects::surge;
+
 use super::rank::{self, Colocated};
 use crate::podcontrol::BURST;
 use crate::slim::Pod;
@@ -26,6 +28,19 @@ pub fn wanted(set: &ReplicaSet) -> usize {
     usize::try_from(replicas).unwrap_or(0)
 }
 
+/// With one more for each pod that is to be evicted when its replacement is Ready.
+fn wanted_with_surge(set: &ReplicaSet, pods: &[Arc<Pod>], now: Timestamp) -> usize {
+    wanted(set) + surge_marks(pods, now).count().min(wanted(set))
+}
+
+/// How much longer each of these pods waits for its replacement.
+fn surge_marks(pods: &[Arc<Pod>], now: Timestamp) -> impl Iterator<Item = Duration> {
+    pods.iter().filter(|pod| pods::is_active(pod)).filter_map(move |pod| {
+        let mark = pod.status.as_ref()?.conditions.iter().flatten().find(|one| one.type_ == surge::CONDITION)?;
+        surge::remaining(mark.last_transition_time.as_ref()?.0, now)
+    })
+}
+
 fn min_ready_seconds(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
 }
@@ -37,7 +52,7 @@ pub fn plan(set: &ReplicaSet, pods: &[Arc<Pod>], colocated: &Colocated, now: Tim
         return None;
     }
     let mut active: Vec<Arc<Pod>> = pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
-    let wanted = wanted(set);
+    let wanted = wanted_with_surge(set, pods, now);
     match active.len() {
         there if there < wanted => Some(Change::Create((wanted - there).min(BURST))),
         there if there > wanted => {
@@ -66,7 +81,7 @@ pub fn status(set: &ReplicaSet, pods: &[Arc<Pod>], failure: Option<&str>, now: T
         observed_generation: Some(meta::generation(&set.metadata)),
         conditions: before.conditions,
     };
-    note_failure(&mut status, failure, active.len() < wanted(set), now);
+    note_failure(&mut status, failure, active.len() < wanted_with_surge(set, pods, now), now);
     status
 }
 
@@ -108,13 +123,14 @@ fn note_failure(status: &mut ReplicaSetStatus, failure: Option<&str>, creating: 
     }
 }
 
-/// When a ready pod will count as available, if nothing else happens before.
+/// When a ready pod will count as available or a surge ends, if nothing else happens before.
 pub fn look_again(set: &ReplicaSet, pods: &[Arc<Pod>], now: Timestamp) -> Option<Duration> {
     let min_ready = min_ready_seconds(set);
     pods.iter()
         .filter(|pod| pods::is_active(pod))
         .filter_map(|pod| pods::until_available(pod, min_ready, now))
         .filter(|rest| !rest.is_zero())
+        .chain(surge_marks(pods, now))
         .min()
 }
 
@@ -143,6 +159,23 @@ mod tests {
             let planned = plan(&replica_set(wanted, 0), &pods, &Colocated::new(), now());
             assert_eq!(planned, expected, "{wanted} of {}", pods.len());
         }
+    }
+
+    #[test]
+    fn a_pod_that_awaits_its_replacement_gets_one_until_the_mark_expires() {
+        let mut marked = Arc::unwrap_or_clone(running("a").pod());
+        let mark = crate::slim::PodCondition {
+            type_: surge::CONDITION.to_owned(),
+            last_transition_time: Some(meta::time(now())),
+            ..Default::default()
+        };
+        marked.status.get_or_insert_default().conditions = Some(vec![mark]);
+        let pods = [Arc::new(marked)];
+        let planned = |wanted, at| plan(&replica_set(wanted, 0), &pods, &Colocated::new(), at);
+        assert_eq!(planned(1, now()), Some(Change::Create(1)));
+        assert_eq!(look_again(&replica_set(1, 0), &pods, now()), Some(surge::LIFETIME));
+        assert_eq!(planned(1, now() + surge::LIFETIME), None);
+        assert_eq!(planned(0, now()), Some(Change::Delete(pods.to_vec())));
     }
 
     #[test]

@@ -108,7 +108,7 @@ enum Action {
         #[command(flatten)]
         options: join::Options,
     },
-    /// Remove a node from the cluster
+    /// Drain a node, or remove it from the cluster
     Node {
         #[command(flatten)]
         place: Place,

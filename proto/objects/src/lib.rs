@@ -20,6 +20,7 @@ pub mod selector;
 pub mod status;
 pub mod storage;
 pub mod structural;
+pub mod surge;
 pub mod time;
 pub mod value;
 pub mod versions;

@@ -3,6 +3,7 @@
 //! It is a delete in the API server's own name: who may evict need not be allowed to delete.
 
 mod budget;
+mod surge;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Exchange, Verb};
 use crate::request::{Answer, Body, Request};
 use crate::user::User;
+use surge::Surge;
 
 /// How often a pod may change between the look at it and its end.
 const ATTEMPTS: usize = 20;
@@ -31,15 +33,17 @@ impl Exchange for Evict {
         if body.sub("metadata").text("name") != request.name {
             return Err(StatusError::bad_request("name in URL does not match name in Eviction object"));
         }
-        let warnings = cluster.admit(request, &mut body).await?;
+        let mut warnings = cluster.admit(request, &mut body).await?;
         let eviction = Eviction::new(cluster, request, body.sub("deleteOptions"));
+        let note = eviction.surge(surge::is_requested_by(&body)).await?;
+        warnings.extend(note.clone());
         let mut attempts = 0;
         loop {
             attempts += 1;
             match eviction.attempt().await {
                 Err(Held::Changed(_)) if attempts < ATTEMPTS => {}
                 Err(Held::Changed(error) | Held::Refused(error)) => return Err(error),
-                Ok(()) => return Ok(Answer { warnings, ..super::created() }),
+                Ok(()) => return Ok(Answer { warnings, ..super::created_with(note) }),
             }
         }
     }
@@ -79,6 +83,29 @@ impl Eviction<'_> {
     /// The version on which the client insists.
     fn version(&self) -> &str {
         self.options.sub("preconditions").text("resourceVersion")
+    }
+
+    /// Fails while the pod has to wait for its replacement. Returns why it cannot have one, if that is so.
+    async fn surge(&self, is_requested: bool) -> Result<Option<String>, StatusError> {
+        let Request { namespace, name, kind, .. } = &self.request;
+        let Some(pod) = self.cluster.current("", "pods", namespace, name).await? else { return Ok(None) };
+        let (pod, uid) = (pod.value()?, self.options.sub("preconditions").text("uid"));
+        // A dry run would wait for ever. A precondition that fails is reported by the attempt.
+        let applies = !self.request.options.dry_run && self.version().is_empty() && check(&pod, uid, "").is_ok();
+        if !applies || !is_ready(&pod) || pod.sub("metadata").present("deletionTimestamp") {
+            return Ok(None);
+        }
+        match surge::decide(self.cluster, &pod, is_requested) {
+            Surge::Proceed => Ok(None),
+            Surge::Impossible(why) => Ok(Some(format!("pod {name} is evicted before it is replaced, because {why}"))),
+            Surge::Wait(state) => {
+                if surge::needs_mark(&pod) {
+                    let mark = |present: &mut Value| check(present, meta::uid(&pod), "").map(|()| surge::mark(present));
+                    self.cluster.modify(&self.request, kind, namespace, name, mark).await?;
+                }
+                Err(surge::too_early(&state))
+            }
+        }
     }
 
     async fn attempt(&self) -> Result<(), Held> {

@@ -2,14 +2,41 @@
 
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use keelson_client::{Client, DeleteOptions, ListOptions, PartialObject, Resource};
+use clap::Args;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use keelson_client::{Client, DeleteOptions, ListOptions, PartialObject, Patch, Resource};
+use keelson_objects::surge;
 use serde_json::{Value, json};
 
 use crate::error::{Error, Result};
+use crate::output::say;
 
 const PAUSE: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = ",status.phase!=Succeeded,status.phase!=Failed";
+
+#[derive(Args)]
+pub struct Options {
+    /// As `kubectl get nodes` shows it
+    name: String,
+    /// Also evict pods that no controller would replace
+    #[arg(long)]
+    force: bool,
+    /// Evict without waiting for replacements, as kubectl drain does
+    #[arg(long)]
+    no_surge: bool,
+    /// How long pods may take to leave
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Means {
+    /// Whatever PodDisruptionBudgets say.
+    Delete,
+    Evict,
+    /// Evict when the replacement is Ready.
+    Surge,
+}
 
 struct Resident {
     namespace: String,
@@ -36,11 +63,15 @@ async fn residents(client: &Client, node: &str, further_fields: &str) -> Result<
     Ok(pods.map_err(|error| Error::tried("list the node's pods", error))?.items.into_iter().map(resident).collect())
 }
 
-/// Names what would not come back on another node.
-pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
+async fn unmanaged(client: &Client, node: &str) -> Result<Vec<String>> {
     let mut pods = residents(client, node, UNFINISHED).await?;
     pods.retain(|pod| pod.controller.is_none() && !pod.is_leaving);
-    let mut losses: Vec<String> = pods.iter().map(|pod| format!("pod {}/{}", pod.namespace, pod.name)).collect();
+    Ok(pods.iter().map(|pod| format!("pod {}/{}", pod.namespace, pod.name)).collect())
+}
+
+/// Names what would not come back on another node.
+pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
+    let mut losses = unmanaged(client, node).await?;
     let volumes = client.dynamic(&Resource::of::<PersistentVolume>(), "").list(&ListOptions::default()).await;
     for volume in volumes.map_err(|error| Error::tried("list the volumes", error))?.items {
         let term = &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0];
@@ -55,43 +86,78 @@ pub async fn refuse_losses(client: &Client, node: &str) -> Result<()> {
         .hint("move or delete them first, or give them up with --force"))
 }
 
-/// Evicts the pods, or with `force` deletes them, and waits for their end. Those that belong to the node itself stay.
-pub async fn drain(client: &Client, node: &str, force: bool, seconds: u32) -> Result<()> {
-    let started = Instant::now();
+/// `keelson node drain`
+pub async fn command(client: &Client, options: &Options) -> Result<()> {
+    let (nodes, name) = (client.all::<Node>(), &options.name);
+    if nodes.find(name).await.map_err(|error| Error::tried("read the node", error))?.is_none() {
+        return Err(
+            Error::new(format!("the cluster has no node {name}")).hint("`kubectl get nodes` shows those that it has")
+        );
+    }
+    let unmanaged = unmanaged(client, name).await?;
+    if !unmanaged.is_empty() && !options.force {
+        return Err(Error::new(format!(
+            "nothing was changed, because no controller would replace {}",
+            unmanaged.join(", ")
+        ))
+        .hint("delete them first, or give them up with --force"));
+    }
+    let cordon = Patch::Merge(json!({ "spec": { "unschedulable": true } }));
+    nodes.patch(name, &cordon).await.map_err(|error| Error::tried("cordon the node", error))?;
+    say!("{name} is cordoned.");
+    let means = if options.no_surge { Means::Evict } else { Means::Surge };
+    drain(client, name, means, options.timeout, |state| say!("  {state}")).await?;
+    say!("{name} is drained. To use it again: kubectl uncordon {name}");
+    Ok(())
+}
+
+/// Makes the pods leave, and waits for their end. Those that belong to the node itself stay. `report` gets each new state of a pod.
+pub async fn drain(client: &Client, node: &str, means: Means, seconds: u32, report: impl Fn(&str)) -> Result<()> {
+    let (started, mut staying) = (Instant::now(), Vec::new());
     loop {
         let mut pods = residents(client, node, UNFINISHED).await?;
         pods.retain(|pod| !matches!(pod.controller.as_deref(), Some("DaemonSet" | "Node")));
-        let mut staying = Vec::new();
+        let before = std::mem::take(&mut staying);
         for pod in &pods {
-            let why =
-                send_away(client, pod, force).await.map_or_else(|error| error.to_string(), |()| "ending".to_owned());
+            let why = send_away(client, pod, means).await.unwrap_or_else(|error| error.to_string());
             staying.push(format!("{}/{} ({why})", pod.namespace, pod.name));
         }
+        staying.iter().filter(|state| !before.contains(state)).for_each(|state| report(state));
         let is_late = started.elapsed().as_secs() >= seconds.into();
-        if staying.is_empty() || (is_late && force) {
+        if staying.is_empty() || (is_late && means == Means::Delete) {
             return Ok(());
         }
         if is_late {
+            let flag = if means == Means::Surge { "--no-surge" } else { "--force" };
             return Err(Error::new(format!("pods are still on {node} after {seconds} s: {}", staying.join(", ")))
                 .hint(format!(
-                    "type the command again, perhaps with --force; or keep the node: kubectl uncordon {node}"
+                    "type the command again, perhaps with {flag}; or keep the node: kubectl uncordon {node}"
                 )));
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn send_away(client: &Client, pod: &Resident, force: bool) -> std::result::Result<(), keelson_client::Error> {
+/// Returns the pod's state, or why it ends without a replacement.
+async fn send_away(
+    client: &Client,
+    pod: &Resident,
+    means: Means,
+) -> std::result::Result<String, keelson_client::Error> {
+    const ENDING: &str = "ending";
     let pods = client.namespaced::<Pod>(&pod.namespace);
     if pod.is_leaving {
-        return Ok(());
+        return Ok(ENDING.to_owned());
     }
-    if force {
-        return pods.delete(&pod.name, &DeleteOptions::of_uid(&pod.uid)).await;
+    if means == Means::Delete {
+        return pods.delete(&pod.name, &DeleteOptions::of_uid(&pod.uid)).await.map(|()| ENDING.to_owned());
     }
-    let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod.name },
+    let metadata =
+        json!({ "name": pod.name, "annotations": { surge::ANNOTATION: (means == Means::Surge).to_string() } });
+    let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata,
         "deleteOptions": { "preconditions": { "uid": pod.uid } } });
-    pods.create_subresource::<_, Value>(&pod.name, "eviction", &eviction).await.map(drop)
+    let status: Value = pods.create_subresource(&pod.name, "eviction", &eviction).await?;
+    Ok(status["message"].as_str().unwrap_or(ENDING).to_owned())
 }
 
 /// For a node whose agent will never confirm their end.

@@ -30,6 +30,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
 pub enum Action {
+    /// Cordon a node and evict its pods. A Deployment's pod goes only when its replacement is Ready. Type it on a server
+    Drain(drain::Options),
     /// Drain a node, stop its machine, revoke its certificates, and delete its member of the store and its Node. Type it on a server that stays
     Remove(Removal),
 }
@@ -46,12 +48,20 @@ pub struct Removal {
     timeout: u32,
 }
 
-pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()> {
+pub async fn act(layout: &Layout, action: Action) -> Result<()> {
     machine::need_root()?;
-    let (cluster, name) = (Cluster::demand(layout)?, &removal.name);
+    let cluster = Cluster::demand(layout)?;
     if !cluster.is_server() {
         return Err(Error::new("this machine is a worker").hint("type the command on a server"));
     }
+    match action {
+        Action::Drain(options) => drain::command(&api::client(layout)?, &options).await,
+        Action::Remove(removal) => remove(layout, &cluster, removal).await,
+    }
+}
+
+async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<()> {
+    let name = &removal.name;
     let access = Access::new(layout, store::Endpoints::default())?;
     let (leaving, staying): (Vec<_>, Vec<_>) =
         access.reports().await.into_iter().partition(|report| is_of(report, name));
@@ -82,7 +92,8 @@ pub async fn act(layout: &Layout, Action::Remove(removal): Action) -> Result<()>
     let mut progress = Progress::new(if leaving.is_empty() { 2 } else { 3 });
     let drained = async {
         change(&client, name, json!({ "spec": { "unschedulable": true } })).await?;
-        if runs { drain::drain(&client, name, removal.force, removal.timeout).await } else { Ok(()) }
+        let means = if removal.force { drain::Means::Delete } else { drain::Means::Evict };
+        if runs { drain::drain(&client, name, means, removal.timeout, |_| {}).await } else { Ok(()) }
     };
     progress.step("Draining the node", drained).await?;
     if !leaving.is_empty() {
