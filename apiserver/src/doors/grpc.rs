@@ -59,6 +59,7 @@ pub(crate) async fn serve_through(
     let service = ApiServer::new(Door::new(gate.clone()))
         .max_decoding_message_size(2 * BODY_LIMIT)
         .max_encoding_message_size(ANSWER_LIMIT);
+    let endpoints = super::endpoints::Service::server(gate.pipeline.clone(), shutdown.clone());
     let server = Server::builder()
         .max_concurrent_streams(STREAMS)
         .initial_stream_window_size(4 << 20)
@@ -66,6 +67,7 @@ pub(crate) async fn serve_through(
         .http2_keepalive_interval(Some(Duration::from_secs(15)))
         .layer(tower::util::MapRequestLayer::new(accepted::with_addresses))
         .layer(tower::util::MapRequestLayer::new(move |request| received::counted(&gate, request)))
+        .add_service(endpoints)
         .add_service(service);
     tokio::spawn(async move {
         let ended = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned()).await;

@@ -11,6 +11,7 @@ mod connection;
 mod credentials;
 mod discovery;
 mod encode;
+mod endpoints;
 pub(crate) mod gate;
 pub mod grpc;
 mod health;

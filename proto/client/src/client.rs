@@ -66,6 +66,10 @@ impl Client {
         Api::new(self.clone(), resource.clone(), namespace)
     }
 
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
     pub(crate) async fn call(&self, call: Call) -> Result<Bytes, Error> {
         let writes = !matches!(call.verb, Verb::Get | Verb::List);
         let mut options = call.options;

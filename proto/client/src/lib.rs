@@ -8,6 +8,7 @@ mod api;
 mod client;
 #[doc(hidden)]
 pub mod codecs;
+pub mod endpoints;
 mod error;
 pub mod events;
 pub mod informer;

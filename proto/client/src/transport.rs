@@ -37,7 +37,7 @@ pub(crate) struct Transport {
 
 struct Lines {
     options: ClientOptions,
-    open: HashMap<Arc<str>, ApiClient<Channel>>,
+    open: HashMap<Arc<str>, Channel>,
     /// Connections live here, whichever thread needs one first.
     runtime: tokio::runtime::Handle,
 }
@@ -65,16 +65,19 @@ impl Transport {
     }
 
     pub(crate) fn line(&self, server: &Arc<str>) -> Result<ApiClient<Channel>, Error> {
+        Ok(ApiClient::new(self.channel(server)?).max_decoding_message_size(MAX_ANSWER))
+    }
+
+    pub(crate) fn channel(&self, server: &Arc<str>) -> Result<Channel, Error> {
         let mut lines = self.lines.lock();
-        if let Some(line) = lines.open.get(server) {
-            return Ok(line.clone());
+        if let Some(channel) = lines.open.get(server) {
+            return Ok(channel.clone());
         }
         let runtime = lines.runtime.clone();
         let _within = runtime.enter();
         let channel = endpoint(server, &lines.options)?.connect_lazy();
-        let line = ApiClient::new(channel).max_decoding_message_size(MAX_ANSWER);
-        lines.open.insert(server.clone(), line.clone());
-        Ok(line)
+        lines.open.insert(server.clone(), channel.clone());
+        Ok(channel)
     }
 
     /// Connections that nobody uses go stale unseen.

@@ -12,6 +12,11 @@ pub mod api {
     tonic::include_proto!("keelson.api.v1");
 }
 
+/// How a terminating pod leaves all proxies before it is stopped.
+pub mod endpoints {
+    tonic::include_proto!("keelson.endpoints.v1");
+}
+
 /// What a node agent does for the API server.
 pub mod node {
     tonic::include_proto!("keelson.node.v1");

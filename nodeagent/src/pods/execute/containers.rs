@@ -205,6 +205,7 @@ impl Job {
         let left = || Duration::try_from(deadline.duration_since(Timestamp::now())).unwrap_or_default();
         let container = self.container(name)?;
         if !self.hook_tried {
+            self.await_end_of_traffic(name, left()).await;
             self.events.normal(name, "Killing", message);
         }
         let mut grace = left();

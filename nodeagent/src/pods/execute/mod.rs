@@ -5,6 +5,7 @@ mod ending;
 mod image_volumes;
 mod resize;
 mod sandbox;
+mod traffic;
 mod turns;
 mod volumes;
 
