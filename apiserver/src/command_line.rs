@@ -23,6 +23,9 @@ pub struct CommandLine {
     encryption: encryption::flags::Flags,
     #[command(flatten)]
     gate: gate::Flags,
+    /// IP address that one of the API servers with this flag holds at a time, on its interface in the same subnet
+    #[arg(long, value_name = "ADDRESS")]
+    virtual_ip: Option<std::net::IpAddr>,
 }
 
 impl CommandLine {
@@ -34,6 +37,7 @@ impl CommandLine {
             admission: self.admission.load()?,
             encryption: self.encryption.load()?,
             gate: self.gate.load()?,
+            virtual_ip: self.virtual_ip,
         };
         security.gate.explain = Explain::new(self.options.telemetry.trace_dir.as_deref());
         Ok(server::serve(self.options, security, process, listening).await?)

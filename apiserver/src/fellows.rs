@@ -3,9 +3,14 @@
 //! Each server removes the Leases that it has not seen change for a while, by its own clock, and makes the Service's endpoints of
 //! the rest. One that is alone renews nothing, since nobody would look.
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
-use keelson_objects::status::StatusError;
+use keelson_objects::{status::StatusError, virtual_ips::API_ANNOTATION};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -29,7 +34,7 @@ const ENDPOINTS: Place = ("", "endpoints", "default");
 type Seen = HashMap<SocketAddr, (Value, Instant)>;
 
 /// Runs until it is dropped.
-pub async fn keep(pipeline: &Arc<Pipeline>) {
+pub async fn keep(pipeline: &Arc<Pipeline>, virtual_ip: Option<IpAddr>) {
     let own = own_address(pipeline);
     if own.ip().is_loopback() {
         tracing::warn!(%own, "nothing outside this host reaches that address, so the kubernetes Service has no endpoint");
@@ -38,7 +43,7 @@ pub async fn keep(pipeline: &Arc<Pipeline>) {
     let mut seen = Seen::new();
     let mut pause = Duration::from_millis(50);
     loop {
-        let looked = timeout(LIFETIME / 2, look(pipeline, own, &mut seen)).await;
+        let looked = timeout(LIFETIME / 2, look(pipeline, own, virtual_ip, &mut seen)).await;
         if !matches!(looked, Ok(Ok(()))) {
             tracing::debug!(?looked, "the endpoints of the kubernetes Service stay as they are");
             // The others could not renew either, most likely.
@@ -70,9 +75,14 @@ fn own_address(pipeline: &Pipeline) -> SocketAddr {
     SocketAddr::new(pipeline.settings.advertise_address, pipeline.settings.secure_port)
 }
 
-async fn look(pipeline: &Arc<Pipeline>, own: SocketAddr, seen: &mut Seen) -> Result<(), StatusError> {
-    if !renewals(pipeline).into_keys().eq([own]) {
-        let lease = json!({
+async fn look(
+    pipeline: &Arc<Pipeline>,
+    own: SocketAddr,
+    virtual_ip: Option<IpAddr>,
+    seen: &mut Seen,
+) -> Result<(), StatusError> {
+    if !renewals(pipeline).into_keys().eq([own]) || virtual_ip_of(pipeline, own) != virtual_ip {
+        let mut lease = json!({
             "metadata": { "name": lease_name(own), "labels": { IDENTITY: "kube-apiserver" } },
             "spec": {
                 "holderIdentity": own.to_string(),
@@ -80,7 +90,10 @@ async fn look(pipeline: &Arc<Pipeline>, own: SocketAddr, seen: &mut Seen) -> Res
                 "renewTime": format!("{:.6}", jiff::Timestamp::now()),
             },
         });
-        put(pipeline, LEASES, lease, &["/spec"]).await?;
+        if let Some(address) = virtual_ip {
+            lease["metadata"]["annotations"] = json!({ API_ANNOTATION: address });
+        }
+        put(pipeline, LEASES, lease, &["/metadata/annotations", "/spec"]).await?;
         pipeline.cluster().caught_up().await?;
     }
     let mut before = std::mem::take(seen);
@@ -107,6 +120,12 @@ fn renewals(pipeline: &Arc<Pipeline>) -> HashMap<SocketAddr, Value> {
     leases.filter_map(renewal).collect()
 }
 
+/// Servers tell each other by their Leases, so that all write the same EndpointSlice.
+fn virtual_ip_of(pipeline: &Arc<Pipeline>, server: SocketAddr) -> Option<IpAddr> {
+    let lease = pipeline.cluster().cached(LEASES.0, LEASES.1, LEASES.2, &lease_name(server))?.value().ok()?;
+    lease["metadata"]["annotations"][API_ANNOTATION].as_str()?.parse().ok()
+}
+
 fn lease_name(server: SocketAddr) -> String {
     format!("apiserver-{}-{}", server.ip(), server.port()).replace(['.', ':'], "-")
 }
@@ -122,6 +141,10 @@ async fn publish(pipeline: &Arc<Pipeline>, mut servers: Vec<SocketAddr>) -> Resu
     servers.sort_unstable();
     let Some(&first) = servers.first() else { return Ok(()) };
     let all: Vec<String> = servers.iter().map(SocketAddr::to_string).collect();
+    let mut annotations = json!({ SERVERS: all.join(",") });
+    if let Some(address) = servers.iter().find_map(|server| virtual_ip_of(pipeline, *server)) {
+        annotations[API_ANNOTATION] = json!(address);
+    }
     // A slice has one port and one family.
     servers.retain(|server| (server.port(), server.is_ipv4()) == (first.port(), first.is_ipv4()));
     let each =
@@ -131,7 +154,7 @@ async fn publish(pipeline: &Arc<Pipeline>, mut servers: Vec<SocketAddr>) -> Resu
         "metadata": {
             "name": "kubernetes",
             "labels": { "kubernetes.io/service-name": "kubernetes" },
-            "annotations": { SERVERS: all.join(",") },
+            "annotations": annotations,
         },
         "addressType": if first.is_ipv4() { "IPv4" } else { "IPv6" },
         "endpoints": each(|ip| json!({ "addresses": [ip], "conditions": { "ready": true } })),

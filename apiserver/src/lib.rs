@@ -57,6 +57,7 @@ pub mod subresources;
 pub mod tables;
 pub mod user;
 pub mod validation;
+mod virtual_ip;
 
 pub use command_line::CommandLine;
 pub use options::Options;

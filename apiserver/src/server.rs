@@ -66,6 +66,7 @@ pub(crate) struct Security {
     pub admission: admission::flags::Config,
     pub encryption: encryption::flags::Config,
     pub gate: gate::Config,
+    pub virtual_ip: Option<std::net::IpAddr>,
 }
 
 /// Serves until the process is asked to stop, with the defaults for all flags that [`Options`] does not have.
@@ -148,6 +149,7 @@ pub(crate) async fn serve(
     let grpc = doors::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
     tracing::info!(%rest, %grpc, "serving");
     listening(Addresses { rest, grpc });
+    let virtual_ip = crate::virtual_ip::VirtualIp::start(security.virtual_ip);
 
     // Each loop is an actor of its own: one that panics is started anew, and the server goes on. One more is one more line.
     let actors: Vec<LocalBoxFuture<'_, ()>> = vec![
@@ -155,7 +157,8 @@ pub(crate) async fn serve(
         Box::pin(gate.keep(|| fairness_check.set_ok())),
         Box::pin(pipeline.authenticator.keep(&cluster)),
         Box::pin(supervised!("system-objects", bootstrap::keep(&pipeline, || objects_check.set_ok()))),
-        Box::pin(supervised!("kubernetes-endpoints", crate::fellows::keep(&pipeline))),
+        Box::pin(supervised!("kubernetes-endpoints", crate::fellows::keep(&pipeline, security.virtual_ip))),
+        Box::pin(supervised!("virtual-ip-health", virtual_ip.keep(&process.health))),
         Box::pin(supervised!("default-objects", basics::keep(&cluster))),
         Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
@@ -167,7 +170,7 @@ pub(crate) async fn serve(
         () = FuturesUnordered::from_iter(actors).collect::<()>() => {}
         () = process.shutdown.begun() => {}
     }
-    crate::fellows::leave(&pipeline).await;
+    tokio::join!(virtual_ip.hand_over(), crate::fellows::leave(&pipeline));
     handle.stop(true).await;
     gate.finish().await;
     Ok(())

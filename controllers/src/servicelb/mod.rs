@@ -1,11 +1,14 @@
-//! Services of type LoadBalancer where no cloud gives them an address: they get those of the nodes, which take in their
-//! traffic under the Service's own ports.
+//! Services of type LoadBalancer where no cloud gives them an address: they get one from the address pools, or
+//! without pools those of the nodes, which take in their traffic under the Service's own ports.
 
 mod plan;
+mod pools;
 mod pump;
 mod reconcile;
 
 use std::sync::Arc;
+
+use keelson_client::address_pools;
 
 use crate::context::Context;
 use crate::entry::{self, Entry};
@@ -23,12 +26,15 @@ pub const ENTRY: Entry = Entry {
 async fn start(context: &Context, workers: usize) {
     let queue = context.queue();
     let (services, nodes, slices) = (context.informer(), context.informer(), context.informer());
-    let controller = Arc::new(Balancers::new(context));
+    let pool_config = context.own_informer(address_pools::informer_options());
+    let controller = Arc::new(Balancers::new(context, pool_config.clone()));
+    pool_config.synced().await;
     services.synced().await;
     nodes.synced().await;
     slices.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
     context.spawn_vital(ENTRY.name, pump::follow_services(services.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, pump::follow_pools(pool_config, services.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, pump::follow_nodes(nodes, services.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, pump::follow_slices(slices, services, queue));
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service, ServiceSpec};
+use keelson_objects::virtual_ips::EXCLUDED_LABEL as EXCLUDED;
 
 use crate::backends::Family;
 use crate::{backends, meta, nodes};
 
-/// The class by which a Service can ask for this controller. One without a class is its own too.
+/// The class by which a Service asks for the nodes' addresses even if there are pools. One without a class is served too.
 const CLASS: &str = "keelson.dev/nodes";
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// Why a Service has no addresses.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
@@ -26,6 +26,11 @@ pub fn is_served(service: &Service) -> bool {
         spec.type_.as_deref() == Some("LoadBalancer")
             && spec.load_balancer_class.as_deref().is_none_or(|class| class == CLASS)
     })
+}
+
+/// Whether a Service that is served gets its address from the pools, if there are any.
+pub fn is_for_pools(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.is_none())
 }
 
 /// Whether only nodes that have pods of the Service take in its traffic.
@@ -84,7 +89,7 @@ fn comes_before(other: &Service, service: &Service) -> bool {
     rank(other) < rank(service)
 }
 
-fn shared_port(a: &ServiceSpec, b: &ServiceSpec) -> Option<String> {
+pub fn shared_port(a: &ServiceSpec, b: &ServiceSpec) -> Option<String> {
     let ports = |spec: &ServiceSpec| -> BTreeSet<String> {
         let ports = spec.ports.iter().flatten();
         ports.map(|port| format!("{}/{}", port.port, backends::protocol(port))).collect()

@@ -1,6 +1,6 @@
 //! Which Services of type LoadBalancer a change concerns.
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;
@@ -21,7 +21,9 @@ pub async fn follow_services(services: Informer<Service>, queue: WorkQueue<Objec
     while let Some(event) = changes.next().await {
         let concerned = match event {
             Event::Applied { old: Some(old), new } => {
-                (plan::is_served(&old) || plan::is_served(&new)) && (old.spec != new.spec || old.status != new.status)
+                let is_same = (&old.spec, &old.status, &old.metadata.annotations)
+                    == (&new.spec, &new.status, &new.metadata.annotations);
+                (plan::is_served(&old) || plan::is_served(&new)) && !is_same
             }
             Event::Applied { old: None, new: service } | Event::Deleted(service) => plan::is_served(&service),
             Event::Resync => true,
@@ -29,6 +31,13 @@ pub async fn follow_services(services: Informer<Service>, queue: WorkQueue<Objec
         if concerned {
             add_all(&services, &queue);
         }
+    }
+}
+
+pub async fn follow_pools(config: Informer<ConfigMap>, services: Informer<Service>, queue: WorkQueue<ObjectKey>) {
+    let mut changes = config.subscribe();
+    while changes.batch().await.is_some() {
+        add_all(&services, &queue);
     }
 }
 

@@ -1,17 +1,19 @@
 //! One round for one Service of type LoadBalancer: write its addresses if they are not what they should be.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_client::address_pools::{self, Pools};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, Patch, reference};
 use serde_json::json;
 
-use super::plan;
+use super::{plan, pools};
 use crate::context::Context;
 use crate::informers::SERVICE;
 use crate::workers::{Error, Reconciler};
@@ -21,17 +23,45 @@ pub struct Balancers {
     services: Informer<Service>,
     nodes: Informer<Node>,
     slices: Informer<EndpointSlice>,
+    pool_config: Informer<ConfigMap>,
     events: EventRecorder,
 }
 
+fn is_here(service: &Service) -> bool {
+    plan::is_served(service) && service.metadata.deletion_timestamp.is_none()
+}
+
 impl Balancers {
-    pub fn new(context: &Context) -> Self {
+    pub fn new(context: &Context, pool_config: Informer<ConfigMap>) -> Self {
         Self {
             client: context.client.clone(),
             services: context.informer(),
             nodes: context.informer(),
             slices: context.informer(),
+            pool_config,
             events: context.events("service-controller"),
+        }
+    }
+
+    fn node_addresses(&self, key: &ObjectKey, service: &Service, pools: &Pools) -> Result<Vec<String>, String> {
+        let (services, nodes) = (self.services.store(), self.nodes.store());
+        let is_on_nodes = |other: &Service| is_here(other) && (pools.is_empty() || !plan::is_for_pools(other));
+        let others = services.iter().filter(|(other, service)| *other != key && is_on_nodes(service));
+        let with_pods = if plan::is_local(service) { self.nodes_with_pods(key) } else { HashSet::new() };
+        let others = others.map(|(_, other)| other.as_ref());
+        let planned = plan::plan(service, others, nodes.values().map(Arc::as_ref), |node| with_pods.contains(node));
+        planned.map_err(|refusal| refusal.to_string())
+    }
+
+    fn pool_addresses(&self, key: &ObjectKey, pools: &Pools) -> Result<Vec<String>, String> {
+        let (services, nodes) = (self.services.store(), self.nodes.store());
+        let of_nodes = nodes.values().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+        let mut reserved: BTreeSet<IpAddr> = of_nodes.filter_map(|one| one.address.parse().ok()).collect();
+        reserved.extend(self.slices.get("default", "kubernetes").and_then(|slice| address_pools::api_address(&slice)));
+        let all = services.values().map(Arc::as_ref).filter(|service| is_here(service) && plan::is_for_pools(service));
+        match pools::assign(pools, &reserved, all).remove(key).unwrap_or(Ok(Vec::new())) {
+            Ok(addresses) => Ok(addresses.iter().map(ToString::to_string).collect()),
+            Err(refusal) => Err(refusal.to_string()),
         }
     }
 
@@ -51,24 +81,23 @@ impl Reconciler for Balancers {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let is_here =
-            |service: &Arc<Service>| plan::is_served(service) && service.metadata.deletion_timestamp.is_none();
-        let Some(service) = self.services.get_key(key).filter(is_here) else {
+        let Some(service) = self.services.get_key(key).filter(|service| is_here(service)) else {
             return Ok(None);
         };
         let about = reference(service.as_ref());
-        let planned = {
-            let (services, nodes) = (self.services.store(), self.nodes.store());
-            let others = services.iter().filter(|(other, service)| *other != key && is_here(service));
-            let with_pods = if plan::is_local(&service) { self.nodes_with_pods(key) } else { HashSet::new() };
-            plan::plan(&service, others.map(|(_, other)| other.as_ref()), nodes.values().map(Arc::as_ref), |node| {
-                with_pods.contains(node)
-            })
+        let fail = |why: &str| {
+            self.events.warning(&about, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {why}"));
         };
-        if let Err(refusal) = &planned {
-            let message = format!("Error syncing load balancer: {refusal}");
-            self.events.warning(&about, "SyncLoadBalancerFailed", message);
-        }
+        let planned = match Pools::of(&self.pool_config) {
+            Ok(pools) if !pools.is_empty() && plan::is_for_pools(&service) => self.pool_addresses(key, &pools),
+            Ok(pools) => self.node_addresses(key, &service, &pools),
+            // A typing mistake takes no address away.
+            Err(invalid) => {
+                fail(&format!("the ConfigMap kube-system/load-balancer-pools is invalid: {invalid}"));
+                return Ok(None);
+            }
+        };
+        let planned = planned.inspect_err(|refusal| fail(refusal));
         let (wanted, present) = (planned.unwrap_or_default(), plan::present(&service));
         if wanted == present {
             return Ok(None);

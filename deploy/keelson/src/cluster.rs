@@ -50,6 +50,9 @@ pub struct Cluster {
     /// Where others reach the API server, if not at `address`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise_address: Option<IpAddr>,
+    /// The address of the API that one of the servers holds at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub virtual_ip: Option<IpAddr>,
     /// Further names and addresses in the API server's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tls_sans: Vec<String>,
@@ -164,6 +167,7 @@ impl Cluster {
             address: None,
             address_is_given: false,
             advertise_address: None,
+            virtual_ip: None,
             tls_sans: Vec::new(),
             extra_flags: Default::default(),
             settings: None,

@@ -17,8 +17,8 @@ use crate::{machine, output, plan};
 
 #[derive(Args)]
 pub struct Options {
-    /// Address or name by which that machine reaches an API server; a name may stand for all servers [default: this
-    /// machine's address, and a further context for each other server]
+    /// Address or name by which that machine reaches an API server; a name may stand for all servers [default: the
+    /// virtual IP or this machine's address, and a further context for each server]
     #[arg(long, value_name = "HOST[:PORT]")]
     server: Option<String>,
 
@@ -145,7 +145,8 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
         None => {
             let own = cluster.advertise_address.unwrap_or_else(|| plan::host_address(&cluster, &machine::facts()));
             let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().api));
-            [url(own, port)].into_iter().chain(others).map(|server| json!({ "server": server })).collect()
+            let first = cluster.virtual_ip.into_iter().chain([own]).map(|address| url(address, port));
+            first.chain(others).map(|server| json!({ "server": server })).collect()
         }
     };
     let ca = read(&layout.pki_file("ca", "crt"))?;

@@ -258,6 +258,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .set("service-cluster-ip-range", cluster.ranges.services)
         .set("cluster-dns", cluster.dns_address())
         .traces("apiserver");
+    let flags = cluster.virtual_ip.iter().fold(flags, |flags, address| flags.set("virtual-ip", address));
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };
     ProcessSpec {
         name: "apiserver".to_owned(),

@@ -4,6 +4,7 @@
 //! Start with [`Client`]; `client.namespaced::<Pod>("default")` gives an [`Api`], [`informer::Informer`] a cache that
 //! stays current by one watch.
 
+pub mod address_pools;
 mod api;
 mod client;
 #[doc(hidden)]

@@ -24,3 +24,4 @@ pub mod surge;
 pub mod time;
 pub mod value;
 pub mod versions;
+pub mod virtual_ips;

@@ -60,12 +60,13 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 6] = [
+    let allowed: [(&str, &[&str]); 7] = [
         ("keelson-cel", &[]),
         ("keelson-nftables", &[]),
         ("keelson-wire", &[]),
         ("keelson-objects", &[]),
         ("keelson-process", &[]),
+        ("keelson-failover", &["keelson-process"]),
         ("keelson-client", &["keelson-wire", "keelson-objects", "keelson-process"]),
     ];
     for (package, may) in allowed {

@@ -11,6 +11,8 @@ mod uses;
 
 use std::sync::Arc;
 
+use keelson_objects::virtual_ips::{POOLS_NAME, POOLS_NAMESPACE};
+
 use super::{Attributes, Decision, Rule, components::with_discovery, policy};
 use crate::{
     cache::{Cache, Entry},
@@ -57,6 +59,11 @@ impl NodeAuthorizer {
         }
         match (asked.group, asked.resource) {
             ("", "secrets") => self.permit_secret(asked, node),
+            ("", "configmaps")
+                if is_read(asked.verb) && (asked.namespace, asked.name) == (POOLS_NAMESPACE, POOLS_NAME) =>
+            {
+                Ok(())
+            }
             ("", "configmaps") => self.permit_read(asked, node, Use::ConfigMap),
             ("", "persistentvolumeclaims") if asked.subresource == "status" => self.permit_claim_status(asked, node),
             ("", "persistentvolumeclaims") => self.permit_read(asked, node, Use::Claim),

@@ -12,7 +12,7 @@ use crate::files;
 use crate::layout::Layout;
 
 /// Keys that are flags of `up` or `join`.
-pub const FLAGS: [&str; 16] = [
+pub const FLAGS: [&str; 17] = [
     "advertise-address",
     "allow-overlap",
     "binaries",
@@ -29,6 +29,7 @@ pub const FLAGS: [&str; 16] = [
     "server",
     "service-cidr",
     "tls-san",
+    "virtual-ip",
 ];
 /// Each is a mapping of that component's flags.
 pub const COMPONENTS: [&str; 6] = ["apiserver", "controllers", "nodeagent", "nodeproxy", "raftstore", "scheduler"];

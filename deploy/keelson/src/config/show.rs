@@ -75,6 +75,7 @@ fn in_force(cluster: &Cluster) -> Vec<Row> {
         ("network", Some(if cluster.network == Network::Host { "host" } else { "namespaces" }.to_owned())),
         ("node-ip", cluster.address.map(|address| address.to_string())),
         ("advertise-address", cluster.advertise_address.or(cluster.address).map(|address| address.to_string())),
+        ("virtual-ip", cluster.virtual_ip.map(|address| address.to_string())),
         ("cluster-cidr", Some(cluster.ranges.pods.to_string())),
         ("node-cidr-mask-size", Some(cluster.ranges.node_mask.to_string())),
         ("service-cidr", Some(cluster.ranges.services.to_string())),

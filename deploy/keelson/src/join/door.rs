@@ -156,7 +156,7 @@ async fn judge(
         let why = format!("this machine's keelson {version} cannot use the cluster's encryption and signing keys");
         return refuse(why, "install the cluster's version here");
     }
-    Ok(Some(ForServer { keys, members, tls_sans: cluster.tls_sans.clone() }))
+    Ok(Some(ForServer { keys, members, tls_sans: cluster.tls_sans.clone(), virtual_ip: cluster.virtual_ip }))
 }
 
 /// The node whose member of the store has this name or address. Who asks has no data: a server that has does not ask.

@@ -131,7 +131,7 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
     if let Some(server) = welcome.server {
         shared::take_over(layout, &server.keys)?;
         (cluster.members, cluster.founders, cluster.open_store) = (1, Some(0), true);
-        cluster.tls_sans = server.tls_sans;
+        (cluster.tls_sans, cluster.virtual_ip) = (server.tls_sans, server.virtual_ip);
         members = Some(server.members);
     }
     cluster.joined = Some(Joined { node, api: welcome.api, members });

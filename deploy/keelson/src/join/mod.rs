@@ -68,6 +68,8 @@ struct ForServer {
     members: Vec<Member>,
     #[serde(default)]
     tls_sans: Vec<String>,
+    #[serde(default)]
+    virtual_ip: Option<std::net::IpAddr>,
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> std::io::Result<()> {

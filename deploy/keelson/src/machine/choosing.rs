@@ -26,6 +26,10 @@ pub struct Addresses {
     #[arg(long, value_name = "ADDRESS", value_parser = single)]
     advertise_address: Option<IpAddr>,
 
+    /// One IPv4 address for the API of all servers, free and in their subnet, or `none`. Servers that join take it over
+    #[arg(long, value_name = "ADDRESS", value_parser = virtual_ip)]
+    virtual_ip: Option<VirtualIp>,
+
     /// Additional host name or IP address in the API server's certificate. May be repeated; replaces earlier ones
     #[arg(long = "tls-san", value_name = "NAME", value_delimiter = ',', value_parser = subject_name)]
     tls_sans: Vec<String>,
@@ -41,6 +45,18 @@ fn single(text: &str) -> std::result::Result<IpAddr, String> {
             Ok(address.into())
         }
         _ => Err("write the IPv4 address of one machine".to_owned()),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct VirtualIp(Option<IpAddr>);
+
+fn virtual_ip(text: &str) -> std::result::Result<VirtualIp, String> {
+    match text {
+        "none" => Ok(VirtualIp(None)),
+        _ => single(text)
+            .map(|address| VirtualIp(Some(address)))
+            .map_err(|_| "write an IPv4 address, or none".to_owned()),
     }
 }
 
@@ -82,6 +98,16 @@ impl Addresses {
         cluster.address = Some(choose_address(layout, cluster)?);
         let advertised = self.advertise_address.or(cluster.advertise_address);
         cluster.advertise_address = advertised.filter(|address| Some(*address) != cluster.address);
+        if let Some(VirtualIp(given)) = self.virtual_ip.filter(|_| cluster.is_server()) {
+            // One that is in force is not checked again: the cluster starts with a cable unplugged too.
+            if let Some(address) = given.filter(|_| given != cluster.virtual_ip) {
+                keelson_failover::check(address).map_err(|why| {
+                    Error::new(format!("this machine cannot hold the virtual IP {address}: {why}"))
+                        .hint("choose an address of the servers' subnet that no machine has and no DHCP server assigns")
+                })?;
+            }
+            cluster.virtual_ip = given;
+        }
         if !self.tls_sans.is_empty() {
             cluster.tls_sans.clone_from(&self.tls_sans);
         }

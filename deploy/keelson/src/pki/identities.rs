@@ -57,7 +57,7 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
     };
     let mut api_addresses = vec![local[0], IpAddr::from(cluster.ranges.api_address()), IpAddr::from(cluster.gateway())];
     let given: Vec<IpAddr> = cluster.tls_sans.iter().filter_map(|name| name.parse().ok()).collect();
-    for address in host_addresses.iter().chain(&cluster.advertise_address).chain(&given) {
+    for address in host_addresses.iter().chain(&cluster.advertise_address).chain(&cluster.virtual_ip).chain(&given) {
         if !api_addresses.contains(address) {
             api_addresses.push(*address);
         }

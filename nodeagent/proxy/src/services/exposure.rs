@@ -101,7 +101,11 @@ impl Exposure {
 pub fn slim(node: &mut Node) {
     node.metadata.annotations = None;
     node.metadata.managed_fields = None;
-    node.spec = node.spec.take().map(|spec| NodeSpec { pod_cidrs: spec.pod_cidrs, ..NodeSpec::default() });
+    node.spec = node.spec.take().map(|spec| NodeSpec {
+        pod_cidrs: spec.pod_cidrs,
+        unschedulable: spec.unschedulable,
+        ..NodeSpec::default()
+    });
     node.status = node.status.take().map(|status| NodeStatus {
         addresses: status.addresses,
         daemon_endpoints: status.daemon_endpoints,

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_client::address_pools::{self, Pools};
 
 use super::frontend::{Frontend, Protocol};
 use super::planner::Plan;
@@ -19,6 +20,8 @@ use crate::listeners::Listeners;
 pub struct Reserved {
     /// Of cluster IPs and of pods.
     pub ranges: BTreeSet<IpNet>,
+    /// Their addresses are the Services' even while this node holds them.
+    pub pools: Pools,
     /// This node's addresses in its status.
     own: BTreeSet<IpAddr>,
     /// The addresses of the other nodes and of the API servers.
@@ -47,7 +50,7 @@ impl Reserved {
     /// A slice of the Service `kubernetes`.
     pub fn add_api_servers(&mut self, slice: &EndpointSlice) {
         let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
-        for address in addresses.filter_map(|address| address.parse::<IpAddr>().ok()) {
+        for address in addresses.filter_map(|address| address.parse().ok()).chain(address_pools::api_address(slice)) {
             self.machines.insert(address);
             let ports = slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
             self.endpoints.extend(ports.map(|port| SocketAddr::new(address, port)));
@@ -97,6 +100,12 @@ impl Guard {
         }
         if frontend.protocol == Protocol::Tcp && reserved.endpoints.contains(&frontend.socket()) {
             return Verdict::Refuse("the cluster itself uses this port; choose another");
+        }
+        if reserved.pools.contains(None, *address)
+            && !reserved.own.contains(address)
+            && !reserved.machines.contains(address)
+        {
+            return Verdict::Serve;
         }
         if !self.local.contains(address) && !reserved.own.contains(address) {
             return if reserved.machines.contains(address) { Verdict::LeaveToOwner } else { Verdict::Serve };

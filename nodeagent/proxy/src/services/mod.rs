@@ -16,5 +16,6 @@ mod proxy;
 mod same_bridge;
 mod table;
 mod tables;
+mod virtual_ips;
 
 pub use proxy::run;

@@ -143,7 +143,7 @@ fn addresses<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<IpAddr> {
     texts.into_iter().filter_map(|text| text.parse().ok()).collect()
 }
 
-fn balancer_ips(service: &Service, spec: &ServiceSpec) -> Vec<IpAddr> {
+pub fn balancer_ips(service: &Service, spec: &ServiceSpec) -> Vec<IpAddr> {
     if spec.type_.as_deref() != Some("LoadBalancer") {
         return Vec::new();
     }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
+use keelson_client::address_pools::{self, Pools};
+use keelson_client::endpoints::{Acknowledger, revision_of};
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{ObjectKey, key_of};
 use keelson_nftables::Monitor;
@@ -24,6 +26,7 @@ use super::guard::Reserved;
 use super::health_checks::HealthChecks;
 use super::planner;
 use super::tables::{Tables, Work, were_changed};
+use super::virtual_ips::{self, VirtualIps};
 use crate::context::{API, Context, SERVICE, service_of};
 
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
@@ -38,6 +41,8 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let slim = InformerOptions::<Node>::default().transform(exposure::slim);
     let nodes = Informer::start(&context.client, slim, &context.process.shutdown);
     let ranges = Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
+    // Not waited for: an API server of an earlier release does not let nodes read it.
+    let pool_config = Informer::start(&context.client, address_pools::informer_options(), &context.process.shutdown);
     let synced = context.services.synced().await
         && context.endpoint_slices.synced().await
         && nodes.synced().await
@@ -46,6 +51,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         return Ok(());
     }
     let tables = Tables::open(vec![context.options.cluster_cidr])?;
+    let (client, acknowledger) = (context.client.clone(), Acknowledger::default());
     let proxy = Proxy {
         port: tables.port()?,
         tables: Some(tables),
@@ -63,11 +69,19 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         waiting: BTreeSet::new(),
         retry: None,
         written,
+        acknowledger: acknowledger.clone(),
+        slices_revision: 0,
+        pools: Pools::default(),
+        virtual_ips: VirtualIps::default(),
+        pool_config,
         nodes,
         ranges,
         context,
     };
-    proxy.run().await
+    tokio::select! {
+        ended = proxy.run() => ended,
+        never = acknowledger.run(&client) => match never {},
+    }
 }
 
 struct Proxy {
@@ -89,10 +103,24 @@ struct Proxy {
     /// When to try again after a failure, and how long that wait is.
     retry: Option<(Instant, Duration)>,
     written: HealthCheck,
+    acknowledger: Acknowledger,
+    /// The highest of the EndpointSlices whose Services are planned or waiting.
+    slices_revision: i64,
+    pool_config: Informer<ConfigMap>,
+    /// The last that were valid.
+    pools: Pools,
+    virtual_ips: VirtualIps,
 }
 
 impl Proxy {
     async fn run(mut self) -> Result<(), BoxError> {
+        let ended = self.follow().await;
+        self.virtual_ips.hand_over().await;
+        ended
+    }
+
+    async fn follow(&mut self) -> Result<(), BoxError> {
+        let mut pools = self.pool_config.subscribe();
         let mut services = self.context.services.subscribe();
         let mut slices = self.context.endpoint_slices.subscribe();
         let mut nodes = self.nodes.subscribe();
@@ -112,6 +140,12 @@ impl Proxy {
                 self.write().await?;
             }
             self.waiting.extend(self.exposure.take_outdated());
+            if self.retry.is_none() {
+                self.virtual_ips.announce();
+                if self.waiting.is_empty() {
+                    self.acknowledger.set_in_force(self.slices_revision);
+                }
+            }
             let idle = self.waiting.is_empty() || self.retry.is_some();
             tokio::select! {
                 biased;
@@ -133,6 +167,7 @@ impl Proxy {
                     Some(_) => self.follow_ranges(),
                     None => return Ok(()),
                 },
+                Some(_) = pools.next() => self.follow_pools(),
                 () = self.exposure.due() => self.exposure.read_kernel().await,
                 () = until(self.retry) => self.write_all().await?,
                 changed = self.others_wrote() => if changed? && self.retry.is_none() {
@@ -167,11 +202,15 @@ impl Proxy {
                 Event::Applied { old, new } => (old, new),
                 Event::Deleted(slice) => (None, slice),
                 Event::Resync => {
+                    let present = self.context.endpoint_slices.store();
+                    self.slices_revision =
+                        present.values().map(|slice| revision_of(slice)).fold(self.slices_revision, i64::max);
                     self.is_reserved_outdated = true;
                     self.look_at_all();
                     continue;
                 }
             };
+            self.slices_revision = self.slices_revision.max(revision_of(&new));
             let slices = [old, Some(new)].into_iter().flatten();
             for service in slices.filter_map(|slice| service_of(&slice)) {
                 self.is_reserved_outdated |= service.to_string() == API;
@@ -189,11 +228,19 @@ impl Proxy {
             _ => true,
         });
         let node = self.nodes.get("", &self.node.place.node);
+        self.virtual_ips.set_node(node.as_deref());
         let labels = node.as_ref().and_then(|node| node.metadata.labels.as_ref());
         let zone = labels.and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default();
         if zone != self.node.place.zone {
             self.node.place.zone = zone;
             self.look_at_all();
+        }
+    }
+
+    fn follow_pools(&mut self) {
+        match Pools::of(&self.pool_config) {
+            Ok(pools) => (self.pools, self.is_reserved_outdated) = (pools, true),
+            Err(error) => tracing::warn!(%error, "the address pools are invalid, so they stay as they were"),
         }
     }
 
@@ -213,6 +260,7 @@ impl Proxy {
 
     fn reserved(&self) -> Reserved {
         let mut reserved = Reserved::default();
+        reserved.pools = self.pools.clone();
         reserved.ranges.extend(self.service_ranges());
         reserved.ranges.insert(self.context.options.cluster_cidr);
         reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
@@ -240,7 +288,11 @@ impl Proxy {
             let slices: Vec<&EndpointSlice> = slices.iter().map(Arc::as_ref).collect();
             let service = self.context.services.get_key(&key);
             let mut plan = service.as_ref().map(|one| planner::plan(one, &slices, &self.node)).unwrap_or_default();
-            let refusals = self.exposure.filter(&key, &mut plan).await;
+            let mut refusals = self.exposure.filter(&key, &mut plan).await;
+            if let Some((refusals, service)) = refusals.as_mut().zip(service.as_ref()) {
+                refusals.extend(virtual_ips::refuse_unassigned(&self.pools, service, &mut plan));
+            }
+            self.virtual_ips.set_service(&key, &self.pools, &plan);
             self.health_checks.set(&key, plan.health_check.take());
             let had: BTreeSet<Frontend> = self.claims.owned(&key).copied().collect();
             changed.extend(self.claims.set(&key, plan));

@@ -3,6 +3,7 @@
 use futures::StreamExt as _;
 use futures::channel::mpsc::UnboundedReceiver;
 use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::address::AddressHeaderFlags;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
@@ -49,6 +50,10 @@ fn matters(change: &RouteNetlinkMessage, uplink: Option<&Uplink>) -> bool {
     let is_uplink = |index: u32| uplink.is_none_or(|uplink| uplink.index == index);
     match change {
         RouteNetlinkMessage::DelRoute(route) => route.header.protocol == PROTOCOL,
+        // A virtual IP, whose holder renews it all the time.
+        RouteNetlinkMessage::NewAddress(address) if address.header.flags.contains(AddressHeaderFlags::Deprecated) => {
+            false
+        }
         RouteNetlinkMessage::NewAddress(address) | RouteNetlinkMessage::DelAddress(address) => {
             is_uplink(address.header.index)
         }
