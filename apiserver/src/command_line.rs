@@ -26,6 +26,8 @@ pub struct CommandLine {
     /// IP address that one of the API servers with this flag holds at a time, on its interface in the same subnet
     #[arg(long, value_name = "ADDRESS")]
     virtual_ip: Option<std::net::IpAddr>,
+    #[command(flatten)]
+    monitoring: crate::monitoring::Flags,
 }
 
 impl CommandLine {
@@ -38,6 +40,7 @@ impl CommandLine {
             encryption: self.encryption.load()?,
             gate: self.gate.load()?,
             virtual_ip: self.virtual_ip,
+            relays: self.monitoring.relays(),
         };
         security.gate.explain = Explain::new(self.options.telemetry.trace_dir.as_deref());
         Ok(server::serve(self.options, security, process, listening).await?)

@@ -25,7 +25,7 @@ const IDENTITY: &str = "apiserver.kubernetes.io/identity";
 const SERVERS: &str = "keelson.dev/servers";
 
 /// Group, resource and namespace.
-type Place = (&'static str, &'static str, &'static str);
+pub(crate) type Place = (&'static str, &'static str, &'static str);
 const LEASES: Place = ("coordination.k8s.io", "leases", "kube-system");
 const SLICES: Place = ("discovery.k8s.io", "endpointslices", "default");
 const ENDPOINTS: Place = ("", "endpoints", "default");
@@ -71,7 +71,15 @@ pub async fn leave(pipeline: &Arc<Pipeline>) {
     }
 }
 
-fn own_address(pipeline: &Pipeline) -> SocketAddr {
+/// Those that the `kubernetes` Service lists.
+pub(crate) fn servers(pipeline: &Arc<Pipeline>) -> Vec<SocketAddr> {
+    let slice = pipeline.cluster().cached(SLICES.0, SLICES.1, SLICES.2, "kubernetes");
+    let slice = slice.and_then(|slice| slice.value().ok()).unwrap_or_default();
+    let listed = slice["metadata"]["annotations"][SERVERS].as_str().unwrap_or_default();
+    listed.split(',').filter_map(|server| server.parse().ok()).collect()
+}
+
+pub(crate) fn own_address(pipeline: &Pipeline) -> SocketAddr {
     SocketAddr::new(pipeline.settings.advertise_address, pipeline.settings.secure_port)
 }
 
@@ -169,7 +177,12 @@ async fn publish(pipeline: &Arc<Pipeline>, mut servers: Vec<SocketAddr>) -> Resu
 }
 
 /// Makes the object, or these parts of it as they are wanted.
-async fn put(pipeline: &Arc<Pipeline>, place: Place, wanted: Value, parts: &[&str]) -> Result<(), StatusError> {
+pub(crate) async fn put(
+    pipeline: &Arc<Pipeline>,
+    place: Place,
+    wanted: Value,
+    parts: &[&str],
+) -> Result<(), StatusError> {
     let ((group, resource, namespace), cluster) = (place, pipeline.cluster());
     let name = wanted["metadata"]["name"].as_str().unwrap_or_default();
     let request = request(pipeline, group, "v1", resource, namespace, name);

@@ -35,6 +35,7 @@ mod flow_control;
 pub mod kinds;
 mod measurements;
 pub mod metrics;
+mod monitoring;
 mod options;
 pub mod pipeline;
 mod presence;

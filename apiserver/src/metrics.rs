@@ -1,5 +1,8 @@
 //! What the server counts, beside the frame's own metrics.
 
+pub(crate) mod admission;
+pub(crate) mod requests;
+
 use std::sync::Arc;
 
 use keelson_process::metrics::Metrics as Registry;

@@ -25,6 +25,7 @@ use crate::{
     encryption::{self, Encryption, StoredResource},
     kinds,
     metrics::Metrics,
+    monitoring::{self, Monitoring},
     options::Options,
     pipeline::{Limits, Pipeline},
     quota,
@@ -67,6 +68,7 @@ pub(crate) struct Security {
     pub encryption: encryption::flags::Config,
     pub gate: gate::Config,
     pub virtual_ip: Option<std::net::IpAddr>,
+    pub relays: Vec<monitoring::Relay>,
 }
 
 /// Serves until the process is asked to stop, with the defaults for all flags that [`Options`] does not have.
@@ -147,6 +149,8 @@ pub(crate) async fn serve(
         .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
     let grpc = doors::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
+    monitoring::stored::register(&process.metrics, &pipeline);
+    let monitoring = Monitoring::open(pipeline.clone(), security.relays, (options.bind_address, &files)).await?;
     tracing::info!(%rest, %grpc, "serving");
     listening(Addresses { rest, grpc });
     let virtual_ip = crate::virtual_ip::VirtualIp::start(security.virtual_ip);
@@ -160,6 +164,7 @@ pub(crate) async fn serve(
         Box::pin(supervised!("kubernetes-endpoints", crate::fellows::keep(&pipeline, security.virtual_ip))),
         Box::pin(supervised!("virtual-ip-health", virtual_ip.keep(&process.health))),
         Box::pin(supervised!("default-objects", basics::keep(&cluster))),
+        Box::pin(supervised!("metrics-ports", monitoring.keep())),
         Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),

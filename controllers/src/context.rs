@@ -55,6 +55,8 @@ impl Context {
         queue: &WorkQueue<R::Key>,
         reconciler: Arc<R>,
     ) {
+        // Upstream's queues are called `deployment`, `replicaset` and so on.
+        queue.measure_as(name.trim_end_matches("-controller"));
         workers::start(&self.process, &self.shutdown, name, count, queue, reconciler, &self.metrics);
     }
 

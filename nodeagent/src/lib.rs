@@ -11,6 +11,7 @@ pub mod images;
 pub mod kubelet_configuration;
 #[path = "../proxy/src/listeners.rs"]
 mod listeners;
+mod metrics;
 pub mod network;
 pub mod node;
 mod options;

@@ -72,6 +72,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
+    crate::metrics::watch_certificates(&process.metrics, &options.kubeconfig, &options.tls_cert_file);
     private_directory::ensure(&options.root_dir)?;
     let thresholds = Thresholds::parse(&options.eviction_hard).map_err(Error::Options)?;
     let machine = Machine::read(&options.root_dir)?;

@@ -13,6 +13,7 @@ mod housekeeping;
 mod journal;
 mod leases;
 mod member;
+mod metrics;
 pub mod mvcc;
 mod novelty;
 mod offline;

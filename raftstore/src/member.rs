@@ -373,6 +373,27 @@ fn register_metrics(process: &Process, consensus: &Arc<Consensus>) {
     let hub = consensus.machine().hub();
     metrics.register("watch_streams", "Open watch streams", hub.streams.clone());
     metrics.register("watches", "Open watches", hub.watches.clone());
+    // Weak, or the database would stay open for as long as the process's frame lives.
+    let consensus = Arc::downgrade(consensus);
+    metrics.on_scrape(move || consensus.upgrade().iter().for_each(|consensus| refresh_metrics(consensus)));
+}
+
+fn refresh_metrics(consensus: &Consensus) {
+    use crate::metrics::*;
+    let (leadership, state) = (consensus.leadership(), consensus.machine().state());
+    HAS_LEADER.set(&[], u8::from(leadership.leader.is_some()).into());
+    IS_LEADER.set(&[], u8::from(leadership.is_leader).into());
+    IS_LEARNER.set(&[], u8::from(leadership.is_learner).into());
+    COMMITTED.set(&[], consensus.committed_index() as f64);
+    APPLIED.set(&[], state.applied_index() as f64);
+    QUOTA.set(&[], consensus.settings().quota as f64);
+    SIZE_IN_USE.set(&[], state.live_bytes as f64);
+    state.storage.size_on_disk().into_iter().for_each(|size| SIZE.set(&[], size as f64));
+    // These are shown before anything has happened.
+    LEADER_CHANGES.with(&[]);
+    PROPOSALS_FAILED.with(&[]);
+    PROPOSALS_PENDING.with(&[]);
+    STATE_SYNC.with(&[]);
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ pub use unfit::{Unfit, histogram};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::filters::{self, Rejection};
-use crate::scores;
+use crate::{metrics, scores};
 
 /// Clusters smaller than this are always looked at whole.
 const LOOK_AT_LEAST: usize = 100;
@@ -62,7 +62,10 @@ pub(crate) fn survey<'a>(
 ) -> Result<Vec<(&'a NodeInfo, i64)>, Refusals<'a>> {
     let nodes = cluster.node_count();
     let enough = enough_by(nodes, pod.profile().enough);
+    let status = |passed| if passed { "Success" } else { "Unschedulable" };
+    let began = tokio::time::Instant::now();
     let prepared = filters::prepare(cluster, pod);
+    let began = metrics::step("PreFilter", pod, status(prepared.obstacle().is_none()), began);
     if let Some(rejection) = prepared.obstacle() {
         return Err(Refusals::Everywhere(rejection.clone()));
     }
@@ -85,12 +88,14 @@ pub(crate) fn survey<'a>(
             break;
         }
     }
+    let began = metrics::step("Filter", pod, status(!feasible.is_empty()), began);
     match feasible.as_slice() {
         [] => return Err(Refusals::ByNodes(rejections)),
         [only] => return Ok(vec![(*only, 0)]),
         _ => {}
     }
     let scores = scores::score(cluster, pod, &feasible);
+    metrics::step("Score", pod, "Success", began);
     Ok(feasible.into_iter().zip(scores).collect())
 }
 

@@ -12,8 +12,9 @@ use std::time::Duration;
 use keelson_client::ObjectKey;
 use tokio::time::Instant;
 
-use crate::cluster::PodInfo;
+use crate::cluster::{Began, PodInfo};
 use crate::filters::Plugin;
+use crate::metrics::queued;
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
@@ -45,6 +46,7 @@ struct Waiting {
     /// The order among equals of a priority.
     number: u64,
     attempts: u32,
+    began: Option<Began>,
     failed: BTreeSet<Plugin>,
 }
 
@@ -65,6 +67,13 @@ pub struct Depth {
     pub backoff: usize,
     pub unschedulable: usize,
     pub gated: usize,
+}
+
+impl Depth {
+    pub(crate) fn by_name(self) -> [(&'static str, usize); 4] {
+        let Depth { active, backoff, unschedulable, gated } = self;
+        [("active", active), ("backoff", backoff), ("unschedulable", unschedulable), ("gated", gated)]
+    }
 }
 
 fn is_gated(pod: &PodInfo) -> bool {
@@ -92,8 +101,8 @@ impl Queue {
                     Place::Active if reordered => {
                         self.active.insert(active_key(waiting));
                     }
-                    Place::Gated if !is_gated(&waiting.pod) => self.activate(&key),
-                    Place::Unschedulable { .. } if changed => self.activate(&key),
+                    Place::Gated if !is_gated(&waiting.pod) => self.activate(&key, "UnschedulablePodUpdate"),
+                    Place::Unschedulable { .. } if changed => self.activate(&key, "UnschedulablePodUpdate"),
                     _ => {}
                 }
             }
@@ -102,10 +111,11 @@ impl Queue {
                 let gated = is_gated(&pod);
                 let number = self.next_number;
                 self.next_number += 1;
-                let waiting = Waiting { pod, place: Place::Gated, number, attempts: 0, failed: BTreeSet::new() };
+                let waiting =
+                    Waiting { pod, place: Place::Gated, number, attempts: 0, began: None, failed: BTreeSet::new() };
                 self.pods.insert(key.clone(), waiting);
                 if !gated {
-                    self.activate(&key);
+                    self.activate(&key, "UnschedulablePodAdd");
                 }
             }
         }
@@ -129,6 +139,10 @@ impl Queue {
         self.pods.get(key).map(|waiting| &waiting.pod)
     }
 
+    pub(crate) fn began(&self, key: &ObjectKey) -> Option<Began> {
+        self.pods.get(key)?.began
+    }
+
     /// The next pod to try, with the number of this attempt.
     pub fn pop(&mut self, now: Instant) -> Option<(Arc<PodInfo>, u32)> {
         self.move_due(now);
@@ -139,6 +153,7 @@ impl Queue {
         let waiting = self.pods.get_mut(&key)?;
         waiting.place = Place::Trying;
         waiting.attempts += 1;
+        waiting.began = Some(Began { first: waiting.began.map_or(now, |began| began.first), last: now });
         Some((waiting.pod.clone(), waiting.attempts))
     }
 
@@ -159,6 +174,7 @@ impl Queue {
         if let Some(waiting) = self.pods.get_mut(key) {
             waiting.place = Place::Unschedulable { since: now };
             waiting.failed = failed;
+            queued("ScheduleAttemptFailure", "unschedulable");
         }
     }
 
@@ -173,6 +189,7 @@ impl Queue {
             waiting.attempts = waiting.attempts.max(attempts);
             let until = now + backoff(waiting.attempts);
             waiting.place = Place::Backoff { until, after_error: true };
+            queued("ScheduleAttemptFailure", "backoff");
             self.backoff.insert((until, key));
         }
     }
@@ -187,7 +204,7 @@ impl Queue {
             .map(|(key, _)| key.clone())
             .collect();
         for key in keys {
-            self.wake(&key, now);
+            self.wake(&key, now, "ClusterEvent");
         }
     }
 
@@ -198,7 +215,7 @@ impl Queue {
                 break;
             }
             self.backoff.pop_first();
-            self.activate(&key);
+            self.activate(&key, "BackoffComplete");
         }
     }
 
@@ -213,7 +230,7 @@ impl Queue {
             .map(|(key, _)| key.clone())
             .collect();
         for key in due {
-            self.wake(&key, now);
+            self.wake(&key, now, "UnschedulableTimeout");
         }
     }
 
@@ -236,20 +253,22 @@ impl Queue {
     }
 
     /// From unschedulable to active, by way of the back-off that its last attempt began.
-    fn wake(&mut self, key: &ObjectKey, now: Instant) {
+    fn wake(&mut self, key: &ObjectKey, now: Instant, event: &str) {
         let Some(waiting) = self.pods.get_mut(key) else { return };
         let Place::Unschedulable { since } = waiting.place else { return };
         let until = since + backoff(waiting.attempts);
         if until <= now {
-            return self.activate(key);
+            return self.activate(key, event);
         }
+        queued(event, "backoff");
         // Every change wakes a pod that an extender refused, and the extender is not to be asked at that rate.
         waiting.place = Place::Backoff { until, after_error: waiting.failed.contains(&Plugin::Extender) };
         self.backoff.insert((until, key.clone()));
     }
 
-    fn activate(&mut self, key: &ObjectKey) {
+    fn activate(&mut self, key: &ObjectKey, event: &str) {
         if let Some(waiting) = self.pods.get_mut(key) {
+            queued(event, "active");
             waiting.place = Place::Active;
             self.active.insert(active_key(waiting));
         }

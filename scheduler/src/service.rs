@@ -278,7 +278,7 @@ impl Scheduler {
             self.turns.now.notify_one();
         }
         let depth = self.queue.depth();
-        self.counts.depth(depth);
+        self.counts.depth(depth.by_name());
         if depth.active > 0 {
             self.turns.now.notify_one();
         }
@@ -288,7 +288,7 @@ impl Scheduler {
 
     /// A binding did not come about: what was assumed is free again.
     fn unbound(&mut self, pod: &PodInfo, attempts: u32, changes: &mut Changes) {
-        self.counts.attempt("error");
+        self.counts.failed(pod, "error", pod.began.get().copied());
         changes.nodes.extend(self.cluster.forget(&pod.key, pod.uid()));
         let present = self.caches.pods.get_key(&pod.key);
         let present = present.filter(|present| !present.is_finished()).map(|present| self.judged(present));

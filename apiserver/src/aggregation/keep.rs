@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, future::select_all, stream::FuturesUnordered};
 use keelson_objects::{status::StatusError, time};
+use keelson_process::metrics::Counters;
 use serde_json::{Value, json};
 use tokio::{sync::watch::Receiver, time::Instant};
 
@@ -25,6 +26,12 @@ const ASK_AGAIN: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
 /// Servers that are asked at once.
 const AT_ONCE: usize = 16;
+
+static OUTAGES: Counters = Counters::new(
+    "aggregator_unavailable_apiservice_total",
+    "How often an APIService became unavailable",
+    &["name", "reason"],
+);
 
 /// Runs until the future is dropped.
 pub async fn keep(cluster: &Cluster) {
@@ -111,6 +118,9 @@ async fn look(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Exten
     // API servers that see it differently answer each other's conditions, but not at full speed.
     tokio::time::sleep(PAUSE).await;
     let verdict = available::verdict(cluster, &remote).await;
+    if remote.is_available && verdict != Verdict::passed() {
+        OUTAGES.inc(&[&remote.name, verdict.reason]);
+    }
     let mut extension = describe::silent(&remote);
     if verdict == Verdict::passed() {
         match describe::describe(cluster, &remote).await {

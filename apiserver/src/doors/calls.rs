@@ -151,7 +151,8 @@ impl Door {
         if let (Err(failure), Some(record)) = (&outcome, &passage.record) {
             record.failed(failure);
         }
-        gate.respond(&passage, &info, outcome.as_ref().map_or_else(StatusError::code, |(code, _)| *code));
+        passage.measurement.is_dry_run = options.dry_run;
+        gate.respond(&mut passage, &info, outcome.as_ref().map_or_else(StatusError::code, |(code, _)| *code));
         outcome.map(|(_, output)| (output, passage))
     }
 

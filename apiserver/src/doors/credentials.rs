@@ -15,6 +15,7 @@ use tonic::transport::server::TcpConnectInfo;
 
 use super::{connection::Connection, discovery::header_text};
 use crate::authentication::{Failure, Presented, Sources, User, x509::ClientCertificate};
+use crate::metrics::requests::certificate_was_used;
 use crate::pipeline::Pipeline;
 use crate::streams::websocket;
 
@@ -88,6 +89,7 @@ pub(super) async fn of_request(http: &HttpRequest, pipeline: &Pipeline) -> Resul
         protocol: protocol.as_deref(),
         path: http.path(),
     };
+    presented.certificate.iter().for_each(|certificate| certificate_was_used(certificate.expires_at));
     let authenticator = &pipeline.authenticator;
     authenticator.user_of(presented, Sources::of(pipeline)).await.map_err(|failure| {
         authenticator.failures.record(&failure, http.peer_addr());
@@ -100,7 +102,10 @@ pub(super) async fn of_request(http: &HttpRequest, pipeline: &Pipeline) -> Resul
 pub(super) fn of_call<T>(call: &tonic::Request<T>, pipeline: &Pipeline) -> Result<Arc<User>, tonic::Status> {
     let authenticator = &pipeline.authenticator;
     let user = match call.extensions().get::<Peer>().and_then(|peer| peer.certificate.as_deref()) {
-        Some(certificate) => authenticator.revocations.user_of(certificate),
+        Some(certificate) => {
+            certificate_was_used(certificate.expires_at);
+            authenticator.revocations.user_of(certificate)
+        }
         None => Err(Failure::new("a client certificate with a common name is required")),
     };
     user.map_err(|failure| {

@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ArgAction;
@@ -14,6 +15,7 @@ use crate::audit::{self, Audit, Origin, Record};
 use crate::config_file::Error;
 use crate::explain::Explain;
 use crate::flow_control::{FlowControl, Held, Schema, Seats, Tenants};
+use crate::metrics::requests::{self, Measurement};
 use crate::pipeline::Pipeline;
 use crate::registry::Verb;
 use crate::request_info::RequestInfo;
@@ -89,6 +91,7 @@ pub(super) struct Passage {
     pub schema: Option<Arc<Schema>>,
     /// Of a long-running request.
     pub stream: Option<Held>,
+    pub measurement: Measurement,
 }
 
 /// What a request brings beside its [`RequestInfo`].
@@ -103,7 +106,7 @@ pub(super) struct Load {
 
 impl Passage {
     pub fn begin() -> Passage {
-        Passage { began: Instant::now(), record: None, schema: None, stream: None }
+        Passage { began: Instant::now(), record: None, schema: None, stream: None, measurement: Measurement::default() }
     }
 }
 
@@ -190,7 +193,8 @@ impl Gate {
         if info.is_long_running() {
             passage.stream = Some(self.tenants.open_stream(user)?);
         }
-        let schema = passage.schema.as_deref();
+        let (schema, was_executed) = (passage.schema.as_deref(), &AtomicBool::new(false));
+        let began = passage.began;
         let admitted = std::pin::pin!(async move {
             // A watch holds its seats until it is set up. Other long-running requests take none.
             let verb = Verb::named(info.verb).filter(|verb| *verb == Verb::Watch || !info.is_long_running());
@@ -199,26 +203,35 @@ impl Gate {
                 Some(verb) => self.pipeline.limits.enter(verb).await?,
                 None => None,
             };
+            requests::waited(began.elapsed());
             self.authorize(user, info).await?;
+            was_executed.store(true, Ordering::Relaxed);
+            let _in_flight = requests::in_flight(info);
             crate::flow_control::paced(seats.as_ref().and_then(Seats::busy_tenant), work).await
         });
         let recorded = audit::Scope::of(passage.record.as_ref()).run(admitted);
-        if info.is_long_running() {
-            return recorded.await;
-        }
-        let finished = tokio::time::timeout(timeout, recorded).await;
+        let (finished, waited) = match info.is_long_running() {
+            true => (Ok(recorded.await), Duration::ZERO),
+            false => requests::with_waits(tokio::time::timeout(timeout, recorded)).await,
+        };
+        let measurement = &mut passage.measurement;
+        (measurement.timed_out, measurement.waited) = (finished.is_err(), waited);
+        measurement.was_executed = was_executed.load(Ordering::Relaxed);
         finished
             .unwrap_or_else(|_| Err(StatusError::timeout("request did not complete within the allotted timeout", 0)))
     }
 
     /// The response's code is known.
-    pub(super) fn respond(&self, passage: &Passage, info: &RequestInfo<'_>, code: u16) {
+    pub(super) fn respond(&self, passage: &mut Passage, info: &RequestInfo<'_>, code: u16) {
         if let Some(record) = &passage.record {
             record.responding(code, info.is_long_running());
         }
+        let taken = passage.began.elapsed();
         if let Some(verb) = Verb::named(info.verb).filter(|_| info.path.is_empty()) {
-            self.pipeline.metrics.answered(verb, code, passage.began.elapsed().as_secs_f64());
+            self.pipeline.metrics.answered(verb, code, taken.as_secs_f64());
         }
+        let kind = self.pipeline.registry.served(info.group, info.version, info.resource);
+        passage.measurement.record(info, kind.as_deref(), code, taken);
     }
 
     async fn take_seats(

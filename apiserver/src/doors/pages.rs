@@ -7,7 +7,7 @@ use actix_web::{
     http::{Method, header},
 };
 use keelson_objects::{openapi::Documents, status::StatusError};
-use keelson_process::Process;
+use keelson_process::{Process, metrics::CONTENT_TYPE};
 
 use super::{discovery::Discovery, gate::Gate, health, openapi, openid};
 use crate::registry::Derived;
@@ -42,7 +42,8 @@ impl Pages {
         Ok(match http.path().trim_end_matches('/') {
             "" => self.paths(),
             "/version" => HttpResponse::Ok().content_type("application/json").body(self.version.clone()),
-            "/metrics" => self.metrics()?,
+            "/metrics" => self.metrics().await?,
+            "/metrics/slis" => HttpResponse::Ok().content_type(CONTENT_TYPE).body(self.process.health.indicators()),
             _ if let Some(response) = health::respond(http, &self.process.health) => response,
             path if let Some(response) = openid::respond(path, pipeline) => response,
             _ => {
@@ -57,20 +58,21 @@ impl Pages {
         })
     }
 
-    fn metrics(&self) -> Result<HttpResponse, StatusError> {
+    async fn metrics(&self) -> Result<HttpResponse, StatusError> {
+        crate::monitoring::stored::measure_size(&self.gate.pipeline.store).await;
         let mut text = String::new();
         prometheus_client::encoding::text::encode_registry(&mut text, &self.gate.metrics)
             .map_err(StatusError::internal)?;
         // The process's own come last, since they end the page.
         text.push_str(&self.process.metrics.text());
-        Ok(HttpResponse::Ok().content_type("application/openmetrics-text; version=1.0.0; charset=utf-8").body(text))
+        Ok(HttpResponse::Ok().content_type(CONTENT_TYPE).body(text))
     }
 
     fn paths(&self) -> HttpResponse {
         let mut paths: Vec<String> =
             ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"]
                 .iter()
-                .chain(&[openid::CONFIGURATION, openid::KEYS])
+                .chain(&["/metrics/slis", openid::CONFIGURATION, openid::KEYS])
                 .map(|path| (*path).to_owned())
                 .collect();
         for kind in self.gate.pipeline.registry.present().iter() {

@@ -103,7 +103,13 @@ pub(super) async fn handle(http: HttpRequest, payload: web::Payload, door: web::
         headers.insert(FLOW_SCHEMA, schema.uid.clone());
         headers.insert(PRIORITY_LEVEL, schema.level_uid.clone());
     }
-    gate.respond(&passage, &info, response.status().as_u16());
+    passage.measurement.is_dry_run = route.query.options.dry_run;
+    passage.measurement.is_apply =
+        info.verb == "patch" && header_text(&http, header::CONTENT_TYPE).starts_with(crate::request::APPLY);
+    if let BodySize::Sized(bytes) = response.body().size() {
+        passage.measurement.response_bytes = Some(bytes);
+    }
+    gate.respond(&mut passage, &info, response.status().as_u16());
     match user {
         Ok(user) => sending::paced(response, passage, &gate.tenants, user),
         Err(_) => response,

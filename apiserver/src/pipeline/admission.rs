@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
 use super::{Request, delete_options::delete_options, rounds::Rounds};
-use crate::{cluster::Cluster, registry::Kind, storage::Companion, user::User};
+use crate::{cluster::Cluster, metrics::admission::Step, registry::Kind, storage::Companion, user::User};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
@@ -234,10 +234,10 @@ impl Chain {
     }
 
     async fn admit_once(&self, attributes: &mut Attributes<'_>) -> Result<bool, StatusError> {
-        let mut called = false;
+        let (mut called, mut step) = (false, Step::begin(attributes.operation.name(), true));
         for plugin in &self.plugins {
             if is_concerned(plugin.as_ref(), attributes) {
-                plugin.admit(attributes).await?;
+                step.plugin(plugin.name(), plugin.admit(attributes).await)?;
                 called = true;
             }
         }
@@ -258,9 +258,10 @@ impl Chain {
     }
 
     pub async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
+        let mut step = Step::begin(attributes.operation.name(), false);
         for plugin in &self.plugins {
             if is_concerned(plugin.as_ref(), attributes) {
-                plugin.validate(attributes).await?;
+                step.plugin(plugin.name(), plugin.validate(attributes).await)?;
             }
         }
         Ok(())

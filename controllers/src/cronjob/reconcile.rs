@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, index};
 use keelson_client::{Client, DeleteOptions, ObjectKey, Propagation, reference};
+use keelson_process::metrics::{Buckets, Histograms};
 
 use super::plan::{self, Plan};
 use crate::context::Context;
@@ -105,6 +106,13 @@ impl CronJobs {
     }
 }
 
+static CREATION_SKEW: Histograms = Histograms::new(
+    "cronjob_controller_job_creation_skew_duration_seconds",
+    "How long after its scheduled time a Job was created",
+    &[],
+    Buckets::Exponential(1.0, 2.0, 10),
+);
+
 fn active(cron: &CronJob) -> &[ObjectReference] {
     cron.status.as_ref().and_then(|status| status.active.as_deref()).unwrap_or_default()
 }
@@ -134,6 +142,8 @@ impl Reconciler for CronJobs {
         if let Some((due, wanted)) = start
             && let Some(job) = self.start(&cron, &about, &wanted).await?
         {
+            let created = job.metadata.creation_timestamp.as_ref().map_or(due, |time| time.0);
+            CREATION_SKEW.observe(&[], created.duration_since(due).as_secs_f64());
             status.active.get_or_insert_default().push(reference(&job));
             status.last_schedule_time = Some(meta::time(due));
         }

@@ -37,7 +37,7 @@ async fn start(context: &Context) {
     context.spawn_vital(CONTROLLER, follow::objects(budgets.clone(), queue.clone()));
     context.spawn_vital(CONTROLLER, follow_pods(pods.clone(), budgets, queue, controller));
     let forgetting = Arc::new(Stale { client: context.client.clone(), pods: pods.clone() });
-    context.start_workers(CONTROLLER, 1, &stale, forgetting);
+    context.start_workers("stale-pod-disruption", 1, &stale, forgetting);
     context.spawn_vital(CONTROLLER, stale::follow_pods(pods, stale));
 }
 

@@ -4,6 +4,7 @@ mod count;
 mod facts;
 mod indexes;
 mod memory;
+mod metrics;
 mod orphans;
 mod plan;
 mod pod;

@@ -19,7 +19,7 @@ use tracing::Instrument;
 use super::facts::{self, Facts, View};
 use super::memory::Memory;
 use super::plan::{self, End, Order};
-use super::{count, finished, pod};
+use super::{count, finished, metrics, pod};
 use crate::context::Context;
 use crate::podcontrol::PodControl;
 use crate::slim::Pod;
@@ -151,7 +151,9 @@ impl Jobs {
         }
         let patch = patching::status(job.status.as_ref(), status, job.metadata.resource_version.as_deref());
         let api = self.client.namespaced::<Job>(meta::namespace(&job.metadata));
-        api.patch_status(meta::name(&job.metadata), &patch).await.map(Arc::new)
+        let stored = api.patch_status(meta::name(&job.metadata), &patch).await?;
+        metrics::stored(&job, &stored);
+        Ok(Arc::new(stored))
     }
 
     fn tell_of_pause(&self, about: &ObjectReference, view: &View<'_>, status: &mut JobStatus) {
@@ -169,6 +171,7 @@ impl Jobs {
     }
 
     fn tell_of_end(&self, about: &ObjectReference, spec: &JobSpec, status: &JobStatus, end: &End) {
+        metrics::finished(spec, end);
         if !end.succeeded {
             return self.events.warning(about, &end.reason, end.message.clone());
         }
@@ -229,19 +232,27 @@ impl Reconciler for Jobs {
             return Ok(None);
         };
         let mut memory = Memory::of(&job, kept);
+        let (began, mut action) = (tokio::time::Instant::now(), metrics::RECONCILING);
         let outcome = match memory.rest_of_pause() {
             Some(rest) => Ok(Some(rest)),
             // The Job is queued when the cache gets its status.
             None if memory.is_ahead_of(&job) => Ok(None),
-            None => self.round(key, job, &mut memory).await,
+            None => self.round(key, job.clone(), &mut memory, &mut action).await,
         };
+        metrics::synced(&job, action, outcome.is_ok(), began.elapsed());
         self.memories.lock().insert(key.clone(), memory);
         outcome
     }
 }
 
 impl Jobs {
-    async fn round(&self, key: &ObjectKey, job: Arc<Job>, memory: &mut Memory) -> Result<Option<Duration>, Error> {
+    async fn round(
+        &self,
+        key: &ObjectKey,
+        job: Arc<Job>,
+        memory: &mut Memory,
+        action: &mut &str,
+    ) -> Result<Option<Duration>, Error> {
         let Some((spec, selector)) = job.spec.as_ref().and_then(|spec| Some((spec, spec.selector.as_ref()?))) else {
             return Ok(None);
         };
@@ -258,6 +269,7 @@ impl Jobs {
         }
         let mut end = plan::end(&view, &facts);
         let after = if end.is_some() {
+            *action = metrics::TRACKING;
             let after = self.delete(&key.to_string(), &about, &facts, facts.active.clone()).await;
             // There may be pods that are not gone, or not even seen.
             end = end.filter(|_| after.active == 0 && ready_to_plan);
@@ -265,6 +277,7 @@ impl Jobs {
         } else {
             let is_managed = ready_to_plan && job.metadata.deletion_timestamp.is_none();
             let order = if is_managed { plan::order(&view, &facts) } else { Order::None };
+            *action = if ready_to_plan { metrics::action(&order) } else { metrics::RECONCILING };
             let span = match order {
                 Order::None | Order::Wait(_) => tracing::Span::none(),
                 _ => trace::continued(&job.metadata, || traced!("job sync", job = %key)),

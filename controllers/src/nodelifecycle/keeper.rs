@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, index};
 use keelson_client::{Client, ObjectKey, Patch, reference};
+use keelson_process::metrics::Counters;
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -22,6 +23,12 @@ use crate::nodeipam::node_reference;
 use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 use crate::{meta, pods};
+
+static EVICTIONS: Counters = Counters::new(
+    "node_collector_evictions_total",
+    "Nodes that were tainted so that their pods are evicted",
+    &["zone"],
+);
 
 pub struct Keeper {
     client: Client,
@@ -95,7 +102,9 @@ impl Keeper {
                 "metadata": {"resourceVersion": node.metadata.resource_version},
                 "spec": {"taints": wanted},
             }));
-            self.client.all::<Node>().patch(meta::name(&node.metadata), &patch).await?;
+            let tainted = self.client.all::<Node>().patch(meta::name(&node.metadata), &patch).await?;
+            let began = taints::is_evicting(&tainted) && !taints::is_evicting(node);
+            EVICTIONS.add(&[&zones::name(node)], began.into());
         }
         Ok(again)
     }

@@ -25,6 +25,7 @@ mod logs;
 mod lookout;
 mod machine;
 mod manifests;
+mod metrics_ports;
 mod network;
 mod node;
 mod node_metadata;

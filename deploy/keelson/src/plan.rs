@@ -257,6 +257,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .encryption()
         .set("service-cluster-ip-range", cluster.ranges.services)
         .set("cluster-dns", cluster.dns_address())
+        .set("relay-metrics", crate::metrics_ports::relays(cluster))
         .traces("apiserver");
     let flags = cluster.virtual_ip.iter().fold(flags, |flags, address| flags.set("virtual-ip", address));
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };
@@ -350,6 +351,8 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .path("state-dir", layout.node_state(node).join("proxy"))
         .path("runtime-dir", layout.node_runtime(node).join("proxy"))
         .set("healthz-port", cluster.ports().proxy_health)
+        .set("metrics-port", crate::metrics_ports::of_proxy(cluster))
+        .set("dns-metrics-port", crate::metrics_ports::of_dns(cluster))
         .traces(&name);
     ProcessSpec {
         name,

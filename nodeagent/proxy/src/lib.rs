@@ -10,7 +10,8 @@ mod listeners;
 mod options;
 mod policies;
 mod run;
+mod scraping;
 mod services;
 
 pub use options::Options;
-pub use run::{Error, run};
+pub use run::{CommandLine, Error, run};

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use keelson_process::allocator;
-use nodeproxy::Options;
+use nodeproxy::CommandLine;
 
 keelson_process::fast_allocator!(allocator::QUIET);
 
 fn main() -> ExitCode {
-    let options: Options = keelson_process::configuration::parse();
-    let telemetry = options.telemetry.clone();
-    keelson_process::main("nodeproxy", &telemetry, |process| nodeproxy::run(options, process))
+    let command_line: CommandLine = keelson_process::configuration::parse();
+    let telemetry = command_line.options.telemetry.clone();
+    keelson_process::main("nodeproxy", &telemetry, |process| command_line.run(process))
 }

@@ -6,7 +6,7 @@ use keelson_client::Client;
 use keelson_process::{BoxError, Process};
 
 use crate::context::Context;
-use crate::{Options, dns, doors, policies, services};
+use crate::{Options, dns, doors, policies, scraping, services};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -18,7 +18,28 @@ pub enum Error {
     Part { part: &'static str, source: BoxError },
 }
 
+/// Implements Services, NetworkPolicies and the cluster DNS on this node.
+#[derive(Clone, Debug, clap::Parser)]
+#[command(name = "nodeproxy", version)]
+pub struct CommandLine {
+    #[command(flatten)]
+    pub options: Options,
+    #[command(flatten)]
+    metrics_ports: scraping::Ports,
+}
+
+impl CommandLine {
+    pub async fn run(self, process: Process) -> Result<(), Error> {
+        serve(self, process).await
+    }
+}
+
+/// With the defaults for all flags that [`Options`] does not have.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
+    serve(CommandLine { options, metrics_ports: scraping::Ports::default() }, process).await
+}
+
+async fn serve(CommandLine { options, metrics_ports }: CommandLine, process: Process) -> Result<(), Error> {
     let synced = process.health.check("caches");
     if options.healthz_port != 0 {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
@@ -26,6 +47,10 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     }
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeproxy/", env!("CARGO_PKG_VERSION")))?;
     let context = Context::new(process, client, options);
+    let scraped = context.clone();
+    keelson_process::spawn(async move {
+        keelson_process::supervised!("metrics-ports", scraping::run(scraped.clone(), metrics_ports.clone())).await;
+    });
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
         async {

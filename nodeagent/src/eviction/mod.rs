@@ -52,6 +52,9 @@ pub struct Evictor {
     pub leaving: Option<(String, Instant)>,
 }
 
+/// The signal, in metrics, of a pod that has written more than it may.
+const OVER_LIMIT: &str = "ephemeralpodfs.limit";
+
 impl Evictor {
     /// Runs until the process stops.
     pub async fn run(mut self) -> Result<(), BoxError> {
@@ -149,7 +152,13 @@ impl Evictor {
             tracing::warn!(resource = shortage.resource.name(), "no pod can be evicted");
             return Ok(());
         };
-        self.evict(&chosen.pod, message::of_eviction(chosen, shortage), grace).await;
+        let signal = match shortage.resource {
+            Resource::Memory => "memory.available",
+            Resource::Disk => "nodefs.available",
+            Resource::Inodes => "nodefs.inodesFree",
+            Resource::Pids => "pid.available",
+        };
+        self.evict(&chosen.pod, signal, message::of_eviction(chosen, shortage), grace).await;
         self.leaving = Some((spec::uid(&chosen.pod).to_owned(), Instant::now()));
         Ok(())
     }
@@ -160,18 +169,24 @@ impl Evictor {
                 continue;
             }
             match self.broken_limit(&pod).await {
-                Ok(Some(message)) => self.evict(&pod, message, GRACE).await,
+                Ok(Some(message)) => self.evict(&pod, OVER_LIMIT, message, GRACE).await,
                 Ok(None) => {}
                 Err(error) if error.downcast_ref().is_some_and(crate::untrusted::is_too_deep) => {
-                    self.evict(&pod, format!("Usage of local ephemeral storage cannot be measured: {error}. "), GRACE)
-                        .await;
+                    self.evict(
+                        &pod,
+                        OVER_LIMIT,
+                        format!("Usage of local ephemeral storage cannot be measured: {error}. "),
+                        GRACE,
+                    )
+                    .await;
                 }
                 Err(error) => tracing::warn!(pod = spec::long_name(&pod), %error, "cannot measure what a pod wrote"),
             }
         }
     }
 
-    async fn evict(&self, pod: &Pod, message: String, grace: i64) {
+    async fn evict(&self, pod: &Pod, signal: &str, message: String, grace: i64) {
+        crate::metrics::EVICTIONS.inc(&[signal]);
         tracing::warn!(pod = spec::long_name(pod), message, "evicted");
         PodEvents::new(&self.context.recorder, pod).pod_warning(EVICTED, &message);
         let verdict = PodVerdict { reason: EVICTED.to_owned(), message, grace: Some(grace), refused: false };

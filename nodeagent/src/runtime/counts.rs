@@ -46,12 +46,21 @@ const PLACES: [(Count, Place, Place); 13] = [
 ];
 
 #[derive(Clone, Debug, Default)]
-pub struct Counts(BTreeMap<Count, u64>);
+pub struct Counts {
+    sums: BTreeMap<Count, u64>,
+    /// What is counted for each disk, with the disk's `MAJOR:MINOR`.
+    of_disks: Vec<(Count, String, u64)>,
+}
 
 impl Counts {
     /// Nothing of what this kernel does not count.
     pub fn get(&self, count: Count) -> Option<u64> {
-        self.0.get(&count).copied()
+        self.sums.get(&count).copied()
+    }
+
+    /// By the disks' paths, such as `/dev/sda`.
+    pub(crate) fn by_disk(&self, count: Count) -> impl Iterator<Item = (String, u64)> {
+        self.of_disks.iter().filter(move |(of, ..)| *of == count).map(|(_, disk, value)| (path_of(disk), *value))
     }
 
     pub(super) fn read(cgroups: &Cgroups, group: &str) -> Counts {
@@ -60,16 +69,27 @@ impl Counts {
 
     fn from_files(is_unified: bool, read: impl Fn(&str) -> Option<String>) -> Counts {
         let mut files = HashMap::new();
-        let mut counts = BTreeMap::new();
+        let mut counts = Counts::default();
         for (count, one, two) in PLACES {
             let (file, word) = if is_unified { two } else { one };
             if let Some(text) = files.entry(file).or_insert_with(|| read(file)) {
                 let unit = if word.ends_with("_usec") { 1000 } else { 1 };
-                counts.insert(count, sum(text, word).saturating_mul(unit));
+                counts.sums.insert(count, sum(text, word).saturating_mul(unit));
+                for (disk, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
+                    if disk.contains(':') && rest.split([' ', '=']).any(|one| one == word) {
+                        counts.of_disks.push((count, disk.to_owned(), sum(rest, word)));
+                    }
+                }
             }
         }
-        Counts(counts)
+        counts
     }
+}
+
+fn path_of(disk: &str) -> String {
+    let facts = std::fs::read_to_string(format!("/sys/dev/block/{disk}/uevent")).unwrap_or_default();
+    let name = facts.lines().find_map(|line| line.strip_prefix("DEVNAME="));
+    name.map_or_else(|| disk.to_owned(), |name| format!("/dev/{name}"))
 }
 
 /// Of all disks, where each has a line.
@@ -101,6 +121,8 @@ mod tests {
             let counts = Counts::from_files(is_unified, read);
             let asked = [Count::ThrottledTime, Count::Resident, Count::Swap, Count::BytesRead, Count::KilledForMemory];
             assert_eq!(asked.map(|count| counts.get(count)), [Some(7000), Some(40), Some(5), Some(120), None]);
+            let read = counts.of_disks.iter().filter(|(count, ..)| *count == Count::BytesRead);
+            assert!(read.map(|(_, disk, bytes)| (disk.as_str(), *bytes)).eq([("8:0", 100), ("8:16", 20)]));
         }
     }
 }

@@ -156,7 +156,10 @@ impl Runtime {
 
     /// Pulls, whatever is there already. `auths` are tried in order; empty means anonymous.
     pub async fn pull_image(&self, reference: &str, auths: &[RegistryAuth]) -> Result<Image, Error> {
-        Ok(self.inner.images.pull(reference, auths).await?.0)
+        let began = std::time::Instant::now();
+        let pulled = self.inner.images.pull(reference, auths).await;
+        crate::metrics::runtime_operation("pull_image", pulled.is_ok(), began);
+        Ok(pulled?.0)
     }
 
     /// Whether who has these credentials may have an image that is here already. One that cannot be asked about is pulled anew.

@@ -11,7 +11,7 @@ const RESOURCES_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/
 impl Runtime {
     /// Of a pod as a whole, by its cgroup. Amounts below zero lift a limit.
     pub fn limit_pod(&self, cgroup_parent: &str, resources: &Resources) -> Result<(), Error> {
-        self.inner.cgroups.ensure(cgroup_parent, resources)
+        crate::metrics::of_cgroup("update", || self.inner.cgroups.ensure(cgroup_parent, resources))
     }
 
     /// What `resources` does not name stays as it is.

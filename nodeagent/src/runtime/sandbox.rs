@@ -77,7 +77,7 @@ impl Runtime {
         let mut sandbox = from_record(id, &record);
         sandbox.netns = netns.clone();
 
-        inner.cgroups.ensure(&spec.cgroup_parent, &spec.resources)?;
+        crate::metrics::of_cgroup("create", || inner.cgroups.ensure(&spec.cgroup_parent, &spec.resources))?;
         if !spec.host_ipc {
             self.mount_shared_memory(id)?;
         }
@@ -205,7 +205,7 @@ impl Runtime {
             .iter()
             .any(|other| other.id != id && other.cgroup_parent == sandbox.cgroup_parent);
         if !shared {
-            self.inner.cgroups.remove(&sandbox.cgroup_parent)?;
+            crate::metrics::of_cgroup("destroy", || self.inner.cgroups.remove(&sandbox.cgroup_parent))?;
         }
         self.inner.table.remove_sandbox(id);
         Ok(())

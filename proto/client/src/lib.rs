@@ -18,6 +18,7 @@ mod kubeconfig;
 pub mod labels;
 pub mod leader;
 mod lookout;
+mod metrics;
 mod object;
 mod options;
 pub mod placement;

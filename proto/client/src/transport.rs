@@ -112,7 +112,11 @@ impl Transport {
             let mut request = Request::new(call.clone());
             request.set_timeout(CALL_TIMEOUT);
             trace::inject(request.metadata_mut());
-            let status = match self.answer(&server, Box::pin(line.call(request))).await {
+            let began = tokio::time::Instant::now();
+            let outcome = self.answer(&server, Box::pin(line.call(request))).await;
+            let code = outcome.as_ref().ok().map(|response| response.get_ref().code);
+            crate::metrics::called(&server, call.verb(), code, began.elapsed());
+            let status = match outcome {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };

@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::metrics::OfQueue;
+
 /// The first wait after a failure; it doubles with each further one.
 const FIRST_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(1000);
@@ -25,7 +27,8 @@ pub trait Key: Clone + Eq + Hash + Send + Sync + 'static {}
 impl<T: Clone + Eq + Hash + Send + Sync + 'static> Key for T {}
 
 struct State<T> {
-    ready: VecDeque<T>,
+    /// Each with the time since which it waits.
+    ready: VecDeque<(T, Instant)>,
     /// Waiting in `ready`, or to be put there when the work at hand is done.
     dirty: HashSet<T>,
     processing: HashSet<T>,
@@ -34,6 +37,17 @@ struct State<T> {
     delayed: HashMap<T, Instant>,
     timers: BinaryHeap<Reverse<Timer<T>>>,
     closed: bool,
+    metrics: Option<OfQueue>,
+}
+
+impl<T> State<T> {
+    fn push_ready(&mut self, key: T) {
+        self.ready.push_back((key, Instant::now()));
+        if let Some(metrics) = &self.metrics {
+            metrics.adds.inc();
+            metrics.depth.set(self.ready.len() as f64);
+        }
+    }
 }
 
 /// Ordered by time alone.
@@ -98,10 +112,19 @@ impl<T: Key> WorkQueue<T> {
             delayed: HashMap::new(),
             timers: BinaryHeap::new(),
             closed: false,
+            metrics: None,
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), ready: Notify::new(), timer: Notify::new() });
         tokio::spawn(move_due_keys(Arc::downgrade(&shared)));
         WorkQueue { shared }
+    }
+
+    /// From now on the queue shows in the `workqueue_*` metrics under this name.
+    pub fn measure_as(&self, name: &str) {
+        let (metrics, mut state) = (OfQueue::named(name), self.shared.state.lock());
+        metrics.adds.inc_by(state.ready.len() as u64);
+        metrics.depth.set(state.ready.len() as f64);
+        state.metrics = Some(metrics);
     }
 
     pub fn add(&self, key: T) {
@@ -117,6 +140,9 @@ impl<T: Key> WorkQueue<T> {
         let mut state = self.shared.state.lock();
         if state.closed || state.delayed.get(&key).is_some_and(|present| *present <= due) {
             return;
+        }
+        if let Some(metrics) = &state.metrics {
+            metrics.retries.inc();
         }
         state.delayed.insert(key.clone(), due);
         let earliest = state.timers.peek().is_none_or(|Reverse(timer)| due < timer.due);
@@ -153,7 +179,12 @@ impl<T: Key> WorkQueue<T> {
         loop {
             {
                 let mut state = self.shared.state.lock();
-                if let Some(key) = state.ready.pop_front() {
+                if let Some((key, since)) = state.ready.pop_front() {
+                    let began = Instant::now();
+                    if let Some(metrics) = &state.metrics {
+                        metrics.depth.set(state.ready.len() as f64);
+                        metrics.waited.observe((began - since).as_secs_f64());
+                    }
                     state.dirty.remove(&key);
                     state.processing.insert(key.clone());
                     if state.ready.is_empty() {
@@ -162,7 +193,7 @@ impl<T: Key> WorkQueue<T> {
                     } else {
                         self.shared.ready.notify_one();
                     }
-                    return Some(Work { shared: self.shared.clone(), key });
+                    return Some(Work { shared: self.shared.clone(), key, began });
                 }
                 if state.closed {
                     // Each waiting worker wakes the next.
@@ -204,7 +235,7 @@ impl<T: Key> Shared<T> {
         if state.closed || !state.dirty.insert(key.clone()) || state.processing.contains(&key) {
             return;
         }
-        state.ready.push_back(key);
+        state.push_ready(key);
         self.ready.notify_one();
     }
 }
@@ -213,6 +244,7 @@ impl<T: Key> Shared<T> {
 pub struct Work<T: Key> {
     shared: Arc<Shared<T>>,
     key: T,
+    began: Instant,
 }
 
 impl<T: Key> Deref for Work<T> {
@@ -227,8 +259,11 @@ impl<T: Key> Drop for Work<T> {
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
         state.processing.remove(&self.key);
+        if let Some(metrics) = &state.metrics {
+            metrics.worked.observe(self.began.elapsed().as_secs_f64());
+        }
         if state.dirty.contains(&self.key) {
-            state.ready.push_back(self.key.clone());
+            state.push_ready(self.key.clone());
             self.shared.ready.notify_one();
         }
     }

@@ -1,7 +1,9 @@
-//! `/healthz`, `/livez`, `/readyz` and `/metrics`.
+//! `/healthz`, `/livez`, `/readyz`, `/metrics` and `/metrics/slis`.
 //!
 //! A process is live while its runtime answers; it is ready when each of its named checks is. A check starts as
 //! failed ("not started yet"), so that nothing is ready by having been forgotten.
+
+mod indicators;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -34,6 +36,7 @@ type Checks = Arc<RwLock<BTreeMap<String, Result<(), String>>>>;
 pub struct Health {
     checks: Checks,
     metrics: Metrics,
+    tally: Arc<parking_lot::Mutex<indicators::Tally>>,
 }
 
 /// One named check. Dropping it leaves its last state.
@@ -45,7 +48,7 @@ pub struct HealthCheck {
 
 impl Health {
     pub fn new(metrics: Metrics) -> Self {
-        Self { checks: Checks::default(), metrics }
+        Self { checks: Checks::default(), metrics, tally: Arc::default() }
     }
 
     /// Adds a check by name; it fails until it is set.
@@ -72,6 +75,7 @@ impl Health {
 
     /// The same, where the checks of these names do not count.
     pub fn report_without(&self, endpoint: &str, verbose: bool, excluded: &[String]) -> (StatusCode, String) {
+        self.count(endpoint, excluded);
         let checks = self.checks.read();
         let live_only = endpoint != "readyz";
         let ready = live_only || checks.iter().all(|(name, state)| state.is_ok() || excluded.contains(name));
@@ -175,6 +179,7 @@ impl Health {
             (&Method::GET | &Method::HEAD, "/livez") => self.report("livez", verbose),
             (&Method::GET | &Method::HEAD, "/readyz") => self.report("readyz", verbose),
             (&Method::GET | &Method::HEAD, "/metrics") => (StatusCode::OK, self.metrics.text()),
+            (&Method::GET | &Method::HEAD, "/metrics/slis") => (StatusCode::OK, self.indicators()),
             _ => (StatusCode::NOT_FOUND, "not found: try /healthz, /livez, /readyz or /metrics\n".to_owned()),
         };
         Response::builder()

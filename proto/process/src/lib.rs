@@ -14,6 +14,7 @@ pub mod health;
 pub mod identity;
 pub mod metrics;
 mod process;
+pub mod scraping;
 mod shutdown;
 pub mod supervision;
 mod task;

@@ -14,32 +14,33 @@ use tonic::{Request, Response, Status};
 use super::Requests;
 use super::body::framed;
 use super::serving::MessageAnswer;
+use crate::metrics::unary;
 
 pub struct Kv(pub Arc<Requests>);
 
 #[tonic::async_trait]
 impl kv_server::Kv for Kv {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        Ok(Response::new(self.0.range(request.get_ref()).await?))
+        Ok(Response::new(unary("Range", self.0.range(request.get_ref())).await?))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        Ok(Response::new(self.0.put(request.into_inner()).await?))
+        Ok(Response::new(unary("Put", self.0.put(request.into_inner())).await?))
     }
 
     async fn delete_range(
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        Ok(Response::new(self.0.delete_range(request.into_inner()).await?))
+        Ok(Response::new(unary("DeleteRange", self.0.delete_range(request.into_inner())).await?))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        Ok(Response::new(self.0.txn(request.into_inner()).await?))
+        Ok(Response::new(unary("Txn", self.0.txn(request.into_inner())).await?))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        Ok(Response::new(self.0.compact(request.into_inner()).await?))
+        Ok(Response::new(unary("Compact", self.0.compact(request.into_inner())).await?))
     }
 }
 
@@ -48,17 +49,17 @@ fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
 }
 
 pub fn range(requests: Arc<Requests>, message: Bytes) -> MessageAnswer {
-    Box::pin(async move { framed(&requests.range(&decoded(message)?).await?) })
+    Box::pin(async move { framed(&unary("Range", requests.range(&decoded(message)?)).await?) })
 }
 
 pub fn put(requests: Arc<Requests>, message: Bytes) -> MessageAnswer {
-    Box::pin(async move { framed(&requests.put(decoded(message)?).await?) })
+    Box::pin(async move { framed(&unary("Put", requests.put(decoded(message)?)).await?) })
 }
 
 pub fn delete_range(requests: Arc<Requests>, message: Bytes) -> MessageAnswer {
-    Box::pin(async move { framed(&requests.delete_range(decoded(message)?).await?) })
+    Box::pin(async move { framed(&unary("DeleteRange", requests.delete_range(decoded(message)?)).await?) })
 }
 
 pub fn txn(requests: Arc<Requests>, message: Bytes) -> MessageAnswer {
-    Box::pin(async move { framed(&requests.txn(decoded(message)?).await?) })
+    Box::pin(async move { framed(&unary("Txn", requests.txn(decoded(message)?)).await?) })
 }

@@ -26,6 +26,7 @@ use tracing::Instrument as _;
 
 use super::Requests;
 use super::socket::HANDSHAKE_TIMEOUT;
+use crate::metrics::{Metered, unary};
 
 /// Calls of one stream that are under way.
 const MAX_IN_FLIGHT: usize = 4096;
@@ -59,13 +60,15 @@ async fn answer(requests: Arc<Requests>, call: Call) -> Answer {
     let outcome = match call.request {
         Some(Asked::Txn(txn)) => {
             let _knowing = requests.machine().hub().knowing();
-            requests.txn(txn).await.map(Answered::Txn)
+            unary("Txn", requests.txn(txn)).await.map(Answered::Txn)
         }
-        Some(Asked::Range(range)) => requests.range(&range).await.map(Answered::Range),
-        Some(Asked::Put(put)) => requests.put(put).await.map(Answered::Put),
-        Some(Asked::DeleteRange(delete)) => requests.delete_range(delete).await.map(Answered::DeleteRange),
+        Some(Asked::Range(range)) => unary("Range", requests.range(&range)).await.map(Answered::Range),
+        Some(Asked::Put(put)) => unary("Put", requests.put(put)).await.map(Answered::Put),
+        Some(Asked::DeleteRange(delete)) => {
+            unary("DeleteRange", requests.delete_range(delete)).await.map(Answered::DeleteRange)
+        }
         Some(Asked::ReadIndex(_)) => {
-            let header = requests.read_index().await;
+            let header = unary("ReadIndex", requests.read_index()).await;
             header.map(|header| Answered::ReadIndex(ReadIndexResponse { header: Some(header) }))
         }
         None => Err(Status::unimplemented("this version does not know the request")),
@@ -148,7 +151,7 @@ pub async fn serve_line(
         tracing::info!(%error, "a client speaks an unknown protocol");
         return;
     }
-    let (outgoing, incoming) = Framed::new(stream, line::Messages::up_to(largest)).split();
+    let (outgoing, incoming) = Framed::new(Metered::new(stream, true), line::Messages::up_to(largest)).split();
     converse(requests, incoming.take_until(shutdown.begun()), outgoing).await;
 }
 

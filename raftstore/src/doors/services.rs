@@ -67,6 +67,8 @@ impl Services {
 }
 
 impl Answers for Services {
+    const IS_FOR_CLIENTS: bool = true;
+
     fn message_method(path: &str) -> Option<MessageMethod<Self>> {
         Some(match path.strip_prefix('/')?.strip_prefix(kv_server::SERVICE_NAME)?.strip_prefix('/')? {
             "Range" => |services, message| kv::range(services.0.requests.clone(), message),

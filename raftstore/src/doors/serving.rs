@@ -20,6 +20,7 @@ use super::connection::{Connection, Turns};
 use super::keep_alive::KeepAlive;
 use super::lanes::Seat;
 use super::socket::Socket;
+use crate::metrics::Metered;
 
 const MAX_STREAMS: u32 = 20_000;
 const STREAM_WINDOW: u32 = 2 << 20;
@@ -32,6 +33,9 @@ pub type Answer = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>
 
 /// Whoever answers the calls of a door.
 pub trait Answers: Clone + Send + Sync + 'static {
+    /// Its callers are clients, and not other members.
+    const IS_FOR_CLIENTS: bool = false;
+
     /// Any call.
     fn answer(&self, request: Request<Incoming>) -> Answer;
 
@@ -76,7 +80,7 @@ where
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(MAX_HEADER_BYTES)
-            .handshake::<_, Bytes>(Connection::new(stream, turns.clone()))
+            .handshake::<_, Bytes>(Connection::new(Metered::new(stream, Door::IS_FOR_CLIENTS), turns.clone()))
     );
     let mut shutdown = pin!(shutdown.begun());
     let greeted = poll_fn(|context| {

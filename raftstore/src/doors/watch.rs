@@ -29,7 +29,10 @@ impl watch_server::Watch for Watch {
         let machine = self.requests.machine().clone();
         let is_patient = request.metadata().contains_key(KNOWS_OWN_CHANGES);
         let settings = Settings { is_patient, ..self.settings.clone() };
-        tokio::spawn(WatchStream::run(machine, settings, request.into_inner(), answers));
+        tokio::spawn(async move {
+            let _call = crate::metrics::Call::stream("etcdserverpb.Watch", "Watch");
+            WatchStream::run(machine, settings, request.into_inner(), answers).await;
+        });
         Ok(Response::new(stream))
     }
 }

@@ -222,6 +222,10 @@ impl Consensus {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
     }
 
+    pub fn committed_index(&self) -> u64 {
+        self.raft.metrics().borrow_watched().local_committed.map_or(0, |committed| committed.index)
+    }
+
     /// Voters and learners, as this member knows them.
     pub fn members(&self) -> Vec<(u64, Peer, bool)> {
         let metrics = self.raft.metrics();
@@ -243,7 +247,9 @@ impl Consensus {
             return Err(Refusal::RequestTooLarge);
         }
         let patience = self.patience();
-        tokio::time::timeout(patience, self.commit(command)).await.unwrap_or(Err(Refusal::Timeout))
+        let _pending = crate::metrics::PROPOSALS_PENDING.hold(&[]);
+        let outcome = tokio::time::timeout(patience, self.commit(command)).await.unwrap_or(Err(Refusal::Timeout));
+        outcome.inspect_err(|_| crate::metrics::PROPOSALS_FAILED.inc(&[]))
     }
 
     /// As long as etcd waits: five seconds and two elections.
@@ -578,6 +584,7 @@ async fn follow_leadership(consensus: Arc<Consensus>) {
             let changed = *known != now;
             if changed && (known.leader, known.term) != (now.leader, now.term) {
                 tracing::info!(leader = now.leader.map(|id| format!("{id:x}")), term = now.term, "leadership");
+                crate::metrics::LEADER_CHANGES.add(&[], now.leader.is_some().into());
             }
             *known = now;
             changed

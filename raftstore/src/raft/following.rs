@@ -127,7 +127,10 @@ impl Following {
 async fn vote_of(dialer: Dialer, target: u64, peer: Peer, patience: Duration) -> Option<wire::Vote> {
     let mut request = tonic::Request::new(wire::VoteOfRequest { cluster_id: dialer.cluster_id(), target });
     request.set_timeout(patience);
-    dialer.client(&peer).ok()?.vote_of(request).await.ok()?.into_inner().vote
+    let began = tokio::time::Instant::now();
+    let response = dialer.client(&peer).ok()?.vote_of(request).await.ok()?;
+    crate::metrics::PEER_ROUND_TRIP.time(&[&crate::metrics::member(target)], began.elapsed());
+    response.into_inner().vote
 }
 
 #[cfg(test)]

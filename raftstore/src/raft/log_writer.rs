@@ -361,7 +361,9 @@ impl Writer {
         let reached = last.unwrap_or_else(|| self.progress.written.load(Ordering::Acquire));
         frame.committed = self.progress.committed.lock().take_if(|committed| committed.index <= reached);
         let entries = frame.runs.iter().map(|run| run.count).sum();
+        let began = std::time::Instant::now();
         self.journal.write(frame)?;
+        crate::metrics::LOG_SYNC.time(&[], began.elapsed());
         self.progress.old_files.store(self.journal.old_files(), Ordering::Release);
         self.progress.syncs.inc();
         self.progress.entries.inc_by(entries);

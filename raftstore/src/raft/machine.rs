@@ -148,7 +148,9 @@ impl Machine {
     pub fn checkpoint(&self) -> disk::Result<()> {
         let storage = self.visible.read().storage.clone();
         reached(Point::BeforeCheckpoint);
+        let began = std::time::Instant::now();
         storage.sync()?;
+        crate::metrics::STATE_SYNC.time(&[], began.elapsed());
         reached(Point::AfterCheckpoint);
         Ok(())
     }

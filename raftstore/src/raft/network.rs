@@ -20,6 +20,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use prost::Message as _;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -35,6 +36,7 @@ use super::machine::MachineSnapshot;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_sender;
 use super::types::{Peer, TypeConfig, Vote};
+use crate::metrics::{self, PEER_FAILURES, PEER_SENT};
 
 /// A request to a peer is one decoded message; a batch of entries may hold several of the largest requests.
 pub const MAX_PEER_MESSAGE: usize = 64 << 20;
@@ -195,6 +197,7 @@ impl PeerNetwork {
 
     /// Says so once when the peer comes out of reach, and once when it is back.
     fn note_reach(&self, refusal: Option<&Status>) {
+        PEER_FAILURES.add(&[&metrics::member(self.target)], refusal.is_some().into());
         let mut away = self.dialer.away.lock();
         let (name, member) = (self.peer.name.as_str(), format_args!("{:x}", self.target));
         match refusal {
@@ -278,6 +281,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             };
             let requests = futures::stream::iter([first]).chain(input);
             let requests = requests.map(move |request| append_request(cluster_id, target, &request));
+            let sent = PEER_SENT.with(&[&metrics::member(target)]);
+            let requests = requests.inspect(move |request| {
+                sent.inc_by(request.encoded_len() as u64);
+            });
             // tonic asks for Sync streams nowhere, but for 'static ones: the input is.
             let responses = self.client()?.append(requests).await;
             self.note_reach(responses.as_ref().err());

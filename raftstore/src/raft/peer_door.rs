@@ -112,6 +112,8 @@ impl Raft for PeerDoor {
                 line.has_ended();
                 return None;
             }
+            let from = crate::metrics::member(request.vote.map_or(0, |vote| vote.node));
+            crate::metrics::PEER_RECEIVED.add(&[&from], prost::Message::encoded_len(&request) as u64);
             match append_request(request) {
                 Ok(request) => Some((request, (incoming, line))),
                 Err(error) => {

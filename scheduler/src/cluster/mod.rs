@@ -23,6 +23,7 @@ pub use budget::Budget;
 pub use change::PodChange;
 pub use node::NodeInfo;
 pub use object::{Container, Pod, PodSpec};
+pub(crate) use pod::Began;
 pub use pod::{HostPort, PodInfo, SpreadConstraint};
 pub use resources::Resources;
 pub use state::{ClusterState, NodeChange};

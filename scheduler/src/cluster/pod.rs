@@ -1,13 +1,14 @@
 //! A pod, reduced once to what decides where it may run.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::NodeSelector;
 use keelson_client::labels::selector;
 use keelson_client::storage::ephemeral_claim;
 use keelson_client::{Cached, ObjectKey};
 use keelson_objects::selector::label::Selector;
+use tokio::time::Instant;
 
 use super::affinity::{preferred, required};
 use super::topology::domains;
@@ -47,6 +48,13 @@ pub struct SpreadConstraint {
     pub honors_taints: bool,
 }
 
+/// When a pod's first attempt began, and its present one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Began {
+    pub first: Instant,
+    pub last: Instant,
+}
+
 /// A pod with what follows from its spec.
 #[derive(Debug)]
 pub struct PodInfo {
@@ -67,6 +75,8 @@ pub struct PodInfo {
     pub claims: Vec<(ObjectKey, bool)>,
     /// Only of pods that this scheduler is to place.
     profile: Option<Arc<Profile>>,
+    /// Of a pod that has left the queue to be bound.
+    pub(crate) began: OnceLock<Began>,
 }
 
 impl PodInfo {
@@ -103,6 +113,7 @@ impl PodInfo {
             spread: spread(&pod, spec),
             claims: claims(&pod),
             profile: None,
+            began: OnceLock::new(),
             pod,
         }
     }

@@ -109,7 +109,6 @@ impl Scheduler {
     fn follow(&mut self, pod: Arc<PodInfo>, attempts: u32, next: Next) {
         match next {
             Next::Leave(failure) => {
-                self.counts.attempt("unschedulable");
                 self.leave(pod.clone(), failure);
                 // What changed while extenders were asked could not wake it.
                 if self.line.is_outdated {
@@ -139,7 +138,7 @@ impl Scheduler {
             Ok(Answer::Nodes(advice)) => self.advised(pod, attempts, advice, changes),
             Ok(Answer::Victims(failure)) => self.follow(pod, attempts, Next::Leave(failure)),
             Err(why) => {
-                self.counts.attempt("error");
+                self.counts.failed(&pod, "error", self.queue.began(&pod.key));
                 self.outcomes.extenders_failed(pod.clone(), why);
                 self.queue.failed(pod, attempts, Instant::now());
             }

@@ -12,8 +12,8 @@ use crate::cluster::{ClusterState, PodInfo};
 use crate::decide::{Refusals, best, enough_by, survey};
 use crate::filters::{Plugin, volumes};
 use crate::hints::Changes;
-use crate::outcome;
 use crate::preempt::{Candidate, make_room};
+use crate::{metrics, outcome};
 
 pub(super) fn dice(equals: usize) -> usize {
     rand::rng().random_range(0..equals)
@@ -29,7 +29,10 @@ pub(crate) struct Failure {
 impl Failure {
     pub(super) fn of(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Failure {
         let (plugins, message) = refusals.summary(cluster.node_count());
-        Failure { plugins, message, room: make_room(cluster, pod, refusals) }
+        let began = Instant::now();
+        let room = make_room(cluster, pod, refusals);
+        metrics::step("PostFilter", pod, if room.is_ok() { "Success" } else { "Unschedulable" }, began);
+        Failure { plugins, message, room }
     }
 }
 
@@ -47,12 +50,11 @@ impl Scheduler {
             }
             Err(refusals) => {
                 let failure = Failure::of(&self.cluster, &pod, &refusals);
-                self.counts.attempt("unschedulable");
                 self.leave(pod, failure);
                 spent = started.elapsed();
             }
         }
-        self.counts.deciding.observe(spent.as_secs_f64());
+        self.counts.decided(spent);
     }
 
     /// Each pod chooses among the nodes after those of the pod before it.
@@ -64,6 +66,9 @@ impl Scheduler {
     pub(super) fn place(&mut self, pod: Arc<PodInfo>, attempts: u32, node: String, span: Span, changes: &mut Changes) {
         self.counts.attempt("scheduled");
         span.record("node", node.as_str());
+        if let Some(began) = self.queue.began(&pod.key) {
+            pod.began.get_or_init(|| began);
+        }
         self.queue.remove(&pod.key);
         let plan = volumes::plan(&self.cluster, &pod, &node);
         changes.nodes.extend(self.cluster.assume(pod.clone(), &node));
@@ -75,23 +80,25 @@ impl Scheduler {
 
     pub(super) fn bind(&self, pod: Arc<PodInfo>, node: String, attempts: u32, span: Span) {
         let news = self.turns.news.clone();
-        let bound = pod.clone();
+        let (bound, began) = (pod.clone(), Instant::now());
         let binder = self.extenders.iter().find(|extender| extender.binds() && extender.is_concerned(&pod)).cloned();
         self.outcomes.bind(pod, node, binder, span, move |result| async move {
-            if let Err(error) = result {
-                tracing::warn!(pod = %bound.key, %error, "cannot bind");
-                // A closed channel means that the process ends.
-                let _ = news.send(Mail::Unbound { pod: bound, attempts });
-            }
+            metrics::step("Bind", &bound, if result.is_ok() { "Success" } else { "Error" }, began);
+            let Err(error) = result else { return metrics::bound(&bound, attempts) };
+            tracing::warn!(pod = %bound.key, %error, "cannot bind");
+            // A closed channel means that the process ends.
+            let _ = news.send(Mail::Unbound { pod: bound, attempts });
         });
     }
 
     /// The pod fits nowhere: it waits, and perhaps room is made for it.
     pub(super) fn leave(&mut self, pod: Arc<PodInfo>, Failure { plugins, message, room }: Failure) {
+        self.counts.failed(&pod, "unschedulable", self.queue.began(&pod.key));
         self.queue.unschedulable(&pod.key, plugins, Instant::now());
         if self.cluster.node_count() == 0 {
             return self.outcomes.unschedulable(pod, message, None);
         }
+        metrics::preemption(room.as_ref().ok().map(|candidate| candidate.victims.len()));
         match room {
             Ok(candidate) => {
                 tracing::info!(pod = %pod.key, node = candidate.node, victims = candidate.victims.len(), "preempting");

@@ -22,6 +22,7 @@ mod one_node;
 mod operator;
 mod pods;
 mod policies;
+mod scraping;
 mod servers;
 mod services;
 mod sharing;
@@ -47,6 +48,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(host_ports::SCENARIOS);
     on_the_cluster.extend(names::SCENARIOS);
     on_the_cluster.extend(in_cluster::SCENARIOS);
+    on_the_cluster.extend(scraping::SCENARIOS);
     on_the_cluster.extend(applications::SCENARIOS);
     on_the_cluster.extend(storage::SCENARIOS);
     on_the_cluster.extend(pods::scenarios());

@@ -38,9 +38,13 @@ pub async fn call(
     };
     let uid = uuid::Uuid::new_v4().to_string();
     let question = review::question(attributes, kind, version, &uid).await.map_err(Failure::Refused)?;
+    let began = std::time::Instant::now();
     let body = hook.server.post(attributes.cluster, USER_AGENT, question, patience.min(hook.timeout)).await;
     let body = body.map_err(|why| format!("failed to call webhook: {why}"));
     let answer = body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
+    let is_rejected =
+        answer.as_ref().map_or(!hook.fails_open, |answer| matches!(answer.verdict, review::Verdict::Denied(_)));
+    crate::metrics::admission::webhook(&hook.name, attributes.operation.name(), may_change, is_rejected, began);
     let answer = answer.map_err(Failure::Unanswered)?;
     for warning in &answer.warnings {
         attributes.warnings.push(warning);

@@ -53,6 +53,10 @@ impl Answer {
         Answer { code, ..Answer::default() }
     }
 
+    pub fn has_records(&self) -> bool {
+        self.counts[0] > 0
+    }
+
     /// Bytes that it takes in memory, about.
     pub fn size(&self) -> usize {
         size_of::<Answer>() + self.body.len() + size_of_val(&*self.marks)

@@ -10,6 +10,7 @@ mod datagrams;
 mod domain;
 mod follow;
 mod listening;
+mod metrics;
 mod others;
 mod question;
 mod records;
@@ -49,6 +50,8 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let zone = Zone::new(domain, addresses.clone(), serial).ok_or_else(|| format!("{domain:?} is no domain"))?;
     let servers = Servers::new(resolv_conf(options), addresses, options.stub_domain.clone());
     let others = Arc::new(Others::new(servers, Handle::current()));
+    let cached = others.clone();
+    context.process.metrics.on_scrape(move || cached.measure_cache());
     let index = follow::load(&options.state_dir);
     let server = Arc::new(Server::new(zone, index, others, &context.process.metrics));
     let following = async {

@@ -15,6 +15,7 @@ use super::answer::{self, Answer, MAX_PACKET};
 use super::cluster::alias::Alias;
 use super::cluster::index::Index;
 use super::cluster::zone::{Found, Zone};
+use super::metrics::{self, Query};
 use super::others::Others;
 use super::question::{Question, Refusal};
 
@@ -55,6 +56,7 @@ pub struct Open {
     question: Question,
     transport: Transport,
     alias: Option<Box<Alias>>,
+    query: Query,
 }
 
 impl Server {
@@ -79,11 +81,14 @@ impl Server {
                 return Step::after(answer::refuse(packet, code, out));
             }
         };
+        let query = Query::begin(&question, if transport == Transport::Stream { "tcp" } else { "udp" }, packet.len());
         let is_transfer = matches!(question.kind(), RecordType::AXFR | RecordType::IXFR);
         if is_transfer || question.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
             self.counts.refused.inc();
             let code = if is_transfer { ResponseCode::Refused } else { ResponseCode::BADVERS };
-            return Step::after(Answer::empty(code).write(&question, transport.limit(&question), 0, 0, out));
+            let written = Answer::empty(code).write(&question, transport.limit(&question), 0, 0, out);
+            query.end(code, out.len());
+            return Step::after(written);
         }
         let found = self.zone.answer(&self.index.read(), &question);
         let (answer, age) = match found {
@@ -94,20 +99,26 @@ impl Server {
             Found::Outside => match self.others.known(&question) {
                 Some(known) => {
                     self.counts.kept.inc();
+                    metrics::cache_was_asked(Some(known.0.has_records()));
                     known
                 }
-                None => return Step::Ask(Box::new(Open { question, transport, alias: None })),
+                None => {
+                    metrics::cache_was_asked(None);
+                    return Step::Ask(Box::new(Open { question, transport, alias: None, query }));
+                }
             },
-            Found::Alias(alias) => return Step::Ask(Box::new(Open { question, transport, alias: Some(alias) })),
+            Found::Alias(alias) => return Step::Ask(Box::new(Open { question, transport, alias: Some(alias), query })),
         };
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        Step::after(answer.write(&question, transport.limit(&question), seconds(age), turn, out))
+        let written = answer.write(&question, transport.limit(&question), seconds(age), turn, out);
+        query.end(answer.code, out.len());
+        Step::after(written)
     }
 
     /// Asks others for a client. `send` gets the packet of the reply, on some other thread or at once.
     pub fn ask(&self, open: Open, client: IpAddr, send: impl FnOnce(&[u8]) + Send + 'static) {
         self.counts.asked.inc();
-        let Open { question, transport, alias } = open;
+        let Open { question, transport, alias, query } = open;
         let target = alias.as_ref().map_or(&question, |alias| &alias.target).clone();
         let reply = move |answer: &Answer, age| {
             let (limit, age) = (transport.limit(&question), seconds(age));
@@ -116,6 +127,7 @@ impl Server {
                 Some(alias) => alias.join(&question, answer, age).write(&question, limit, 0, 0, &mut out),
                 None => answer.write(&question, limit, age, 0, &mut out),
             };
+            query.end(answer.code, out.len());
             if let Step::Send = Step::after(written) {
                 send(&out);
             }

@@ -11,6 +11,7 @@ mod exposure;
 mod frontend;
 mod guard;
 mod health_checks;
+mod metrics;
 mod planner;
 mod proxy;
 mod same_bridge;

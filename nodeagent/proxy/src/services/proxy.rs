@@ -24,6 +24,7 @@ use super::exposure::{self, Exposure};
 use super::frontend::{Frontend, Route};
 use super::guard::Reserved;
 use super::health_checks::HealthChecks;
+use super::metrics::Latencies;
 use super::planner;
 use super::tables::{Tables, Work, were_changed};
 use super::virtual_ips::{self, VirtualIps};
@@ -68,6 +69,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         },
         waiting: BTreeSet::new(),
         retry: None,
+        latencies: Latencies::new(context.node_ip),
         written,
         acknowledger: acknowledger.clone(),
         slices_revision: 0,
@@ -110,6 +112,7 @@ struct Proxy {
     /// The last that were valid.
     pools: Pools,
     virtual_ips: VirtualIps,
+    latencies: Latencies,
 }
 
 impl Proxy {
@@ -138,6 +141,9 @@ impl Proxy {
             }
             if self.retry.is_none() {
                 self.write().await?;
+            }
+            if self.retry.is_none() && self.waiting.is_empty() {
+                self.latencies.caught_up();
             }
             self.waiting.extend(self.exposure.take_outdated());
             if self.retry.is_none() {
@@ -199,7 +205,10 @@ impl Proxy {
     fn follow_slices(&mut self, events: Vec<Event<EndpointSlice>>) {
         for event in events {
             let (old, new) = match event {
-                Event::Applied { old, new } => (old, new),
+                Event::Applied { old, new } => {
+                    self.latencies.changed(old.as_deref(), &new);
+                    (old, new)
+                }
                 Event::Deleted(slice) => (None, slice),
                 Event::Resync => {
                     let present = self.context.endpoint_slices.store();
@@ -331,6 +340,7 @@ impl Proxy {
 
     async fn apply(&mut self, work: Work) -> Result<(), BoxError> {
         let Some(mut tables) = self.tables.take() else { return Err("the tables are lost".into()) };
+        let began = Instant::now();
         let (tables, outcome) = tokio::task::spawn_blocking(move || {
             let outcome = tables.apply(work);
             (tables, outcome)
@@ -341,6 +351,7 @@ impl Proxy {
             Ok(()) => {
                 self.retry = None;
                 self.written.set_ok();
+                self.latencies.written(began.elapsed());
             }
             Err(error) => {
                 let wait = self.retry.map_or(FIRST_RETRY, |(_, wait)| (wait * 2).min(LAST_RETRY));

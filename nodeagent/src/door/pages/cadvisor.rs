@@ -25,17 +25,20 @@ const OF_CONTAINERS: [Row<Counted, Option<f64>>; 10] = [
     ),
 ];
 
-const COUNTS: [(&str, &str, Count); 10] = [
+const COUNTS: [(&str, &str, Count); 6] = [
     ("container_cpu_cfs_periods_total", "Periods in which it ran under a limit.", Count::Periods),
     ("container_cpu_cfs_throttled_periods_total", "Periods in which it reached it.", Count::ThrottledPeriods),
     ("container_memory_rss", "Bytes of anonymous memory.", Count::Resident),
     ("container_memory_cache", "Bytes of page cache.", Count::Cache),
     ("container_memory_swap", "Bytes in swap.", Count::Swap),
     ("container_oom_events_total", "Processes that were killed for memory.", Count::KilledForMemory),
-    ("container_fs_reads_total", "Reads from all disks.", Count::Reads),
-    ("container_fs_writes_total", "Writes to all disks.", Count::Writes),
-    ("container_fs_reads_bytes_total", "Bytes read from all disks.", Count::BytesRead),
-    ("container_fs_writes_bytes_total", "Bytes written to all disks.", Count::BytesWritten),
+];
+
+const OF_DISKS: [(&str, &str, Count); 4] = [
+    ("container_fs_reads_total", "Reads from a disk.", Count::Reads),
+    ("container_fs_writes_total", "Writes to a disk.", Count::Writes),
+    ("container_fs_reads_bytes_total", "Bytes read from a disk.", Count::BytesRead),
+    ("container_fs_writes_bytes_total", "Bytes written to a disk.", Count::BytesWritten),
 ];
 
 const OF_TRAFFIC: [Row<Traffic, u64>; 4] = [
@@ -53,6 +56,11 @@ pub fn of(look: &Look) -> String {
     for (name, help, count) in COUNTS {
         containers(&mut text, look, (name, help), &|one| Some(one.counts.get(count)? as f64));
     }
+    for (name, help, count) in OF_DISKS {
+        let of_disks =
+            |one: &Counted| one.counts.by_disk(count).map(|(disk, value)| (Some(disk), value as f64)).collect();
+        by_device(&mut text, look, (name, help), &of_disks);
+    }
     containers(&mut text, look, ("container_last_seen", "When it last ran."), &|_| Some(look.at.as_second() as f64));
     networks(&mut text, look);
     Family::begin(&mut text, "machine_cpu_cores", "Logical processors.", None).line(&[], look.machine.cpus as f64);
@@ -60,10 +68,17 @@ pub fn of(look: &Look) -> String {
     text
 }
 
-fn containers(text: &mut String, look: &Look, (name, help): (&str, &str), read: &dyn Fn(&Counted) -> Option<f64>) {
+fn containers(text: &mut String, look: &Look, family: (&str, &str), read: &dyn Fn(&Counted) -> Option<f64>) {
+    by_device(text, look, family, &|one| read(one).map(|value| (None, value)).into_iter().collect());
+}
+
+/// The values of one container, each with its `device` if it has one.
+type Samples = Vec<(Option<String>, f64)>;
+
+fn by_device(text: &mut String, look: &Look, (name, help): (&str, &str), read: &dyn Fn(&Counted) -> Samples) {
     let mut family = Family::begin(text, name, help, Some(look.at));
     for running in &look.pods {
-        for (container, value) in running.containers.iter().filter_map(|one| Some((&one.container, read(one)?))) {
+        for (container, samples) in running.containers.iter().map(|one| (&one.container, read(one))) {
             let group = format!("{}/{}", running.sandbox.cgroup_parent, container.id);
             let labels = [
                 ("container", container.name.as_str()),
@@ -73,7 +88,11 @@ fn containers(text: &mut String, look: &Look, (name, help): (&str, &str), read: 
                 ("namespace", &running.pod.namespace),
                 ("pod", &running.pod.name),
             ];
-            family.line(&labels, value);
+            for (device, value) in samples {
+                let mut labels = labels.to_vec();
+                labels.splice(1..1, device.as_deref().map(|device| ("device", device)));
+                family.line(&labels, value);
+            }
         }
     }
 }

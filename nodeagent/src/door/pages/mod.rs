@@ -81,6 +81,7 @@ impl Pages {
                 let disks = disks().await;
                 (METRICS, texts::kubelet(&look().await?, &disks) + context.process.metrics.text().as_str())
             }
+            "/metrics/slis" => (METRICS, context.process.health.indicators()),
             "/metrics/probes" => (METRICS, texts::probes(&context.probes)),
             "/metrics/resource" => (METRICS, texts::resource(&look().await?)),
             "/metrics/cadvisor" => (METRICS, cadvisor::of(&look().await?)),

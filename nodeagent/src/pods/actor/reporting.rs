@@ -56,6 +56,11 @@ impl PodRole {
             host_ips: &self.context().node.ips,
             now,
         });
+        let is_running = |status: &k8s_openapi::api::core::v1::PodStatus| status.phase.as_deref() == Some("Running");
+        if let Some(seen) = self.memory.durable.start_time.filter(|_| is_running(&status) && !is_running(&self.wanted))
+        {
+            crate::metrics::POD_START.observe(&[], now.duration_since(seen).as_secs_f64());
+        }
         self.wanted = status;
         let silent = self.memory.gone_from_api || self.memory.deleted || self.wanted == self.reported;
         let waiting = self.memory.retries.get(&Operation::ReportStatus).is_some_and(|backoff| backoff.until() > now);

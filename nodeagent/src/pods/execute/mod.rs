@@ -25,8 +25,7 @@ use crate::context::Context;
 use crate::environment::variables::Sources as _;
 use crate::events::PodEvents;
 use crate::images::ensure;
-use crate::runtime;
-use crate::spec;
+use crate::{metrics, runtime, spec};
 
 pub(super) use sandbox::identity;
 pub use turns::Turns;
@@ -52,7 +51,9 @@ pub struct Job {
 impl Job {
     pub async fn run(self, action: Action) -> Result<Done, Failure> {
         let span = self.span(&action);
-        async move {
+        let (began, (work, operation)) = (std::time::Instant::now(), names_in_metrics(&action));
+        let mounts = action == Action::MountVolumes && spec::spec(&self.pod).volumes.is_some();
+        let outcome = async move {
             match action {
                 Action::Prepare => self.prepare().await,
                 Action::MountVolumes => self.mount_volumes().await,
@@ -72,7 +73,13 @@ impl Job {
             }
         }
         .instrument(span)
-        .await
+        .await;
+        metrics::POD_WORK.time(&[work], began.elapsed());
+        operation.into_iter().for_each(|name| metrics::runtime_operation(name, outcome.is_ok(), began));
+        if mounts {
+            metrics::volumes_mounted(outcome.is_ok(), began);
+        }
+        outcome
     }
 
     /// The steps that a person waits for are part of the pod's trace.
@@ -138,6 +145,22 @@ impl Job {
                 container: None,
             }),
         }
+    }
+}
+
+/// What the kubelet calls the kind of work, and the operation of its runtime if there is one.
+fn names_in_metrics(action: &Action) -> (&'static str, Option<&'static str>) {
+    match action {
+        Action::Prepare => ("create", None),
+        Action::CreateSandbox { .. } => ("create", Some("run_podsandbox")),
+        Action::StartContainer { .. } => ("sync", Some("start_container")),
+        Action::Resize { .. } => ("update", Some("update_container")),
+        Action::StopContainer { .. } => ("kill", Some("stop_container")),
+        Action::RemoveContainer { .. } => ("kill", Some("remove_container")),
+        Action::StopSandbox { .. } => ("kill", Some("stop_podsandbox")),
+        Action::RemoveSandbox { .. } => ("kill", Some("remove_podsandbox")),
+        Action::CleanUp | Action::Delete => ("kill", None),
+        _ => ("sync", None),
     }
 }
 

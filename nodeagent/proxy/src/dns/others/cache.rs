@@ -45,6 +45,10 @@ impl Cache {
         Some(found)
     }
 
+    pub fn answers(&self) -> impl Iterator<Item = &Answer> {
+        self.young.values().chain(self.old.values()).map(|kept| &*kept.answer)
+    }
+
     pub fn insert(&mut self, key: &[u8], answer: Arc<Answer>, holds: Duration, now: Instant) {
         if !holds.is_zero() {
             self.put(key.into(), Kept { answer, since: now, holds });

@@ -35,8 +35,10 @@ pub async fn ask(question: &Question, servers: &Group) -> (Answer, Duration) {
     let mut last = None;
     for turn in 0..count * ROUNDS {
         let index = (first + turn) % count;
+        let began = std::time::Instant::now();
         let Some(reply) = ask_one(&query, servers.addresses[index]).await else { continue };
         let Some((answer, holds)) = read(&reply, question) else { continue };
+        super::super::metrics::forwarded(servers.addresses[index], answer.code, began);
         if matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain) {
             servers.good.store(index, Ordering::Relaxed);
             return (answer, holds);

@@ -52,6 +52,12 @@ impl Others {
         }
     }
 
+    pub fn measure_cache(&self) {
+        let cache = self.cache.lock();
+        let with_records = cache.answers().filter(|answer| answer.has_records()).count();
+        super::metrics::cache_holds(with_records, cache.answers().count() - with_records);
+    }
+
     /// What is known already, and its age.
     pub fn known(&self, question: &Question) -> Option<(Arc<Answer>, Duration)> {
         self.cache.lock().get(question.key(), Instant::now())

@@ -1,0 +1,48 @@
+//! The metrics of what is stored, which are worked out when somebody reads them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use keelson_process::metrics::{Gauges, Metrics};
+use keelson_wire::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
+
+use crate::aggregation::Remotes;
+use crate::pipeline::Pipeline;
+use crate::storage::Store;
+
+/// Metrics are needed most when the store does not respond.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+static OBJECTS: Gauges = Gauges::new("apiserver_storage_objects", "Stored objects", &["resource"]);
+static SIZE: Gauges =
+    Gauges::new("apiserver_storage_size_bytes", "The size of the store's database on disk", &["storage_cluster_id"]);
+static UNAVAILABLE: Gauges =
+    Gauges::new("aggregator_unavailable_apiservice", "Whether an extension API server is unavailable", &["name"]);
+
+pub fn register(metrics: &Metrics, pipeline: &Arc<Pipeline>) {
+    let (pipeline, remotes) = (Arc::downgrade(pipeline), Remotes::default());
+    metrics.on_scrape(move || {
+        let Some(pipeline) = pipeline.upgrade() else { return };
+        OBJECTS.clear();
+        let kinds = pipeline.registry.present();
+        for kind in kinds.iter().filter(|kind| kind.translation.is_none() && kind.answered_by.is_none()) {
+            let resource = format!("{}.{}", kind.resource, kind.group);
+            OBJECTS.set(&[resource.trim_end_matches('.')], pipeline.cache.snapshot(kind).len() as f64);
+        }
+        UNAVAILABLE.clear();
+        for remote in remotes.all(&pipeline.cluster()) {
+            UNAVAILABLE.set(&[&remote.name], u8::from(!remote.is_available).into());
+        }
+    });
+}
+
+pub async fn measure_size(store: &Store) {
+    let status = async {
+        let channel = store.endpoints().connect().await.ok()?.channel;
+        MaintenanceClient::new(channel).status(StatusRequest {}).await.ok()
+    };
+    match tokio::time::timeout(TIMEOUT, status).await {
+        Ok(Some(status)) => SIZE.set(&["etcd-0"], status.get_ref().db_size as f64),
+        _ => SIZE.clear(),
+    }
+}

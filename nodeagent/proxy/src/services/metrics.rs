@@ -1,0 +1,67 @@
+//! How long changes take to reach the kernel, under kube-proxy's names.
+
+use std::net::IpAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::jiff::Timestamp;
+use keelson_process::metrics::{Buckets, Gauges, Histograms};
+
+/// When the pod or the Service changed that made a slice change.
+const TRIGGERED: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+/// Changes that are remembered while the kernel cannot be written.
+const MAX_WAITING: usize = 10_000;
+const FAMILY: &[&str] = &["ip_family"];
+
+static SYNC: Histograms = Histograms::new(
+    "kubeproxy_sync_proxy_rules_duration_seconds",
+    "How long a write of the Services' tables took",
+    FAMILY,
+    Buckets::Exponential(0.001, 2.0, 15),
+);
+static LAST_SYNC: Gauges =
+    Gauges::new("kubeproxy_sync_proxy_rules_last_timestamp_seconds", "When the tables were last written", FAMILY);
+static PROGRAMMING: LazyLock<Histograms> = LazyLock::new(|| {
+    let seconds = (1..60).chain((60..120).step_by(5)).chain((120..=300).step_by(30)).map(f64::from);
+    Histograms::new(
+        "kubeproxy_network_programming_duration_seconds",
+        "From the change of a pod or a Service to its effect on this node",
+        FAMILY,
+        Buckets::Listed([0.25, 0.5].into_iter().chain(seconds).collect::<Vec<_>>().leak()),
+    )
+});
+
+pub struct Latencies {
+    family: [&'static str; 1],
+    /// What changed earlier says nothing about this process.
+    started: Timestamp,
+    waiting: Vec<Timestamp>,
+}
+
+impl Latencies {
+    pub fn new(node: IpAddr) -> Latencies {
+        let family = [if node.is_ipv4() { "IPv4" } else { "IPv6" }];
+        PROGRAMMING.with(&family);
+        Latencies { family, started: Timestamp::now(), waiting: Vec::new() }
+    }
+
+    pub fn changed(&mut self, old: Option<&EndpointSlice>, new: &EndpointSlice) {
+        let triggered =
+            |slice: &EndpointSlice| slice.metadata.annotations.as_ref()?.get(TRIGGERED)?.parse::<Timestamp>().ok();
+        let time = triggered(new).filter(|time| *time >= self.started && Some(*time) != old.and_then(triggered));
+        self.waiting.extend(time.filter(|_| self.waiting.len() < MAX_WAITING));
+    }
+
+    pub fn written(&self, taken: Duration) {
+        SYNC.time(&self.family, taken);
+        LAST_SYNC.set(&self.family, Timestamp::now().as_duration().as_secs_f64());
+    }
+
+    /// The kernel has all changes so far.
+    pub fn caught_up(&mut self) {
+        for time in self.waiting.drain(..) {
+            PROGRAMMING.observe(&self.family, Timestamp::now().duration_since(time).as_secs_f64());
+        }
+    }
+}
