@@ -73,7 +73,8 @@ pub(super) struct Relayed<'a> {
 
 impl Target for Relayed<'_> {
     async fn page(&self, path: &'static str, token: &str) -> Result<String, Refusal> {
-        let (user, _) = self.pipeline.cluster().user_of_token(token, &[]).await.ok_or_else(scraping::unauthorized)?;
+        let (cluster, audiences) = (self.pipeline.cluster(), &self.pipeline.settings.api_audiences);
+        let (user, _) = cluster.user_of_token(token, audiences).await.ok_or_else(scraping::unauthorized)?;
         let authorized = self.pipeline.authorize_request(&user, &RequestInfo::of_path("get", path)).await;
         authorized.map_err(|_| scraping::forbidden(&user.name, path))?;
         let page = tokio::time::timeout(TIMEOUT, self.fetch(path)).await.unwrap_or(Err("timed out".into()));
