@@ -12,7 +12,7 @@ use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_objects::storage::directories::FOLDER;
 use keelson_process::identity::TlsFiles;
-use keelson_process::{BoxError, Process};
+use keelson_process::{BoxError, Process, supervised};
 use tokio::sync::{Notify, Semaphore, watch as state};
 
 use crate::context::{Context, NodeFacts, Parts};
@@ -178,11 +178,12 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         addresses: options.cni_state_dir.join("addresses"),
         pods: options.non_masquerade_cidr,
     };
-    let forwarding = forwarding::run(context.clone(), options.non_masquerade_cidr);
-    let (collector, wishes) = Collector::new();
-    let collection = collector::run(context.clone(), image_policy(&options)?, wishes);
+    let forwarding = supervised!("firewall", forwarding::run(context.clone(), options.non_masquerade_cidr));
+    let (collector, mut wishes) = Collector::new();
+    let policy = image_policy(&options)?;
+    let collection = supervised!("image-gc", collector::run(context.clone(), policy, &mut wishes));
     let transition = duration("eviction-pressure-transition-period", &options.eviction_pressure_transition_period)?;
-    let evictor = Evictor {
+    let mut evictor = Evictor {
         context: context.clone(),
         directory: directory.clone(),
         collector,
@@ -201,29 +202,32 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         critical_grace: options.shutdown_grace_period_critical_pods,
         changed: changed.clone(),
     };
-    let drivers = context.csi.run(nodes.clone(), shutdown);
-    let network = watch::run(context.clone(), nodes.clone(), network, changed);
-    let keeper = keeper::run(context.clone(), directories);
+    let drivers = supervised!("csi-registration", context.csi.run(nodes.clone(), shutdown));
+    let network =
+        supervised!("pod-network", watch::run(context.clone(), nodes.clone(), network.clone(), changed.clone()));
+    let keeper = supervised!("volume-removal", keeper::run(context.clone(), directories.clone()));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
-        async { heartbeat.run().await.map_err(part("the heartbeat")) },
+        async { supervised!("heartbeat", heartbeat.run()).await.map_err(part("the heartbeat")) },
         async { network.await.map_err(part("the pod network")) },
         async { forwarding.await.map_err(part("the way through firewalls")) },
         async { collection.await.map_err(part("the removal of images")) },
         async { drivers.await.map_err(part("the registration of CSI drivers")) },
         async {
-            warden.run().await;
+            supervised!("node-shutdown", warden.run()).await;
             Ok(())
         },
         async {
-            context.runtime.track_listeners(shutdown).await;
+            supervised!("node-ports", context.runtime.track_listeners(shutdown)).await;
             Ok(())
         },
         async { keeper.await.map_err(part("the removal of volumes")) },
-        async { evictor.run().await.map_err(part("the eviction of pods")) },
-        async { dispatcher::run(context.clone(), pods, nodes, directory).await.map_err(part("the pods' dispatcher")) },
+        async { supervised!("eviction", evictor.run()).await.map_err(part("the eviction of pods")) },
+        async {
+            dispatcher::run(context.clone(), pods, nodes.clone(), directory).await.map_err(part("the pods' dispatcher"))
+        },
         async { door.await.map_err(part("the listener")) },
-        async { meter.run(&context).await.map_err(part("the measuring of usage")) },
+        async { supervised!("usage", meter.run(&context)).await.map_err(part("the measuring of usage")) },
     )?;
     Ok(())
 }

@@ -131,6 +131,11 @@ impl Layout {
         self.runtime().join("processes").join(format!("{process}.json"))
     }
 
+    /// Where a process counts the restarts of its actors.
+    pub fn actors(&self, process: &str) -> PathBuf {
+        self.runtime().join("processes").join(format!("{process}.actors"))
+    }
+
     pub fn supervisor_lock(&self) -> PathBuf {
         self.runtime().join("supervisor.lock")
     }

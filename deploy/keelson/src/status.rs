@@ -35,6 +35,15 @@ struct Process {
     restarts: u32,
     age_seconds: i64,
     log: String,
+    restarted_actors: Vec<Actor>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Actor {
+    name: String,
+    restarts: u64,
+    last_cause: String,
 }
 
 #[derive(Default, Serialize)]
@@ -120,6 +129,11 @@ impl Status {
             (process.pid, process.memory_bytes, process.restarts) =
                 (Some(record.pid), resident_bytes(record.pid), record.restarts);
             process.age_seconds = jiff::Timestamp::now().as_second() - record.started_at;
+            let actors = keelson_process::supervision::read_actors(&layout.actors(name)).into_iter();
+            let restarted = actors.filter(|(_, actor)| actor.restarts > 0);
+            process.restarted_actors = restarted
+                .map(|(name, actor)| Actor { name, restarts: actor.restarts, last_cause: actor.last_cause })
+                .collect();
         }
         // Without a supervisor, that is the one thing to say.
         if let Some(fault) = fault.filter(|_| self.supervisor_running) {
@@ -141,6 +155,16 @@ impl Status {
                 Some(pid) => format!("{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}", duration(*age_seconds)),
                 None => format!("{name:<24} not running"),
             });
+        }
+        if self.processes.iter().any(|process| !process.restarted_actors.is_empty()) {
+            lines.extend([String::new(), format!("{:<56} {:>9}  LAST CAUSE", "RESTARTED ACTOR", "RESTARTS")]);
+        }
+        for process in &self.processes {
+            for Actor { name, restarts, last_cause } in &process.restarted_actors {
+                // A panic's message may quote an object.
+                let (name, cause) = (format!("{}/{name}", process.name), last_cause.replace(char::is_control, " "));
+                lines.push(format!("{name:<56} {restarts:>9}  {cause}"));
+            }
         }
         if !self.store_members.is_empty() {
             lines.push(String::new());

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use keelson_client::Client;
-use keelson_process::{BoxError, Process};
+use keelson_process::{BoxError, Process, supervised};
 
 use crate::context::Context;
 use crate::{Options, dns, doors, policies, scraping, services};
@@ -60,9 +60,13 @@ async fn serve(CommandLine { options, metrics_ports }: CommandLine, process: Pro
             context.process.shutdown.begun().await;
             Ok(())
         },
-        async { services::run(context.clone()).await.map_err(part("the addresses of Services")) },
+        async {
+            supervised!("services", services::run(context.clone())).await.map_err(part("the addresses of Services"))
+        },
         async { dns::run(context.clone()).await.map_err(part("the cluster DNS")) },
-        async { doors::keep_open(context.clone()).await.map_err(part("the way past firewalls")) },
+        async {
+            supervised!("firewall", doors::keep_open(context.clone())).await.map_err(part("the way past firewalls"))
+        },
         async { policies::enforce(context.clone()).await.map_err(part("the network policies")) },
     )?;
     Ok(())

@@ -66,41 +66,51 @@ pub fn accept(
     let guests = Guests::default();
     let (ready, connections) = mpsc::channel(16);
     tokio::spawn(async move {
-        loop {
-            let stream = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = shutdown.begun() => return,
-            };
-            let (stream, guest) = match stream {
-                Ok((stream, address)) => (stream, guests.admit(address.ip()).await),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                    continue;
-                }
-            };
-            let acceptor = acceptor.clone();
-            let ready = ready.clone();
-            tokio::spawn(async move {
-                // Small messages are keystrokes: they do not wait for company.
-                let _ = stream.set_nodelay(true);
-                let handshake = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream));
-                let Some(shaken) = guest.closing.run_until_cancelled(handshake).await else { return };
-                match shaken {
-                    Ok(Ok(stream)) => {
-                        let certificates = stream.get_ref().1.peer_certificates();
-                        let peer = certificates.and_then(|chain| Identity::of_certificate(chain.first()?));
-                        let guest = only_api_servers(peer.as_ref()).is_err().then_some(guest);
-                        // The server is gone: so is the connection.
-                        let _ = ready.send(Ok(Connection { stream, peer, guest })).await;
-                    }
-                    Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
-                    Err(_) => tracing::debug!("a TLS handshake timed out"),
-                }
-            });
-        }
+        keelson_process::supervised!("listener", shake_hands(&listener, &acceptor, &guests, &ready, &shutdown)).await
     });
     tokio_stream::wrappers::ReceiverStream::new(connections)
+}
+
+async fn shake_hands(
+    listener: &TcpListener,
+    acceptor: &TlsAcceptor,
+    guests: &Guests,
+    ready: &mpsc::Sender<io::Result<Connection>>,
+    shutdown: &Shutdown,
+) {
+    loop {
+        let stream = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = shutdown.begun() => return,
+        };
+        let (stream, guest) = match stream {
+            Ok((stream, address)) => (stream, guests.admit(address.ip()).await),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let acceptor = acceptor.clone();
+        let ready = ready.clone();
+        tokio::spawn(async move {
+            // Small messages are keystrokes: they do not wait for company.
+            let _ = stream.set_nodelay(true);
+            let handshake = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream));
+            let Some(shaken) = guest.closing.run_until_cancelled(handshake).await else { return };
+            match shaken {
+                Ok(Ok(stream)) => {
+                    let certificates = stream.get_ref().1.peer_certificates();
+                    let peer = certificates.and_then(|chain| Identity::of_certificate(chain.first()?));
+                    let guest = only_api_servers(peer.as_ref()).is_err().then_some(guest);
+                    // The server is gone: so is the connection.
+                    let _ = ready.send(Ok(Connection { stream, peer, guest })).await;
+                }
+                Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
+                Err(_) => tracing::debug!("a TLS handshake timed out"),
+            }
+        });
+    }
 }
 
 impl AsyncRead for Connection {

@@ -60,7 +60,7 @@ impl Collector {
 }
 
 /// Runs until the process stops.
-pub async fn run(context: Context, policy: Policy, mut wishes: mpsc::Receiver<Wish>) -> Result<(), BoxError> {
+pub async fn run(context: Context, policy: Policy, wishes: &mut mpsc::Receiver<Wish>) -> Result<(), BoxError> {
     let mut known = HashMap::new();
     let mut wish = None;
     loop {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use keelson_client::informer::{Event, Informer};
-use keelson_process::BoxError;
 use keelson_process::supervision::{Escalation, Spec, supervise};
+use keelson_process::{BoxError, supervised};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
@@ -81,8 +81,8 @@ pub async fn run(
     nodes: Informer<Node>,
     directory: Directory,
 ) -> Result<(), BoxError> {
-    let runtime_events = context.runtime.events();
-    let (finished, done) = mpsc::unbounded_channel();
+    let mut runtime_events = context.runtime.events();
+    let (finished, mut done) = mpsc::unbounded_channel();
     let mut dispatcher = Dispatcher {
         context: context.clone(),
         pods: pods.clone(),
@@ -98,9 +98,10 @@ pub async fn run(
         weights: Vec::new(),
     };
     dispatcher.take_up_files().await?;
+    let mirrored = dispatcher.mirrored.subscribe();
     tokio::select! {
-        () = mirrors::run(context, pods, dispatcher.mirrored.subscribe()) => Ok(()),
-        outcome = dispatcher.serve(runtime_events, done) => outcome,
+        () = supervised!("mirror-pods", mirrors::run(context.clone(), pods.clone(), mirrored.clone())) => Ok(()),
+        outcome = supervised!("pod-dispatcher", dispatcher.serve(&mut runtime_events, &mut done)) => outcome,
     }
 }
 
@@ -126,12 +127,13 @@ impl Dispatcher {
     /// Until the API server has shown its pods, only the static ones are looked after.
     async fn serve(
         &mut self,
-        mut runtime_events: runtime::EventReceiver,
-        mut done: mpsc::UnboundedReceiver<String>,
+        runtime_events: &mut runtime::EventReceiver,
+        done: &mut mpsc::UnboundedReceiver<String>,
     ) -> Result<(), BoxError> {
         let (context, pods) = (self.context.clone(), self.pods.clone());
         let mut changes = pods.subscribe();
         let mut is_synced = false;
+        self.make_up_for_restart().await;
         loop {
             tokio::select! {
                 synced = pods.synced(), if !is_synced => {
@@ -162,6 +164,20 @@ impl Dispatcher {
                 },
                 Some(uid) = done.recv() => self.let_go(&uid).await,
                 () = context.process.shutdown.begun() => return Ok(()),
+            }
+        }
+    }
+
+    /// The pods' actors outlive a panic of this loop, which may have taken news for them with it. At first there are no such actors
+    /// but those of static pods.
+    async fn make_up_for_restart(&self) {
+        let store = self.pods.store();
+        for (uid, entry) in &self.entries {
+            let pod = entry.newest.lock().clone();
+            if !spec::is_static(&pod) {
+                let present = store.get(spec::namespace(&pod), spec::name(&pod));
+                let is_there = present.is_some_and(|present| spec::uid(present) == uid);
+                entry.link.send(if is_there { Mail::Resync } else { Mail::Gone }).await;
             }
         }
     }

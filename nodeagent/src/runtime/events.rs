@@ -27,10 +27,17 @@ const HELLO_INTERVAL: Duration = Duration::from_millis(20);
 const HELLO_LIMIT: usize = 500;
 
 /// Ends with the last handle to the runtime.
-pub async fn follow(inner: Weak<Inner>, mut stream: Subscription) {
+pub async fn follow(inner: Weak<Inner>, stream: Subscription) {
+    // After a panic there is no stream, and the state is read anew as after a lost one.
+    let mut first = Some(stream);
+    keelson_process::supervised!("containerd-events", follow_from(&inner, first.take())).await
+}
+
+async fn follow_from(inner: &Weak<Inner>, mut stream: Option<Subscription>) {
     loop {
-        match stream.message().await {
-            Ok(Some(envelope)) => {
+        match futures::future::OptionFuture::from(stream.as_mut().map(Subscription::message)).await {
+            None => {}
+            Some(Ok(Some(envelope))) => {
                 let Some(inner) = inner.upgrade() else { return };
                 let runtime = Runtime { inner };
                 if envelope.topic == EXIT_TOPIC
@@ -41,8 +48,8 @@ pub async fn follow(inner: Weak<Inner>, mut stream: Subscription) {
                 }
                 continue;
             }
-            Ok(None) => tracing::warn!("containerd ended the stream of events"),
-            Err(status) => tracing::warn!(%status, "lost the stream of containerd's events"),
+            Some(Ok(None)) => tracing::warn!("containerd ended the stream of events"),
+            Some(Err(status)) => tracing::warn!(%status, "lost the stream of containerd's events"),
         }
         loop {
             tokio::time::sleep(RECONNECT).await;
@@ -54,7 +61,7 @@ pub async fn follow(inner: Weak<Inner>, mut stream: Subscription) {
                 Ok(()) => {
                     tracing::info!("containerd is back");
                     runtime.inner.table.announce(Event::Resync);
-                    stream = again;
+                    stream = Some(again);
                     break;
                 }
                 Err(error) => tracing::warn!(%error, "cannot read containerd's state"),

@@ -31,7 +31,7 @@ pub struct Warden {
 
 impl Warden {
     /// Runs until the process stops.
-    pub async fn run(self) {
+    pub async fn run(&self) {
         if self.grace.is_zero() {
             return;
         }

@@ -46,6 +46,9 @@ impl Child {
         };
         let mut command = Command::new(&spec.program);
         command.args(&spec.arguments).stdin(Stdio::null()).stdout(log).stderr(errors);
+        let actors = layout.actors(&spec.name);
+        crate::files::remove(&actors)?;
+        command.env(keelson_process::supervision::ACTORS_FILE, actors);
         for (name, value) in &spec.inputs.environment {
             // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
             command.env(name, value).env(name.to_lowercase(), value);

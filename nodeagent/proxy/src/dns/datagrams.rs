@@ -65,7 +65,10 @@ pub fn serve(server: Arc<Server>, sockets: Vec<std::net::UdpSocket>) -> io::Resu
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let within = runtime.enter();
     for socket in sockets {
-        runtime.spawn(serve_one(server.clone(), Arc::new(UdpSocket::from_std(socket)?)));
+        let (server, socket) = (server.clone(), Arc::new(UdpSocket::from_std(socket)?));
+        runtime.spawn(async move {
+            keelson_process::supervised!("dns-udp", serve_one(server.clone(), socket.clone())).await
+        });
     }
     drop(within);
     let thread = std::thread::Builder::new().name("dns".to_owned());

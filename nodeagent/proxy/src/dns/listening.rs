@@ -35,9 +35,18 @@ pub async fn run(context: Context, server: Arc<Server>) -> Result<(), BoxError> 
     let checks: Vec<HealthCheck> = checks.collect();
     // SAFETY: a monitor has one socket, which stays open and its own for as long as the monitor lives.
     let monitor = unsafe { AsyncFd::register(Monitor::open()?) }?;
-    let (shutdown, connection) = (context.process.shutdown.clone(), Connection::open()?);
-    let own_port = connection.port()?;
+    let connection = Connection::open()?;
     let mut listening = Listening { context, server, connection, open: Vec::new(), are_rules_written: false };
+    // The sockets stay as they are.
+    keelson_process::supervised!("dns-addresses", keep_listening(&mut listening, &monitor, &checks)).await
+}
+
+async fn keep_listening(
+    listening: &mut Listening,
+    monitor: &AsyncFd<Monitor>,
+    checks: &[HealthCheck],
+) -> Result<(), BoxError> {
+    let (shutdown, own_port) = (listening.context.process.shutdown.clone(), listening.connection.port()?);
     let mut last_error = String::new();
     loop {
         let pause = match listening.ensure().await {
@@ -58,7 +67,7 @@ pub async fn run(context: Context, server: Arc<Server>) -> Result<(), BoxError> 
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            changed = others_wrote(&monitor, own_port) => {
+            changed = others_wrote(monitor, own_port) => {
                 changed?;
                 listening.are_rules_written = false;
             }

@@ -55,7 +55,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let index = follow::load(&options.state_dir);
     let server = Arc::new(Server::new(zone, index, others, &context.process.metrics));
     let following = async {
-        follow::run(&context, &server).await;
+        keelson_process::supervised!("dns-records", follow::run(&context, &server)).await;
         Ok(())
     };
     tokio::try_join!(listening::run(context.clone(), server.clone()), following).map(drop)

@@ -24,6 +24,10 @@ const AFTER_ERROR: Duration = Duration::from_millis(100);
 
 /// Serves until the shutdown.
 pub async fn serve(server: Arc<Server>, listener: TcpListener, shutdown: Shutdown) {
+    keelson_process::supervised!("dns-tcp", accept(&server, &listener, &shutdown)).await
+}
+
+async fn accept(server: &Arc<Server>, listener: &TcpListener, shutdown: &Shutdown) {
     let shares = Shares::new(CONNECTIONS_OF_ONE, CONNECTIONS);
     loop {
         let accepted = tokio::select! {

@@ -27,14 +27,19 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Enforces the cluster's policies on this node until the process stops. The rules outlive the process.
 pub async fn enforce(context: Context) -> Result<(), BoxError> {
+    // On a thread that may wait for the kernel.
+    tokio::spawn(async move { keelson_process::supervised!("network-policies", enforce_anew(context.clone())).await })
+        .await?
+}
+
+async fn enforce_anew(context: Context) -> Result<(), BoxError> {
     let gate = Gate::open(&context.options.runtime_dir)?;
     let name_servers = context.options.cluster_dns.iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(*address),
         IpAddr::V6(_) => None,
     });
     let kernel = Kernel::new(name_servers.collect());
-    // On a thread that may wait for the kernel.
-    tokio::spawn(async move { Enforcer { context, gate, kernel, waiting: Vec::new() }.run().await }).await?
+    Enforcer { context, gate, kernel, waiting: Vec::new() }.run().await
 }
 
 struct Enforcer {

@@ -69,7 +69,10 @@ impl Gate {
         let listener = UnixListener::bind(&new)?;
         fs::set_permissions(&new, Permissions::from_mode(0o600))?;
         fs::rename(&new, &self.path)?;
-        self.door = Some(tokio::spawn(listen(listener, self.sender.clone())));
+        let questions = self.sender.clone();
+        self.door = Some(tokio::spawn(async move {
+            keelson_process::supervised!("policy-listener", listen(&listener, &questions)).await
+        }));
         Ok(())
     }
 
@@ -106,7 +109,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-async fn listen(listener: UnixListener, questions: mpsc::Sender<Question>) {
+async fn listen(listener: &UnixListener, questions: &mpsc::Sender<Question>) {
     let places = Arc::new(Semaphore::new(QUESTIONS));
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return };

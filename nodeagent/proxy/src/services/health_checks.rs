@@ -58,7 +58,10 @@ impl HealthChecks {
         let closing = self.process.shutdown.child();
         let endpoints = Arc::new(AtomicUsize::new(wanted.endpoints));
         let answers = Answers { service: service.clone(), endpoints: endpoints.clone(), process: self.process.clone() };
-        tokio::spawn(serve(wanted.port, answers, closing.clone()));
+        let (port, closed) = (wanted.port, closing.clone());
+        tokio::spawn(async move {
+            keelson_process::supervised!("service-health-checks", serve(port, answers.clone(), closed.clone())).await
+        });
         self.doors.insert(service.clone(), Door { port: wanted.port, endpoints, closing });
     }
 }

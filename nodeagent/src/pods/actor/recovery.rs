@@ -86,10 +86,26 @@ impl PodRole {
 
     pub(super) async fn look_at_container(&mut self, id: &str) -> Result<(), BoxError> {
         match self.factory.context.runtime.container(id).await? {
-            Some(container) => self.seen.put_container(Container::from(&container)),
+            Some(container) => {
+                let container = Container::from(&container);
+                self.report_oom_kill(&container);
+                self.seen.put_container(container);
+            }
             None => self.seen.remove_container(id),
         }
         Ok(())
+    }
+
+    /// Upstream shows it only in the container's status, which the restart after the next one overwrites.
+    fn report_oom_kill(&self, container: &Container) {
+        use crate::pods::observation::ContainerState::Exited;
+        let was_killed = |one: &Container| matches!(&one.state, Exited(exit) if exit.reason == "OOMKilled");
+        let is_known = self.seen.containers.iter().any(|known| known.id == container.id && was_killed(known));
+        if was_killed(container) && !is_known {
+            let message = format!("Container {} was killed because it ran out of memory", container.name);
+            let events = crate::events::PodEvents::new(&self.factory.context.recorder, &self.pod);
+            events.warning(&container.name, "OOMKilled", &message);
+        }
     }
 
     pub(super) async fn look_at_sandbox(&mut self, id: &str) -> Result<(), BoxError> {

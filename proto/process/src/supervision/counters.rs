@@ -1,45 +1,83 @@
-//! Which actors run, and how often each was restarted. `keelson status` reads this from `/metrics`.
+//! How often each actor was restarted: in `/metrics`, and in the file that `keelson status` reads.
 //!
 //! The counters belong to the process as a whole, because informers and connections start loops without knowing its frame.
 
 use std::any::Any;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use serde::{Deserialize, Serialize};
 
 use crate::metrics::Metrics;
 
-type Labels<const COUNT: usize> = [(&'static str, String); COUNT];
+/// The environment variable that names a file, which the process writes whenever an actor is restarted. A file can be read
+/// without credentials, and also of a process that no longer responds.
+pub const ACTORS_FILE: &str = "KEELSON_ACTORS_FILE";
+/// Pods come and go, and each has an actor.
+const MAX_ACTORS: usize = 512;
+const MAX_CAUSE: usize = 300;
 
-static RESTARTS: LazyLock<Family<Labels<2>, Counter>> = LazyLock::new(Family::default);
-static RUNNING: LazyLock<Family<Labels<1>, Gauge>> = LazyLock::new(Family::default);
+static RESTARTS: LazyLock<Family<[(&str, String); 2], Counter>> = LazyLock::new(Family::default);
+static ACTORS: Mutex<BTreeMap<String, ActorStatus>> = Mutex::new(BTreeMap::new());
+
+/// What is known of the actors of one name.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ActorStatus {
+    /// How many loops of this name run.
+    pub loops: u32,
+    pub restarts: u64,
+    pub last_cause: String,
+}
+
+/// The actors in an [`ACTORS_FILE`], by name; none if there is no such file.
+pub fn read_actors(file: &Path) -> BTreeMap<String, ActorStatus> {
+    std::fs::read(file).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+}
 
 pub(super) fn register(metrics: &Metrics) {
     let help = "Number of restarts of supervised actors, by cause: panic, error or stuck";
     metrics.register("role_restarts", help, RESTARTS.clone());
-    metrics.register("actors", "Number of supervised loops that run, by name", RUNNING.clone());
 }
 
-pub(super) fn count_restart(name: &str, cause: &str) {
-    RESTARTS.get_or_create(&[("role", name.to_owned()), ("cause", cause.to_owned())]).inc();
+pub(super) fn count_restart(name: &str, kind: &str, cause: &str) {
+    RESTARTS.get_or_create(&[("role", name.to_owned()), ("cause", kind.to_owned())]).inc();
+    let mut actors = ACTORS.lock();
+    let name = if actors.len() < MAX_ACTORS || actors.contains_key(name) { name } else { "others" };
+    let actor = actors.entry(name.to_owned()).or_default();
+    actor.restarts += 1;
+    actor.last_cause = cause.chars().take(MAX_CAUSE).collect();
+    let Some(file) = std::env::var_os(ACTORS_FILE).map(PathBuf::from) else { return };
+    let fresh = file.with_extension("new");
+    let json = serde_json::to_vec(&*actors).expect("names and numbers are always JSON");
+    if let Err(error) = std::fs::write(&fresh, json).and_then(|()| std::fs::rename(&fresh, &file)) {
+        tracing::warn!(%error, file = %file.display(), "`keelson status` will not show that an actor was restarted");
+    }
 }
 
-/// Counts an actor as running until it is dropped.
-pub(super) struct Running(Gauge);
+/// Counts a loop as running until it is dropped.
+pub(super) struct Running(String);
 
 impl Running {
     pub fn new(name: &str) -> Self {
-        let gauge = RUNNING.get_or_create(&[("role", name.to_owned())]).clone();
-        gauge.inc();
-        Self(gauge)
+        ACTORS.lock().entry(name.to_owned()).or_default().loops += 1;
+        Self(name.to_owned())
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.dec();
+        let mut actors = ACTORS.lock();
+        let Some(actor) = actors.get_mut(&self.0) else { return };
+        actor.loops -= 1;
+        if (actor.loops, actor.restarts) == (0, 0) {
+            actors.remove(&self.0);
+        }
     }
 }
 

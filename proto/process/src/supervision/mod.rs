@@ -21,6 +21,7 @@ mod spec;
 mod supervisor;
 
 pub use arbiters::Arbiters;
+pub use counters::{ACTORS_FILE, ActorStatus, read_actors};
 pub use inbox::{Inbox, Rejected};
 pub use loops::LoopSupervisor;
 pub use role::Role;

@@ -139,7 +139,7 @@ impl Supervisor {
         }
         self.failures.push_back(now);
         let recent = u32::try_from(self.failures.len()).unwrap_or(u32::MAX);
-        count_restart(&self.spec.name, failure.kind());
+        count_restart(&self.spec.name, failure.kind(), &failure.to_string());
         if recent > self.spec.max_restarts {
             let reason = format!(
                 "actor {} failed {recent} times within {} s, the last time it {failure}",
