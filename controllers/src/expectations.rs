@@ -2,7 +2,7 @@
 //!
 //! A controller that acted on a stale view would create or delete twice. So it notes what it ordered, counts it off as
 //! the informer shows it, and does not plan for an object until everything was seen. An expectation that is not met
-//! within [`EXPIRY`] is given up: the order may have been lost, and planning anew is safe then.
+//! within [`EXPIRY`] is given up: the order was lost, since workers do not run while a cache lacks a write of theirs.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};

@@ -4,7 +4,7 @@
 //! controller's folder.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::panic::Location;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::storage::v1::StorageClass;
-use keelson_client::informer::{Informer, InformerOptions, index};
+use keelson_client::informer::{Freshness, Informer, InformerOptions, index};
 use keelson_client::storage::{claim_of, class_of_claim, class_of_volume, is_bound};
 use keelson_client::{Client, Object};
 use keelson_process::Shutdown;
@@ -103,19 +103,41 @@ impl Shared for PersistentVolumeClaim {
     }
 }
 
-/// The informers that were asked for, by kind.
-#[derive(Default)]
+/// A kind, and for an informer that is not shared, who asked for it.
+type Identity = (TypeId, Option<&'static Location<'static>>);
+type AnyInformer = Box<dyn Any + Send + Sync>;
+
+/// The informers that were asked for. They outlive controllers and leaderships.
 pub struct Informers {
-    started: Mutex<HashMap<TypeId, Box<dyn Any + Send + Sync>>>,
+    client: Client,
+    shutdown: Shutdown,
+    started: Mutex<Vec<(Identity, AnyInformer, Freshness)>>,
 }
 
 impl Informers {
+    pub fn new(client: Client, shutdown: Shutdown) -> Self {
+        Self { client, shutdown, started: Mutex::default() }
+    }
+
     /// The informer of a kind, started when it is asked for first.
-    pub fn get<K: Shared>(&self, client: &Client, shutdown: &Shutdown) -> Informer<K> {
-        let mut started = self.started.lock();
-        let informer = started
-            .entry(TypeId::of::<K>())
-            .or_insert_with(|| Box::new(Informer::<K>::start(client, K::options(), shutdown)));
-        informer.downcast_ref::<Informer<K>>().expect("an informer is kept under the type of its kind").clone()
+    pub fn get<K: Object>(
+        &self,
+        owner: Option<&'static Location<'static>>,
+        options: InformerOptions<K>,
+    ) -> Informer<K> {
+        let (identity, mut started) = ((TypeId::of::<K>(), owner), self.started.lock());
+        if let Some((_, informer, _)) = started.iter().find(|(known, ..)| *known == identity) {
+            return informer
+                .downcast_ref::<Informer<K>>()
+                .expect("an informer is kept under the type of its kind")
+                .clone();
+        }
+        let informer = Informer::start(&self.client, options, &self.shutdown);
+        started.push((identity, Box::new(informer.clone()), informer.freshness()));
+        informer
+    }
+
+    pub fn all(&self) -> Vec<Freshness> {
+        self.started.lock().iter().map(|(.., freshness)| freshness.clone()).collect()
     }
 }

@@ -46,6 +46,7 @@ mod pods;
 mod registry;
 mod replicaset;
 mod replicationcontroller;
+mod restart;
 mod revisions;
 mod rootca;
 mod scaled;
@@ -79,9 +80,9 @@ use telemetry::Reconciliations;
 /// How often a starting process looks whether the API server is there yet.
 const KNOCK: Duration = Duration::from_millis(100);
 
-/// Runs the controllers until the process is asked to end, or until the Lease is lost.
+/// Runs the controllers until the process is asked to end. Having lost the Lease, it stands for election again.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    let prepared = registry::prepare(&options)?;
+    let mut prepared = registry::prepare(&options)?;
     serve_health(&options, &process).await?;
     let user_agent = format!("kube-controller-manager/{}", process.version);
     let client = Client::from_kubeconfig(&options.kubeconfig, &user_agent)
@@ -90,26 +91,25 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     // Standing by is what a candidate is for: it is ready before it leads.
     process.health.check("process").set_ok();
     let reconciliations = Reconciliations::new(&process.metrics);
+    let context = Context::new(process.clone(), client.clone(), process.shutdown.child(), reconciliations);
     if !options.leader_election.leader_elect {
         leading.set(1);
-        let context = Context::new(process.clone(), client, process.shutdown.child(), reconciliations);
         lead(context, prepared).await;
         return Ok(());
     }
     await_api_server(&client, &process).await;
-    let election = options.leader_election.for_host(&host());
-    let Some(leadership) = leader::acquire(&client, election, &process.shutdown).await else {
-        return Ok(());
-    };
-    leading.set(1);
-    let guarded = client.with_guard(leadership.guard());
-    let context = Context::new(process.clone(), guarded, leadership.shutdown().clone(), reconciliations);
-    lead(context, prepared).await;
-    leading.set(0);
-    if !process.shutdown.has_begun() {
-        return Err(Error::LeaseLost);
+    let mut candidate = leader::Candidate::new(&client, options.leader_election.for_host(&host()));
+    while let Some(leadership) = candidate.lead(&process.shutdown).await {
+        leading.set(1);
+        lead(context.for_leadership(&leadership), prepared).await;
+        leading.set(0);
+        if process.shutdown.has_begun() {
+            leadership.release().await;
+            break;
+        }
+        tracing::warn!("the controllers have stopped; keeping the caches and standing for election again");
+        prepared = registry::prepare(&options)?;
     }
-    leadership.release().await;
     Ok(())
 }
 
@@ -137,11 +137,16 @@ async fn await_api_server(client: &Client, process: &Process) {
 async fn lead(context: Context, prepared: Prepared) {
     let context = Arc::new(context);
     let started = context.process.health.check("controllers");
-    tokio::select! {
-        () = registry::start(&context, prepared) => {}
-        () = context.shutdown.begun() => return,
-    }
+    let start = async {
+        context.catch_up().await;
+        registry::start(&context, prepared).await;
+    };
+    let runs = context.shutdown.token().run_until_cancelled(start).await.is_some();
+    // One that stands by is ready, too.
     started.set_ok();
+    if !runs {
+        return;
+    }
     tracing::info!("the controllers run");
     context.shutdown.begun().await;
 }

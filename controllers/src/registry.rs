@@ -55,7 +55,7 @@ impl Options {
 }
 
 /// The enabled controllers, ready to be started.
-pub struct Prepared(Vec<Start>);
+pub struct Prepared(Vec<(&'static Entry, Start)>, Arc<Options>);
 
 /// Reads and checks what the enabled controllers need, before anything is started.
 pub fn prepare(options: &Options) -> Result<Prepared, Error> {
@@ -65,14 +65,19 @@ pub fn prepare(options: &Options) -> Result<Prepared, Error> {
     }
     let mut prepared = Vec::new();
     for entry in ENTRIES.iter().filter(|entry| options.enables(entry.name)) {
-        prepared.extend((entry.prepare)(options)?);
+        prepared.extend((entry.prepare)(options)?.map(|start| (entry, start)));
     }
-    Ok(Prepared(prepared))
+    Ok(Prepared(prepared, Arc::new(options.clone())))
 }
 
-/// Starts them all side by side; done when each runs.
-pub async fn start(context: &Arc<Context>, Prepared(controllers): Prepared) {
-    join_all(controllers.into_iter().map(|start| start(context.clone()))).await;
+/// Starts them all side by side, each under its supervisor; done when each runs.
+pub async fn start(context: &Arc<Context>, Prepared(controllers, options): Prepared) {
+    let supervise = |(entry, start)| {
+        let (started, runs) = tokio::sync::oneshot::channel();
+        keelson_process::spawn(crate::restart::keep(context.clone(), entry, options.clone(), start, started));
+        runs
+    };
+    join_all(controllers.into_iter().map(supervise)).await;
 }
 
 #[cfg(test)]
@@ -83,7 +88,7 @@ mod tests {
 
     fn prepared(argument: &str) -> Result<usize, String> {
         let options = Options::try_parse_from(["controllers", "--kubeconfig=/k", argument]).expect("options");
-        prepare(&options).map(|Prepared(controllers)| controllers.len()).map_err(|error| error.to_string())
+        prepare(&options).map(|Prepared(controllers, _)| controllers.len()).map_err(|error| error.to_string())
     }
 
     #[test]

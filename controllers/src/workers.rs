@@ -2,21 +2,24 @@
 //! informers show into keys.
 //!
 //! A key is worked on by one worker at a time. One that fails comes again after a back-off that grows, also if the
-//! worker panicked over it. A pump that ends by accident ends the process: a controller that no longer hears of changes
-//! is worse than none.
+//! worker panicked over it. No key is worked on before the controller's caches show all that it has written.
 
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keelson_client::informer::OwnWrites;
 use keelson_client::workqueue::{Key, Work, WorkQueue};
-use keelson_process::supervision::{Role, Spec, supervise};
+use keelson_process::supervision::{Escalation, Role, Spec, supervise};
 use keelson_process::{BoxError, Process, Shutdown};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinHandle;
+use tokio::sync::{OwnedSemaphorePermit, RwLock, Semaphore};
 
+use crate::restart::Handlers;
 use crate::telemetry::Reconciliations;
+
+/// A worker waits so long for the caches before it gives its key back.
+const STALE_AFTER: Duration = Duration::from_secs(30);
 
 /// What reconciles one key.
 pub trait Reconciler: Send + Sync + 'static {
@@ -51,32 +54,33 @@ impl Error {
     }
 }
 
+/// What the workers of one controller share.
+#[derive(Clone)]
+pub struct Frame {
+    pub name: &'static str,
+    pub process: Process,
+    pub shutdown: Shutdown,
+    pub handlers: Handlers,
+    pub writes: OwnWrites,
+    pub at_work: Arc<RwLock<()>>,
+    pub metrics: Reconciliations,
+}
+
 /// Starts `count` supervised workers that reconcile what the queue hands out, until the shutdown.
-pub fn start<R: Reconciler>(
-    process: &Process,
-    shutdown: &Shutdown,
-    name: &'static str,
-    count: usize,
-    queue: &WorkQueue<R::Key>,
-    reconciler: Arc<R>,
-    metrics: &Reconciliations,
-) {
+pub fn start<R: Reconciler>(frame: Frame, count: usize, queue: &WorkQueue<R::Key>, reconciler: Arc<R>) {
+    let name = frame.name;
     for number in 0..count.max(1) {
-        let worker = Worker { name, reconciler: reconciler.clone(), metrics: metrics.clone() };
+        let worker = Worker { reconciler: reconciler.clone(), frame: frame.clone() };
         let spec = Spec::new(format!("{name}/{number}")).mailbox_capacity(1).stuck_after(Duration::from_secs(300));
-        let inbox = supervise(process, spec, move || worker.clone());
+        // A worker that fails again and again closes its inbox, and its controller is started anew.
+        let inbox = supervise(&frame.process, spec.escalation(Escalation::StopRole), move || worker.clone());
         let queue = queue.clone();
-        let shutdown = shutdown.clone();
-        keelson_process::spawn(async move {
+        frame.handlers.spawn(&frame.shutdown, name, async move {
             // One task at a time, so that no key waits behind a busy worker while another is idle.
             let idle = Arc::new(Semaphore::new(1));
             loop {
                 let permit = idle.clone().acquire_owned().await.expect("the semaphore is never closed");
-                let work = tokio::select! {
-                    work = queue.get() => work,
-                    () = shutdown.begun() => return,
-                };
-                let Some(work) = work else { return };
+                let Some(work) = queue.get().await else { return };
                 let task = Task { work, queue: queue.clone(), finished: false, _permit: permit };
                 if inbox.send(task).await.is_err() {
                     return;
@@ -103,14 +107,13 @@ impl<K: Key> Drop for Task<K> {
 }
 
 struct Worker<R> {
-    name: &'static str,
     reconciler: Arc<R>,
-    metrics: Reconciliations,
+    frame: Frame,
 }
 
 impl<R> Clone for Worker<R> {
     fn clone(&self) -> Self {
-        Self { name: self.name, reconciler: self.reconciler.clone(), metrics: self.metrics.clone() }
+        Self { reconciler: self.reconciler.clone(), frame: self.frame.clone() }
     }
 }
 
@@ -118,9 +121,17 @@ impl<R: Reconciler> Role for Worker<R> {
     type Mail = Task<R::Key>;
 
     async fn handle(&mut self, mut task: Task<R::Key>) -> Result<(), BoxError> {
+        let Frame { name, shutdown, writes, at_work, metrics, .. } = &self.frame;
+        let visible = shutdown.token().run_until_cancelled(tokio::time::timeout(STALE_AFTER, writes.visible())).await;
+        let _at_work = at_work.read().await;
+        let Some(visible) = visible.filter(|_| !shutdown.has_begun()) else { return Ok(()) };
         let begun = Instant::now();
-        let outcome = self.reconciler.reconcile(&task.work).await;
-        self.metrics.record(self.name, begun.elapsed(), outcome.is_ok());
+        let outcome = match visible {
+            Ok(Ok(())) => self.reconciler.reconcile(&task.work).await,
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(Error::Again("the caches do not show this controller's own writes yet".to_owned())),
+        };
+        metrics.record(name, begun.elapsed(), outcome.is_ok());
         match outcome {
             Ok(again) => {
                 task.finished = true;
@@ -134,36 +145,12 @@ impl<R: Reconciler> Role for Worker<R> {
                 task.queue.forget(&task.work);
             }
             Err(error) if error.is_routine() => {
-                tracing::debug!(controller = self.name, key = %*task.work, %error, "reconciling again");
+                tracing::debug!(controller = name, key = %*task.work, %error, "reconciling again");
             }
             Err(error) => {
-                tracing::warn!(controller = self.name, key = %*task.work, %error, "cannot reconcile, trying again");
+                tracing::warn!(controller = name, key = %*task.work, %error, "cannot reconcile, trying again");
             }
         }
         Ok(())
-    }
-}
-
-/// Runs what the controller cannot do without, until the shutdown.
-pub fn spawn_vital(
-    process: &Process,
-    shutdown: &Shutdown,
-    name: &'static str,
-    task: impl Future<Output = ()> + Send + 'static,
-) {
-    tokio::spawn(watch_over(keelson_process::spawn(task), process.shutdown.clone(), shutdown.clone(), name));
-}
-
-async fn watch_over(mut task: JoinHandle<()>, process: Shutdown, shutdown: Shutdown, name: &'static str) {
-    let ended = tokio::select! {
-        ended = &mut task => ended,
-        () = shutdown.begun() => {
-            task.abort();
-            return;
-        }
-    };
-    if !shutdown.has_begun() {
-        let cause = ended.err().map_or_else(|| "ended".to_owned(), |error| error.to_string());
-        process.fail(format!("the {name} stopped following changes: {cause}"));
     }
 }

@@ -9,7 +9,7 @@ use keelson_client::leader::{self, LeaderOptions};
 use keelson_client::{Cached, Client, ObjectKey};
 use keelson_process::identity::{self, ClientAuth, TlsFiles};
 use keelson_process::supervision::{Inbox, Spec, supervise};
-use keelson_process::{Process, Shutdown};
+use keelson_process::{Process, Shutdown, supervised};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ pub enum Error {
     LeadershipLost,
 }
 
-/// Runs until the process is asked to end, or leadership is lost.
+/// Runs until the process is asked to end. Having lost the Lease, it keeps its caches and stands for election again.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let client = Client::from_kubeconfig(&options.kubeconfig, &format!("kube-scheduler/{}", process.version))?;
     serve_health(&options, &process).await?;
@@ -59,8 +59,9 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         return Ok(());
     }
     synced.set_ok();
+    let counts = Counts::new(&process.metrics);
     if !options.leader_elect {
-        schedule(&options, &process, &client, caches, &shutdown).await;
+        schedule(&options, &process, &client, caches, counts, &shutdown).await;
         return Ok(());
     }
     let identity = leader::unique_identity(&hostname());
@@ -70,19 +71,40 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         retry_period: options.leader_elect_retry_period,
         ..LeaderOptions::new(&options.leader_elect_resource_namespace, &options.leader_elect_resource_name, &identity)
     };
-    let Some(leadership) = leader::acquire(&client, election, &shutdown).await else { return Ok(()) };
-    let guarded = client.with_guard(leadership.guard());
-    schedule(&options, &process, &guarded, caches, leadership.shutdown()).await;
-    if !shutdown.has_begun() {
-        return Err(Error::LeadershipLost);
+    let mut candidate = leader::Candidate::new(&client, election);
+    while let Some(leadership) = candidate.lead(&shutdown).await {
+        let (guarded, ended) = (client.with_guard(leadership.guard()), leadership.shutdown());
+        if ended.token().run_until_cancelled(catch_up(&caches)).await.is_some() {
+            schedule(&options, &process, &guarded, caches.clone(), counts.clone(), ended).await;
+        }
+        if shutdown.has_begun() {
+            leadership.release().await;
+            break;
+        }
+        tracing::warn!("scheduling has stopped; keeping the caches and standing for election again");
     }
-    leadership.release().await;
     Ok(())
 }
 
+/// Waits until the caches show all that earlier leaders have bound, or the same room would be given twice.
+async fn catch_up(caches: &Caches) {
+    for cache in [caches.pods.freshness(), caches.claims.freshness(), caches.volumes.freshness()] {
+        while let Err(error) = cache.catch_up().await {
+            tracing::warn!(%error, "cannot bring the caches up to date, trying again");
+            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        }
+    }
+}
+
 /// Schedules until the shutdown.
-async fn schedule(options: &Options, process: &Process, client: &Client, caches: Caches, shutdown: &Shutdown) {
-    let counts = Counts::new(&process.metrics);
+async fn schedule(
+    options: &Options,
+    process: &Process,
+    client: &Client,
+    caches: Caches,
+    counts: Counts,
+    shutdown: &Shutdown,
+) {
     let profiles = match options.configuration.profiles.as_slice() {
         [] => Profiles::new([Profile::named(&options.scheduler_name)]),
         profiles => Profiles::new(profiles.iter().cloned()),
@@ -90,9 +112,9 @@ async fn schedule(options: &Options, process: &Process, client: &Client, caches:
     let extenders: Arc<[Extender]> = options.configuration.extenders.clone().into();
     let recorder = |name: &Arc<str>| (name.clone(), EventRecorder::new(client, name, "", shutdown));
     let outcomes = Outcomes::new(client.clone(), profiles.names().map(recorder).collect(), counts.clone());
-    let (at, next_turn) = watch::channel(None);
+    let (at, mut next_turn) = watch::channel(None);
     // Bounded by the bindings under way, each of which sends at most two.
-    let (news, heard) = mpsc::unbounded_channel();
+    let (news, mut heard) = mpsc::unbounded_channel();
     let turns = Turns { now: Arc::new(Notify::new()), at, news };
     let factory = {
         let (caches, turns) = (caches.clone(), turns.clone());
@@ -112,7 +134,7 @@ async fn schedule(options: &Options, process: &Process, client: &Client, caches:
     tokio::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Volumes));
     tokio::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Mail::Claims));
     tokio::spawn(feed(caches.pods.subscribe(), inbox.clone(), shutdown.clone(), Mail::Pods));
-    give_turns(inbox, turns.now, next_turn, heard, shutdown).await;
+    supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)).await;
 }
 
 /// Forwards what changed.
@@ -120,6 +142,23 @@ async fn feed<K: Cached>(
     mut changes: Subscription<K>,
     inbox: Inbox<Mail>,
     shutdown: Shutdown,
+    mail: fn(Vec<ObjectKey>) -> Mail,
+) {
+    let mut is_restart = false;
+    supervised!("scheduler-feed", async {
+        // The life before may have taken changes with it.
+        if std::mem::replace(&mut is_restart, true) && inbox.send(Mail::Reload).await.is_err() {
+            return;
+        }
+        forward(&mut changes, &inbox, &shutdown, mail).await;
+    })
+    .await
+}
+
+async fn forward<K: Cached>(
+    changes: &mut Subscription<K>,
+    inbox: &Inbox<Mail>,
+    shutdown: &Shutdown,
     mail: fn(Vec<ObjectKey>) -> Mail,
 ) {
     loop {
@@ -146,10 +185,10 @@ async fn feed<K: Cached>(
 
 /// Gives the scheduler its turns: when it asked for one, when a back-off ends, when there is news of a binding, now and then.
 async fn give_turns(
-    inbox: Inbox<Mail>,
-    now: Arc<Notify>,
-    mut next_turn: watch::Receiver<Option<Instant>>,
-    mut news: mpsc::UnboundedReceiver<Mail>,
+    inbox: &Inbox<Mail>,
+    now: &Notify,
+    next_turn: &mut watch::Receiver<Option<Instant>>,
+    news: &mut mpsc::UnboundedReceiver<Mail>,
     shutdown: &Shutdown,
 ) {
     let mut flush = tokio::time::interval(FLUSH);

@@ -316,6 +316,11 @@ impl WatchStream {
         }
     }
 
+    /// Sends the first bookmark as soon as the stream has caught up.
+    pub(crate) fn bookmark_at_once(&mut self) {
+        self.next_bookmark = Instant::now();
+    }
+
     fn stored_step(&mut self) -> Step {
         if !self.waiting.is_empty() {
             return Step::Items(self.waiting.drain(..).collect());

@@ -235,7 +235,13 @@ impl Door {
             }
             let request = self.request(caller, &route).await?;
             match self.gate.pipeline.serve(&request).await?.content {
-                Content::Watch(stream) => Ok((200, events(stream).boxed())),
+                Content::Watch(mut stream) => {
+                    // This is how an informer asks whether it has seen everything.
+                    if request.options.timeout_seconds == 1 {
+                        stream.bookmark_at_once();
+                    }
+                    Ok((200, events(stream).boxed()))
+                }
                 _ => Err(StatusError::internal("the response to a watch is an object")),
             }
         });

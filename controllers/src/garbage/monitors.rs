@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use keelson_client::Client;
 use keelson_client::informer::{Event, Informer, InformerOptions};
-use keelson_process::{Process, Shutdown};
+use keelson_process::Shutdown;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ use super::collect::Collector;
 use super::identity::{Observed, Record};
 use crate::context::Context;
 use crate::dynamic::{self, ResourceType, Survey};
-use crate::workers;
+use crate::restart::Handlers;
 
 /// How often the served kinds are read anew without a sign that they have changed.
 const REDISCOVERY: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ const IGNORED: [&str; 2] = ["events", "events.events.k8s.io"];
 
 pub struct Monitors {
     client: Client,
-    process: Process,
+    handlers: Handlers,
     shutdown: Shutdown,
     collector: Arc<Collector>,
     redefined: Arc<Notify>,
@@ -49,7 +49,7 @@ impl Monitors {
     pub fn new(context: &Context, collector: Arc<Collector>) -> Self {
         Self {
             client: context.client.clone(),
-            process: context.process.clone(),
+            handlers: context.handlers.clone(),
             shutdown: context.shutdown.clone(),
             collector,
             followed: BTreeMap::new(),
@@ -130,7 +130,7 @@ impl Monitors {
         let api = self.client.resource(&kind.to_client(), "");
         let informer = Informer::<Record>::start_on(api, InformerOptions::default(), &shutdown);
         let pump = pump(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
-        workers::spawn_vital(&self.process, &shutdown, CONTROLLER, pump);
+        self.handlers.spawn(&shutdown, CONTROLLER, pump);
         self.followed.insert(kind, (informer, shutdown));
     }
 }

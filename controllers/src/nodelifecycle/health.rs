@@ -31,6 +31,15 @@ pub struct Heartbeat {
     seen: Timestamp,
 }
 
+impl Heartbeat {
+    pub fn renew(&mut self, lease: &Lease, now: Timestamp) {
+        let renewed = lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
+        if renewed != self.renewed {
+            (self.renewed, self.seen) = (renewed, now);
+        }
+    }
+}
+
 /// The judgement on one node.
 #[derive(Debug)]
 pub struct Verdict {

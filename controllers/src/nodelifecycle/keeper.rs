@@ -14,7 +14,8 @@ use keelson_process::metrics::Counters;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::health::{self, Heartbeat};
+use super::doubt::{self, Doubt};
+use super::health::{self, Heartbeat, Verdict};
 use super::taints::{self, Eviction};
 use super::zones::{self, Pacer, Zones};
 use super::{CONTROLLER, LEASE_NAMESPACE, Settings};
@@ -38,6 +39,7 @@ pub struct Keeper {
     events: EventRecorder,
     settings: Settings,
     heartbeats: Mutex<HashMap<String, Heartbeat>>,
+    doubts: Mutex<HashMap<String, Doubt>>,
     pacer: Mutex<Pacer>,
 }
 
@@ -51,8 +53,47 @@ impl Keeper {
             events: context.events(CONTROLLER),
             settings,
             heartbeats: Mutex::default(),
+            doubts: Mutex::default(),
             pacer: Mutex::default(),
         }
+    }
+
+    /// Notes the renewal of a ready node's Lease, which needs no worker: one comes anyway when the node would be overdue. False
+    /// for any other node.
+    pub fn note_renewal(&self, lease: &Lease) -> bool {
+        let name = meta::name(&lease.metadata);
+        let is_ready = self.nodes.get("", name).is_some_and(|node| health::ready(&node) == Some("True"));
+        let mut heartbeats = self.heartbeats.lock();
+        heartbeats
+            .get_mut(name)
+            .filter(|_| is_ready)
+            .map(|heartbeat| heartbeat.renew(lease, Timestamp::now()))
+            .is_some()
+    }
+
+    /// Holds back the verdict that a node is silent until the control plane is known to have been listening: see [`doubt`].
+    async fn confirm(&self, name: &str, cached: Option<&Lease>, verdict: Verdict) -> Result<Verdict, Error> {
+        let window = doubt::window(self.settings.grace.monitor);
+        // Whatever goes wrong from here on starts the count again.
+        let before = self.doubts.lock().remove(name);
+        let left = match verdict.look_again {
+            Some(left) if left > window + Duration::from_millis(200) => {
+                return Ok(Verdict { look_again: Some(left - window), ..verdict });
+            }
+            None if verdict.conditions.is_none() => return Ok(verdict),
+            left => left,
+        };
+        let lease = self.client.namespaced::<Lease>(LEASE_NAMESPACE).find(name).await?;
+        let renewed = |lease: Option<&Lease>| lease.and_then(|lease| lease.spec.as_ref()?.renew_time.clone());
+        if renewed(lease.as_ref()) != renewed(cached) {
+            return Err(Error::Again("the cache lacks the node's last heartbeat".to_owned()));
+        }
+        let doubt = Doubt::after_probe(before, window, tokio::time::Instant::now());
+        self.doubts.lock().insert(name.to_owned(), doubt);
+        Ok(match doubt.next_probe(window).or(left) {
+            Some(wait) => Verdict { conditions: None, look_again: Some(wait), ..verdict },
+            None => verdict,
+        })
     }
 
     /// Writes the conditions of a node that fell silent.
@@ -141,6 +182,7 @@ impl Reconciler for Keeper {
         let name = key.name.as_ref();
         let Some(node) = self.nodes.get_key(key) else {
             self.heartbeats.lock().remove(name);
+            self.doubts.lock().remove(name);
             return Ok(None);
         };
         let lease = self.leases.get(LEASE_NAMESPACE, name);
@@ -151,6 +193,7 @@ impl Reconciler for Keeper {
             heartbeats.insert(name.to_owned(), verdict.heartbeat.clone());
             verdict
         };
+        let verdict = self.confirm(name, lease.as_deref(), verdict).await?;
         let node = match verdict.conditions {
             Some(conditions) => Arc::new(self.declare_silent(&node, conditions).await?),
             None => node,

@@ -1,5 +1,6 @@
 //! The node lifecycle controller: a node that falls silent is told so, tainted, and in time emptied.
 
+mod doubt;
 mod eviction;
 mod evictor;
 mod health;
@@ -81,9 +82,9 @@ pub async fn start(context: &Context, settings: Settings) {
     nodes.synced().await;
     leases.synced().await;
     pods.synced().await;
-    context.start_workers(CONTROLLER, WORKERS, &queue, keeper);
+    context.start_workers(CONTROLLER, WORKERS, &queue, keeper.clone());
     context.spawn_vital(CONTROLLER, follow::objects(nodes, queue.clone()));
-    context.spawn_vital(CONTROLLER, follow_leases(leases, queue));
+    context.spawn_vital(CONTROLLER, follow_leases(leases, queue, keeper));
 }
 
 /// Starts the eviction of pods from tainted nodes.
@@ -98,10 +99,11 @@ pub async fn start_eviction(context: &Context) {
     context.spawn_vital(EVICTION_CONTROLLER, evictor::follow_pods(pods, queue, evictor));
 }
 
-async fn follow_leases(leases: Informer<Lease>, queue: WorkQueue<ObjectKey>) {
+async fn follow_leases(leases: Informer<Lease>, queue: WorkQueue<ObjectKey>, keeper: Arc<Keeper>) {
     let mut changes = leases.subscribe();
     while let Some(event) = changes.next().await {
         match event {
+            Event::Applied { new, .. } if keeper.note_renewal(&new) => {}
             Event::Applied { new: lease, .. } | Event::Deleted(lease) => {
                 queue.add(ObjectKey::cluster(meta::name(&lease.metadata)));
             }

@@ -19,6 +19,9 @@ use crate::podcontrol::NewPod;
 use crate::slim::Pod;
 use crate::{meta, pods, revisions, scaled};
 
+/// On a StatefulSet, with the value `true`: a rollout does not wait for a pod that will never become ready.
+const REPLACE_STUCK_PODS: &str = "keelson.dev/replace-stuck-pods";
+
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Create {
@@ -93,6 +96,15 @@ impl View<'_> {
         identity::revision(pod) == meta::name(&self.update.metadata)
     }
 
+    /// Whether the pod is of a template that was corrected or undone, and never became ready. Upstream waits for it until somebody
+    /// deletes it (kubernetes/kubernetes#67250).
+    fn is_stuck(&self, ordinal: i32, pod: &Pod) -> bool {
+        let annotations = self.set.metadata.annotations.as_ref();
+        let is_asked = annotations.and_then(|all| all.get(REPLACE_STUCK_PODS)).is_some_and(|value| value == "true");
+        let is_outdated = !self.updates_on_delete() && ordinal >= self.partition() && !self.is_updated(pod);
+        is_asked && is_outdated && pod.metadata.deletion_timestamp.is_none() && was_never_ready(pod)
+    }
+
     /// The pod of an ordinal that has none: below the partition as it was, else as it is to be.
     fn missing(&self, ordinal: i32) -> Option<Step> {
         let revision = if ordinal < self.partition() { self.current } else { self.update };
@@ -104,6 +116,21 @@ impl View<'_> {
 
 fn is_running_and_ready(pod: &Pod) -> bool {
     pods::phase(pod) == "Running" && pods::is_ready(pod)
+}
+
+/// The Ready condition is written as false when the pod is accepted, so its last transition is no later than that. A container
+/// without a probe counts as ready for the moment between its start and its crash, so a pod that restarts is never ready either.
+/// For a pod that has served and only fails its probe now, the rollout waits as upstream's does.
+fn was_never_ready(pod: &Pod) -> bool {
+    const SLACK: jiff::SignedDuration = jiff::SignedDuration::from_secs(1);
+    let status = pod.status.as_ref();
+    let ready = status.and_then(|status| status.conditions.as_ref()?.iter().find(|one| one.type_ == "Ready"));
+    let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
+    let accepted = status.and_then(|status| status.start_time.as_ref());
+    let has_changed = since.zip(accepted).is_some_and(|(since, accepted)| since.0.duration_since(accepted.0) > SLACK);
+    let mut containers = status.into_iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let crashes = containers.any(|container| container.restart_count > 0);
+    !pods::is_ready(pod) && (pods::phase(pod) == "Pending" || crashes || !has_changed)
 }
 
 pub fn plan(view: &View<'_>) -> Plan {
@@ -161,6 +188,13 @@ fn steps(view: &View<'_>) -> Vec<Step> {
             }
             continue;
         }
+        if view.is_stuck(*ordinal, pod) {
+            steps.push(Step::Delete { pod: (*pod).clone(), condemned: false });
+            if in_order {
+                return steps;
+            }
+            continue;
+        }
         if in_order && !view.is_available(pod) {
             return steps;
         }
@@ -182,7 +216,9 @@ fn steps(view: &View<'_>) -> Vec<Step> {
         }
     }
     if !view.updates_on_delete() && replicas.len() == view.ordinals().len() {
-        steps.extend(outdated(view, &replicas));
+        let outdated = outdated(view, &replicas);
+        let new: Vec<_> = outdated.into_iter().filter(|step| !steps.contains(step)).collect();
+        steps.extend(new);
     }
     steps
 }

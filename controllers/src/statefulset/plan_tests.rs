@@ -182,3 +182,32 @@ fn a_huge_set_is_made_in_parts() {
     let steps = planned(&parallel(spec(i32::MAX)), "9000a+").0;
     assert_eq!((steps.matches('+').count(), steps.matches('-').count()), (BURST + 1, 0));
 }
+
+#[test]
+fn stuck_pods_are_replaced_where_the_set_asks_for_it() {
+    let mut set = StatefulSet::default();
+    set.metadata.name = Some("web".into());
+    set.metadata.annotations = Some(BTreeMap::from([(REPLACE_STUCK_PODS.to_owned(), "true".to_owned())]));
+    let (current, update) = (revision("a"), revision("b"));
+    let deleted = |spec: &StatefulSetSpec, pods: &[Arc<Pod>]| -> Vec<i32> {
+        let plan = plan(&View { set: &set, spec, pods, current: &current, update: &update, now: now() });
+        let ordinal =
+            |step: &Step| if let Step::Delete { pod, .. } = step { identity::ordinal(&set, pod) } else { None };
+        plan.steps.iter().filter_map(ordinal).collect()
+    };
+    let pods = |words: &str| words.split_whitespace().map(pod).collect::<Vec<_>>();
+    assert_eq!(planned(&spec(2), "0b+ 1a.").0, "", "without the annotation");
+    assert_eq!(deleted(&spec(2), &pods("0b+ 1a.")), [1]);
+    assert_eq!(deleted(&spec(3), &pods("0a.")), [0]);
+    assert_eq!(deleted(&parallel(spec(2)), &pods("0a. 1a.")), [0, 1]);
+    assert!(deleted(&spec(2), &pods("0a+ 1b.")).is_empty(), "its template is the present one");
+    assert!(deleted(&rolling(spec(2), 1, 1), &pods("0a. 1a+")).is_empty(), "below the partition");
+
+    let mut served = Pod::clone(&pod("0a."));
+    let status = served.status.as_mut().expect("a status");
+    status.start_time = Timestamp::from_second(now().as_second() - 600).ok().map(meta::time);
+    assert!(deleted(&spec(1), &[Arc::new(served.clone())]).is_empty(), "it has been ready");
+    let crashing = crate::slim::ContainerStatus { restart_count: 2, ..Default::default() };
+    served.status.as_mut().expect("a status").container_statuses = Some(vec![crashing]);
+    assert_eq!(deleted(&spec(1), &[Arc::new(served)]), [0]);
+}

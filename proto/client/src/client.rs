@@ -8,6 +8,7 @@ use keelson_wire::api::{self as wire, LeaderGuard, Verb};
 use serde_json::Value;
 
 use crate::error::status_error;
+use crate::informer::OwnWrites;
 use crate::transport::Transport;
 use crate::watch::Events;
 use crate::{Api, ClientOptions, Error, Kubeconfig, Object, Resource, WatchOptions, lookout};
@@ -18,6 +19,7 @@ pub struct Client {
     transport: Arc<Transport>,
     field_manager: Arc<str>,
     guard: Option<Arc<LeaderGuard>>,
+    writes: Option<OwnWrites>,
 }
 
 impl Client {
@@ -31,7 +33,7 @@ impl Client {
         let field_manager = user_agent.split('/').next().unwrap_or_default().into();
         let transport = Arc::new(Transport::new(options)?);
         keelson_process::spawn(lookout::run(Arc::downgrade(&transport), kubeconfig.map(Path::to_owned), user_agent));
-        Ok(Client { field_manager, transport, guard: None })
+        Ok(Client { field_manager, transport, guard: None, writes: None })
     }
 
     /// From a kubeconfig whose server is a gRPC door; `user_agent` is `name/version`. The client follows changes of
@@ -45,6 +47,17 @@ impl Client {
     #[must_use]
     pub fn with_guard(&self, guard: LeaderGuard) -> Client {
         Client { guard: Some(Arc::new(guard)), ..self.clone() }
+    }
+
+    /// A client whose writes are noted there, so that its owner can wait until caches show them.
+    #[must_use]
+    pub fn noting_writes(&self, writes: &OwnWrites) -> Client {
+        Client { writes: Some(writes.clone()), ..self.clone() }
+    }
+
+    /// The same without notes: a cache that held the notes which hold it would never be freed.
+    pub(crate) fn for_reading(&self) -> Client {
+        Client { writes: None, ..self.clone() }
     }
 
     /// Objects of a kind without namespaces, or of all namespaces.
@@ -76,6 +89,7 @@ impl Client {
         if writes {
             options.field_manager = self.field_manager.to_string();
         }
+        let notes = self.writes.as_ref().filter(|_| writes).map(|notes| (notes, call.target.clone()));
         let request = wire::CallRequest {
             verb: call.verb.into(),
             target: Some(call.target),
@@ -84,7 +98,11 @@ impl Client {
             content_type: call.content_type.to_owned(),
             guard: self.guard.as_deref().filter(|_| writes).cloned(),
         };
-        let response = self.transport.call(request).await?;
+        let response = self.transport.call(request).await;
+        if let Some((notes, target)) = notes {
+            notes.note(call.verb, &target, response.as_ref().ok());
+        }
+        let response = response?;
         if response.code < 400 {
             return Ok(response.body);
         }

@@ -4,12 +4,16 @@
 //! not changed for its duration. A leader that cannot renew within the deadline stops leading before another can start.
 //! The [`LeaderGuard`] of a leadership makes its writes conditional on the Lease in the same store transaction, so that
 //! a leader that slept through its end cannot write.
+//!
+//! For such a leader a takeover is safe at any time, and waiting out the Lease only delays the failover. A [`Candidate`]
+//! therefore says in an annotation of the Lease after which silence it may be replaced. Holders that do not say so, such as
+//! those of earlier releases, get the whole duration.
 
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
-use keelson_process::Shutdown;
+use keelson_process::{Shutdown, supervised};
 use rand::Rng;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -18,6 +22,10 @@ use crate::{Api, Client, Error, LeaderGuard};
 
 /// Waits between attempts to acquire vary up to this factor more, so that candidates do not meet.
 const JITTER: f64 = 1.2;
+/// `IDENTITY=MILLISECONDS`. It names the holder, because a successor that does not know it leaves it in place.
+const TAKEOVER: &str = "keelson.dev/takeover-after";
+/// After a leadership this long, earlier takeovers are forgotten.
+const SETTLED_AFTER: Duration = Duration::from_secs(600);
 
 /// Which Lease, who, and the times.
 #[derive(Clone, Debug)]
@@ -94,7 +102,7 @@ impl Drop for Leadership {
 /// Waits until this candidate leads; `None` if the process is asked to end before.
 pub async fn acquire(client: &Client, options: LeaderOptions, shutdown: &Shutdown) -> Option<Leadership> {
     let api = client.namespaced::<Lease>(&options.namespace);
-    let mut elector = Elector { api, options, observed: None };
+    let mut elector = Elector { api, options, observed: None, takeover: None };
     loop {
         match elector.try_acquire().await {
             Ok(Some(lease)) => return Some(lead(elector, lease, shutdown)),
@@ -110,6 +118,71 @@ pub async fn acquire(client: &Client, options: LeaderOptions, shutdown: &Shutdow
             () = shutdown.begun() => return None,
         }
     }
+}
+
+/// Stands for election, again and again. All that it writes while it leads must carry its [`Leadership::guard`].
+pub struct Candidate {
+    elector: Elector,
+    led_since: Option<Instant>,
+}
+
+impl Candidate {
+    pub fn new(client: &Client, options: LeaderOptions) -> Candidate {
+        let (api, takeover) = (client.namespaced::<Lease>(&options.namespace), Some(shortest_takeover(&options)));
+        Candidate { elector: Elector { api, options, observed: None, takeover }, led_since: None }
+    }
+
+    /// Waits until this candidate leads; `None` if the process is asked to end before.
+    pub async fn lead(&mut self, shutdown: &Shutdown) -> Option<Leadership> {
+        let lease = shutdown.token().run_until_cancelled(self.win()).await?;
+        self.led_since = Some(Instant::now());
+        Some(lead(self.elector.clone(), lease, shutdown))
+    }
+
+    async fn win(&mut self) -> Lease {
+        let options = self.elector.options.clone();
+        let shortest = shortest_takeover(&options);
+        let mut led = self.led_since.take().map(|since| since.elapsed());
+        let mut has_warned = false;
+        loop {
+            let asked = Instant::now();
+            match tokio::time::timeout(options.renew_deadline, self.elector.try_acquire()).await {
+                Ok(Ok(Some(lease))) => return lease,
+                Ok(Ok(None)) => {
+                    has_warned = false;
+                    // It was replaced although it lives: where all are slow, leadership must not go round for ever.
+                    if let Some(led) = led.take() {
+                        let last = self.elector.takeover.filter(|_| led < SETTLED_AFTER).unwrap_or(shortest);
+                        self.elector.takeover = Some((last * 2).min(options.lease_duration));
+                    }
+                }
+                failed => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        let error =
+                            failed.ok().and_then(Result::err).map_or("timeout".into(), |error| error.to_string());
+                        tracing::warn!(lease = options.name, error, "cannot try to become leader, trying again");
+                    }
+                }
+            }
+            if asked.elapsed() > shortest {
+                // The holder could not renew either.
+                self.elector.observed = None;
+            }
+            tokio::time::sleep(options.retry_period / 8).await;
+        }
+    }
+}
+
+/// 3 s with the default times: half a period after the renewal that was due.
+fn shortest_takeover(options: &LeaderOptions) -> Duration {
+    (options.retry_period * 3 / 2).max(options.lease_duration / 5).min(options.lease_duration)
+}
+
+/// After which silence the holder has agreed to be replaced.
+fn agreed_takeover(lease: &Lease) -> Option<Duration> {
+    let (holder, millis) = lease.metadata.annotations.as_ref()?.get(TAKEOVER)?.rsplit_once('=')?;
+    let is_holder = lease.spec.as_ref()?.holder_identity.as_deref() == Some(holder);
+    millis.parse().ok().filter(|_| is_holder).map(Duration::from_millis)
 }
 
 fn lead(elector: Elector, lease: Lease, shutdown: &Shutdown) -> Leadership {
@@ -130,19 +203,28 @@ fn lead(elector: Elector, lease: Lease, shutdown: &Shutdown) -> Leadership {
 
 /// Renews until told to stop (answers with the Lease) or until the deadline passed without success (`None`).
 async fn renew(elector: Elector, mut lease: Lease, stop: Shutdown, ended: Shutdown) -> Option<Lease> {
-    let options = &elector.options;
     let mut renewed = Instant::now();
+    let is_held = supervised!("leader-election", keep_renewing(&elector, &mut lease, &mut renewed, &stop)).await;
+    if !is_held {
+        ended.begin();
+    }
+    is_held.then_some(lease)
+}
+
+async fn keep_renewing(elector: &Elector, lease: &mut Lease, renewed: &mut Instant, stop: &Shutdown) -> bool {
+    let options = &elector.options;
     loop {
         tokio::select! {
             () = tokio::time::sleep(options.retry_period) => {}
-            () = stop.begun() => return Some(lease),
+            () = stop.begun() => return true,
         }
-        let left = (renewed + options.renew_deadline).saturating_duration_since(Instant::now());
+        let left = (*renewed + options.renew_deadline).saturating_duration_since(Instant::now());
         let started = Instant::now();
-        match tokio::time::timeout(left, elector.try_renew(&lease)).await {
+        match tokio::time::timeout(left, elector.try_renew(lease)).await {
             Ok(Ok(Some(fresh))) => {
-                lease = fresh;
-                renewed = started;
+                *lease = fresh;
+                // Only a leader without guards must stop before the Lease can have expired.
+                *renewed = if elector.takeover.is_some() { Instant::now() } else { started };
             }
             Ok(Ok(None)) => {
                 tracing::error!(lease = options.name, "another holds the lease: leadership lost");
@@ -156,8 +238,7 @@ async fn renew(elector: Elector, mut lease: Lease, stop: Shutdown, ended: Shutdo
             break;
         }
     }
-    ended.begin();
-    None
+    false
 }
 
 /// The Lease as it was last seen to change, by this process' clock.
@@ -172,16 +253,20 @@ struct Elector {
     api: Api<Lease>,
     options: LeaderOptions,
     observed: Option<Observed>,
+    /// Set for a [`Candidate`]: after which silence it may be replaced.
+    takeover: Option<Duration>,
 }
 
 impl Elector {
     /// One attempt: the Lease if this candidate has it now.
     async fn try_acquire(&mut self) -> Result<Option<Lease>, Error> {
+        let asked = Instant::now();
         let Some(mut lease) = self.api.find(&self.options.name).await? else {
             let mut lease = Lease::default();
             lease.metadata.name = Some(self.options.name.clone());
             lease.metadata.namespace = Some(self.options.namespace.clone());
             lease.spec = Some(self.spec(0, now()));
+            self.annotate(&mut lease);
             return match self.api.create(&lease).await {
                 Ok(lease) => Ok(Some(lease)),
                 Err(error) if error.is_already_exists() => Ok(None),
@@ -192,23 +277,33 @@ impl Elector {
         if self.observed.as_ref().is_none_or(|observed| observed.spec != spec) {
             self.observed = Some(Observed { spec: spec.clone(), at: Instant::now() });
         }
-        if !self.may_take(&spec) {
+        if !self.may_take(&lease, &spec, asked) {
             return Ok(None);
         }
         let transitions = spec.lease_transitions.unwrap_or_default();
         lease.spec = Some(self.spec(transitions.saturating_add(1), now()));
+        self.annotate(&mut lease);
         won(self.api.update(&self.options.name, &lease).await)
     }
 
-    /// Whether the Lease is free, or has not changed for its whole duration.
-    fn may_take(&self, spec: &LeaseSpec) -> bool {
+    fn annotate(&self, lease: &mut Lease) {
+        if let Some(takeover) = self.takeover {
+            let value = format!("{}={}", self.options.identity, takeover.as_millis());
+            lease.metadata.annotations.get_or_insert_default().insert(TAKEOVER.to_owned(), value);
+        }
+    }
+
+    /// Whether the Lease is free, or had not changed for long enough when it was `asked` for.
+    fn may_take(&self, lease: &Lease, spec: &LeaseSpec, asked: Instant) -> bool {
         let holder = spec.holder_identity.as_deref().unwrap_or_default();
-        if holder.is_empty() {
+        let is_candidate = self.takeover.is_some();
+        if holder.is_empty() || (is_candidate && holder == self.options.identity) {
             return true;
         }
         let duration = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
         let duration = duration.map_or(self.options.lease_duration, Duration::from_secs);
-        self.observed.as_ref().is_some_and(|observed| observed.at.elapsed() > duration)
+        let duration = agreed_takeover(lease).filter(|_| is_candidate).unwrap_or(duration);
+        self.observed.as_ref().is_some_and(|observed| asked.saturating_duration_since(observed.at) > duration)
     }
 
     /// `None` if another has taken the Lease.

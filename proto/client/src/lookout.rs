@@ -1,7 +1,7 @@
 //! Keeps a client with an API server that works, and with what its kubeconfig says now: servers come and go, and certificates
 //! are renewed, while a component runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,13 +14,17 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Ends with the client.
 pub(crate) async fn run(transport: Weak<Transport>, kubeconfig: Option<PathBuf>, user_agent: String) {
+    keelson_process::supervised!("api-failover", follow(&transport, kubeconfig.as_deref(), &user_agent)).await
+}
+
+async fn follow(transport: &Weak<Transport>, kubeconfig: Option<&Path>, user_agent: &str) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(transport) = transport.upgrade() else { return };
-        if let Some(path) = &kubeconfig {
+        if let Some(path) = kubeconfig {
             let read = Kubeconfig::read(path).map_err(|error| Error::Configuration(error.to_string()));
             // A key may be new, and its certificate not yet.
-            if let Err(error) = read.and_then(|read| transport.renew(read.into_options(&user_agent))) {
+            if let Err(error) = read.and_then(|read| transport.renew(read.into_options(user_agent))) {
                 tracing::debug!(%error, "going on with the kubeconfig as it was");
             }
         }

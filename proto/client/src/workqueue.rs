@@ -115,7 +115,10 @@ impl<T: Key> WorkQueue<T> {
             metrics: None,
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), ready: Notify::new(), timer: Notify::new() });
-        tokio::spawn(move_due_keys(Arc::downgrade(&shared)));
+        let queue = Arc::downgrade(&shared);
+        keelson_process::spawn(
+            async move { keelson_process::supervised!("work-queue-timer", move_due_keys(&queue)).await },
+        );
         WorkQueue { shared }
     }
 
@@ -270,7 +273,7 @@ impl<T: Key> Drop for Work<T> {
 }
 
 /// Moves delayed keys to the ready ones when they are due; ends with the queue.
-async fn move_due_keys<T: Key>(queue: Weak<Shared<T>>) {
+async fn move_due_keys<T: Key>(queue: &Weak<Shared<T>>) {
     loop {
         let Some(shared) = queue.upgrade() else { return };
         let next = {

@@ -111,3 +111,37 @@ async fn one_leads_at_a_time_and_each_leadership_has_its_epoch() {
     second.shutdown().begun().await;
     assert!(!shutdown.has_begun(), "a lost leadership ends what leads, not the process");
 }
+
+#[tokio::test]
+async fn a_candidate_is_replaced_early_and_stands_again_but_other_holders_get_their_whole_lease() {
+    let lease = OneLease::default();
+    let address = serve(lease.clone()).await;
+    let connection = ClientOptions { endpoints: vec![format!("http://{address}")], ..ClientOptions::default() };
+    let (client, shutdown) = (Client::new(connection).unwrap(), Shutdown::new());
+    let candidate = |identity| {
+        let options = LeaderOptions { lease_duration: Duration::from_secs(1), ..options(identity) };
+        leader::Candidate::new(&client, options)
+    };
+    let hold_for_a_day = || {
+        let mut stored = lease.stored.lock().unwrap();
+        stored.1.as_mut().unwrap()["spec"]["leaseDurationSeconds"] = json!(86_400);
+    };
+    let (mut first, mut second) = (candidate("first"), candidate("second"));
+
+    // Its own Lease it takes again at once, in a new epoch that fences what is still on its way.
+    drop(first.lead(&shutdown).await.unwrap());
+    hold_for_a_day();
+    let again = first.lead(&shutdown).await.unwrap();
+    assert_eq!(again.guard().transitions, 1);
+
+    drop(again);
+    hold_for_a_day();
+    let successor = second.lead(&shutdown).await.unwrap();
+    assert_eq!((successor.guard().holder.as_str(), successor.guard().transitions), ("second", 2));
+
+    // A holder that does not know the annotation leaves it in place.
+    lease.seize();
+    successor.shutdown().begun().await;
+    hold_for_a_day();
+    assert!(tokio::time::timeout(Duration::from_millis(800), first.lead(&shutdown)).await.is_err());
+}

@@ -98,6 +98,10 @@ struct Sink {
 
 impl Sink {
     async fn run(mut self, mut receiver: mpsc::Receiver<Recorded>, shutdown: Shutdown) {
+        keelson_process::supervised!("event-recorder", self.send_all(&mut receiver, &shutdown)).await
+    }
+
+    async fn send_all(&mut self, receiver: &mut mpsc::Receiver<Recorded>, shutdown: &Shutdown) {
         loop {
             let recorded = tokio::select! {
                 recorded = receiver.recv() => recorded,

@@ -6,6 +6,7 @@
 //! every change of state, joined per object if they are slow, and never silently less.
 
 mod cache;
+mod freshness;
 mod held;
 pub mod index;
 mod reflector;
@@ -18,11 +19,11 @@ use keelson_process::Shutdown;
 use tokio::sync::watch;
 
 pub use cache::Snapshot;
+pub use freshness::{Freshness, OwnWrites};
 pub use index::{Index, IndexFunction};
 pub use subscription::{Event, Subscription};
 
 use crate::{Api, Cached, Client, Object, ObjectKey};
-use cache::Cache;
 use held::typed;
 
 /// What to cache, and how to find it again.
@@ -92,7 +93,8 @@ impl Drop for StopOnDrop {
 
 /// A handle of a cache. Cheap to clone; the watch ends with the last handle, or with the process.
 pub struct Informer<K> {
-    cache: Arc<Cache>,
+    cache: Arc<cache::Cache>,
+    freshness: Arc<Freshness>,
     synced: watch::Receiver<bool>,
     _stop: Arc<StopOnDrop>,
     kind: PhantomData<fn() -> K>,
@@ -102,6 +104,7 @@ impl<K> Clone for Informer<K> {
     fn clone(&self) -> Self {
         Informer {
             cache: self.cache.clone(),
+            freshness: self.freshness.clone(),
             synced: self.synced.clone(),
             _stop: self._stop.clone(),
             kind: PhantomData,
@@ -121,9 +124,16 @@ impl<K: Cached> Informer<K> {
     /// Starts a cache of what `api` names; its namespace counts, not the options'.
     pub fn start_on(api: Api<K>, options: InformerOptions<K>, shutdown: &Shutdown) -> Informer<K> {
         let shutdown = shutdown.child();
-        let cache = Arc::new(Cache::new(options.indexes.into_iter().map(Into::into).collect()));
+        let cache = Arc::new(cache::Cache::new(options.indexes.into_iter().map(Into::into).collect()));
         let (sender, synced) = watch::channel(false);
+        let freshness = Arc::new(Freshness {
+            cache: cache.clone(),
+            progress: Arc::default(),
+            client: api.client().for_reading(),
+            target: api.target("", ""),
+        });
         let reflector = reflector::Reflector {
+            progress: freshness.progress.clone(),
             client: api.client().clone(),
             target: api.target("", ""),
             label_selector: options.label_selector,
@@ -134,7 +144,7 @@ impl<K: Cached> Informer<K> {
             shutdown: shutdown.clone(),
         };
         reflector.start();
-        Informer { cache, synced, _stop: Arc::new(StopOnDrop(shutdown)), kind: PhantomData }
+        Informer { cache, freshness, synced, _stop: Arc::new(StopOnDrop(shutdown)), kind: PhantomData }
     }
 
     /// Resolves when the cache holds a complete state; false if the informer ended before.
@@ -144,6 +154,11 @@ impl<K: Cached> Informer<K> {
 
     pub fn has_synced(&self) -> bool {
         *self.synced.borrow()
+    }
+
+    /// To wait until the cache is recent enough. It does not keep the watch going.
+    pub fn freshness(&self) -> Freshness {
+        Freshness::clone(&self.freshness)
     }
 
     /// The present state.

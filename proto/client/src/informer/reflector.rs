@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use keelson_process::Shutdown;
+use keelson_process::{Shutdown, supervised};
 use keelson_wire::api as wire;
 use rand::Rng;
 use tokio::sync::watch;
 
 use super::cache::{Cache, Change, Objects};
+use super::freshness::Progress;
 use super::held::{Held, hold};
 use crate::watch::{decode, object};
 use crate::{Cached, Client, Error, WatchEvent, WatchOptions};
@@ -18,6 +19,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A stream without even a bookmark for this long is taken for dead.
 const SILENCE: Duration = Duration::from_secs(300);
+/// A watch of this length gets a bookmark as soon as it has caught up; from servers of earlier releases, at its end.
+const FOR_A_BOOKMARK: Duration = Duration::from_secs(1);
 
 /// From where the next watch goes on.
 enum Position {
@@ -35,6 +38,8 @@ enum Ending {
     Expired,
     Failed(Error),
     Silent,
+    /// Somebody waits for a revision that no event may bring.
+    BookmarkWanted,
     Stopped,
 }
 
@@ -52,7 +57,6 @@ pub(super) fn read<K: Cached>(transform: Option<fn(&mut K)>) -> Read {
     })
 }
 
-#[derive(Clone)]
 pub(super) struct Reflector {
     pub client: Client,
     pub target: wire::Target,
@@ -60,6 +64,7 @@ pub(super) struct Reflector {
     pub field_selector: String,
     pub read: Read,
     pub cache: Arc<Cache>,
+    pub progress: Arc<Progress>,
     pub synced: Arc<watch::Sender<bool>>,
     pub shutdown: Shutdown,
 }
@@ -68,10 +73,7 @@ impl Reflector {
     /// Runs until the shutdown. A panic (in an index function, say) starts it anew from the present state.
     pub(super) fn start(self) {
         keelson_process::spawn(async move {
-            while let Err(error) = keelson_process::spawn(self.clone().run()).await {
-                tracing::error!(resource = self.resource(), %error, "an informer failed, restarting it");
-                tokio::time::sleep(MAX_BACKOFF).await;
-            }
+            supervised!(format!("informer/{}", self.resource()), self.run()).await;
             self.cache.close();
         });
     }
@@ -80,17 +82,22 @@ impl Reflector {
         &self.target.resource
     }
 
-    async fn run(self) {
+    async fn run(&self) {
         let mut position = Position::Start;
         let mut backoff = FIRST_BACKOFF;
+        let mut timeout = None;
         loop {
             let mut progressed = false;
-            let ending = self.follow(&mut position, &mut progressed).await;
+            let ending = self.follow(&mut position, timeout.take(), &mut progressed).await;
             if progressed {
                 backoff = FIRST_BACKOFF;
             }
             match ending {
                 Ending::Stopped => return,
+                Ending::BookmarkWanted => {
+                    timeout = Some(FOR_A_BOOKMARK);
+                    continue;
+                }
                 Ending::Closed if progressed => continue,
                 Ending::Closed | Ending::Silent => {}
                 Ending::Expired => {
@@ -111,7 +118,7 @@ impl Reflector {
     }
 
     /// One watch from `position` to its end.
-    async fn follow(&self, position: &mut Position, progressed: &mut bool) -> Ending {
+    async fn follow(&self, position: &mut Position, timeout: Option<Duration>, progressed: &mut bool) -> Ending {
         let (resource_version, send_initial_events) = match position {
             Position::Start => (String::new(), true),
             Position::After(version) => (version.clone(), false),
@@ -121,7 +128,7 @@ impl Reflector {
             field_selector: self.field_selector.clone(),
             resource_version,
             send_initial_events,
-            timeout: None,
+            timeout,
         };
         let opened = tokio::select! {
             opened = self.client.watch(self.target.clone(), &options) => opened,
@@ -134,8 +141,11 @@ impl Reflector {
         };
         let mut initial = send_initial_events.then(Objects::new);
         loop {
+            // A watch that was opened for a bookmark is left to bring it.
+            let may_reopen = initial.is_none() && (timeout.is_none() || *progressed);
             let batch = tokio::select! {
                 batch = tokio::time::timeout(SILENCE, stream.batch()) => batch,
+                () = self.progress.bookmark_wanted.notified(), if may_reopen => return Ending::BookmarkWanted,
                 () = self.shutdown.begun() => return Ending::Stopped,
             };
             let batch = match batch {
@@ -201,6 +211,9 @@ impl Reflector {
         }
         if !changes.is_empty() {
             self.cache.apply(changes);
+        }
+        if let Position::After(version) = position {
+            self.progress.revision.send_replace(version.parse().unwrap_or_default());
         }
         ending
     }
