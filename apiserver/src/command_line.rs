@@ -13,6 +13,9 @@ use crate::{Options, admission, authentication, authorization, doors::gate, encr
 pub struct CommandLine {
     #[command(flatten)]
     pub(crate) options: Options,
+    /// Ports for Services of the types NodePort and LoadBalancer, with both ends.
+    #[arg(long, value_name = "FIRST-LAST", default_value_t)]
+    service_node_port_range: crate::port_range::PortRange,
     #[command(flatten)]
     authentication: authentication::flags::Flags,
     #[command(flatten)]
@@ -34,6 +37,7 @@ impl CommandLine {
     /// Serves until the process is asked to stop. `listening` is told the addresses, which matters where ports are chosen freely.
     pub async fn run(self, process: Process, listening: Box<dyn FnOnce(Addresses)>) -> Result<(), BoxError> {
         let mut security = Security {
+            node_ports: self.service_node_port_range,
             authentication: self.authentication.load()?,
             authorization: self.authorization.load()?,
             admission: self.admission.load()?,

@@ -38,6 +38,7 @@ pub mod metrics;
 mod monitoring;
 mod options;
 pub mod pipeline;
+mod port_range;
 mod presence;
 mod process;
 pub mod proxy;

@@ -62,6 +62,7 @@ pub struct Addresses {
 /// What the flags beyond [`Options`] come to, with their files read.
 #[derive(Default)]
 pub(crate) struct Security {
+    pub node_ports: crate::port_range::PortRange,
     pub authentication: authentication::flags::Config,
     pub authorization: authorization::flags::Config,
     pub admission: admission::flags::Config,
@@ -105,7 +106,8 @@ pub(crate) async fn serve(
         let shutdown = process.shutdown.clone();
         move |cause: String| shutdown.fail(cause)
     };
-    let registry = Registry::new(kinds::all());
+    let mut registry = Registry::new(kinds::all());
+    registry.node_ports = security.node_ports;
     let encryption = Encryption::start(security.encryption, stored_resources(&registry), &process).await;
     let store = Store::start(Endpoints::new(&options.etcd_servers, &store_tls)?, fail(&process)).encrypted(encryption);
     let (filled, fill) = tokio::sync::oneshot::channel();

@@ -20,6 +20,8 @@ pub struct Registry {
     changes: watch::Sender<u64>,
     /// The revision of the newest definition that they follow.
     followed: watch::Sender<i64>,
+    /// From which Services get their ports. It is here because [`crate::settings::Settings`] is released, and cannot grow.
+    pub(crate) node_ports: crate::port_range::PortRange,
 }
 
 impl Registry {
@@ -28,7 +30,8 @@ impl Registry {
         let built_in: Vec<Arc<Kind>> = kinds.into_iter().map(|kind| numbered(&count, kind)).collect();
         let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone(), Vec::new()));
         let built_in = Kinds::new(0, built_in, Vec::new());
-        Registry { built_in, present, count, changes: watch::Sender::new(0), followed: watch::Sender::new(0) }
+        let (changes, followed) = (watch::Sender::new(0), watch::Sender::new(0));
+        Registry { built_in, present, count, changes, followed, node_ports: Default::default() }
     }
 
     /// All kinds of this moment.

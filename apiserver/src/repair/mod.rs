@@ -48,7 +48,7 @@ async fn look(cluster: &Cluster) -> Result<(), StatusError> {
     let read = tokio::task::spawn_blocking(move || (holders(&services), address_claims(&addresses))).await;
     let ((with_addresses, with_ports), addresses) = read.map_err(StatusError::internal)?;
     put_right(cluster, &Addresses(cluster.settings().service_cidr), &with_addresses, &addresses).await?;
-    put_right(cluster, &NodePorts, &with_ports, &ports).await
+    put_right(cluster, &NodePorts(cluster.registry().node_ports), &with_ports, &ports).await
 }
 
 fn address_claims(addresses: &Snapshot) -> Vec<Claim> {
@@ -114,7 +114,7 @@ async fn put_right<T: Things>(
             // somebody was quicker
             continue;
         }
-        let Some((reason, message)) = T::words(&mistake) else {
+        let Some((reason, message)) = things.words(&mistake) else {
             tracing::info!(?mistake, "releasing an allocation that no Service uses");
             continue;
         };

@@ -8,10 +8,7 @@ use serde_json::Value;
 use super::plan::{Holder, Mistake};
 use crate::kinds::{
     ip_address,
-    service::{
-        addresses,
-        node_ports::{self, FIRST, LAST},
-    },
+    service::{addresses, node_ports},
 };
 
 pub trait Things: Sync {
@@ -24,7 +21,7 @@ pub trait Things: Sync {
     fn fits(&self, thing: &str) -> bool;
     fn claim(thing: &str, holder: &Holder, now: &str) -> Value;
     /// Reason and message of the event, if there is one.
-    fn words(mistake: &Mistake<'_>) -> Option<(&'static str, String)>;
+    fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)>;
 }
 
 pub struct Addresses(pub IpNet);
@@ -41,7 +38,7 @@ impl Things for Addresses {
         ip_address::of_service(thing, &holder.namespace, &holder.name, now)
     }
 
-    fn words(mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
+    fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
         let family = |thing: &str| if thing.contains(':') { "IPv6" } else { "IPv4" };
         Some(match mistake {
             Mistake::Outside { thing, .. } if thing.parse::<IpAddr>().is_err() => {
@@ -78,24 +75,24 @@ impl Things for Addresses {
     }
 }
 
-pub struct NodePorts;
+pub struct NodePorts(pub crate::port_range::PortRange);
 
 impl Things for NodePorts {
     const PREFIX: &'static str = node_ports::PREFIX;
     const REPORTER: &'static str = "portallocator-repair-controller";
 
     fn fits(&self, thing: &str) -> bool {
-        thing.parse().is_ok_and(|port| (FIRST..=LAST).contains(&port))
+        thing.parse().is_ok_and(|port| self.0.contains(port))
     }
 
     fn claim(_thing: &str, holder: &Holder, _now: &str) -> Value {
         node_ports::claim(&holder.namespace, &holder.name)
     }
 
-    fn words(mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
+    fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
         match mistake {
             Mistake::Outside { thing, .. } => {
-                let place = format!("is not within the port range {FIRST}-{LAST}; please recreate service");
+                let place = format!("is not within the port range {}; please recreate service", self.0);
                 Some(("PortOutOfRange", format!("Port {thing} {place}")))
             }
             Mistake::Twice { thing, .. } => {

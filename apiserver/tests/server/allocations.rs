@@ -88,3 +88,24 @@ async fn bad_services_and_endpoints_are_refused() {
         assert!(code == 422 && message.contains(expected), "{code} {message}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_ports_come_from_the_chosen_range() {
+    let cluster = Cluster::start_with(|_| vec!["--service-node-port-range=8000-8001".to_owned()]).await;
+    let mut client = cluster.rest(ADMIN).await;
+    let mut create = async |name: &str, spec: Value| {
+        client.json(Method::POST, SERVICES, json!({"metadata": {"name": name}, "spec": spec})).await
+    };
+    let balanced = |health: Value| {
+        json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": health,
+            "ports": [{"port": 80}]})
+    };
+    for spec in [json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}), balanced(json!(30080))] {
+        let (code, status) = create("outside", spec).await;
+        assert!(code == 422 && status.to_string().contains("The range of valid ports is 8000-8001"), "{status}");
+    }
+    let (_, made) = create("both", balanced(json!(8000))).await;
+    assert_eq!(made["spec"]["ports"][0]["nodePort"], 8001, "{made}");
+    let (code, status) = create("third", json!({"type": "NodePort", "ports": [{"port": 80}]})).await;
+    assert!(code == 422 && status.to_string().contains("range is full"), "{status}");
+}

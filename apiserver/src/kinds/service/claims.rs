@@ -82,21 +82,22 @@ fn check_chosen(context: &Context<'_>, service: &Value, chosen: &Held, before: &
             errors.invalid(&path, shown, format!("failed to allocate IP {address}: provided IP is already allocated"));
         }
     }
+    let range = context.cluster.registry().node_ports;
+    // A Service keeps a port that it had before the range was changed.
+    let mut check = |number: Option<i64>, path: Path| {
+        let Some(number) = number.filter(|number| *number > 0 && !before.ports.contains(number)) else { return };
+        if !range.contains(number) {
+            let detail = format!("provided port is not in the valid range. The range of valid ports is {range}");
+            errors.invalid(&path, number, detail);
+        } else if is_port_taken(context, service, number) {
+            errors.invalid(&path, number, "provided port is already allocated");
+        }
+    };
     let ports_path = spec.child("ports");
     for (index, port) in service.sub("spec").items("ports").iter().enumerate() {
-        let Some(number) = port.int("nodePort").filter(|number| *number > 0) else { continue };
-        let path = ports_path.index(index);
-        if !(node_ports::FIRST..=node_ports::LAST).contains(&number) {
-            let detail = format!(
-                "provided port is not in the valid range. The range of valid ports is {}-{}",
-                node_ports::FIRST,
-                node_ports::LAST
-            );
-            errors.invalid(&path.child("nodePort"), number, detail);
-        } else if !before.ports.contains(&number) && is_mentioned(context, service, "nodePort", &number.to_string()) {
-            errors.invalid(&path.child("nodePort"), number, "provided port is already allocated");
-        }
+        check(port.int("nodePort"), ports_path.index(index).child("nodePort"));
     }
+    check(service.sub("spec").int("healthCheckNodePort"), spec.child("healthCheckNodePort"));
 }
 
 fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
@@ -118,6 +119,7 @@ fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
             ),
         }
     }
+    let port_range = context.cluster.registry().node_ports;
     let mut drawn = Held::of(service).ports;
     let ports = if gets_node_ports(service.sub("spec")) { service.sub("spec").items("ports").len() } else { 0 };
     for index in 0..ports {
@@ -129,8 +131,8 @@ fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
         let sibling = service.sub("spec").items("ports").iter().find_map(|port| {
             (*port.sub("port") == number).then(|| port.int("nodePort").unwrap_or(0)).filter(|node| *node > 0)
         });
-        let taken = |port: i64| drawn.contains(&port) || is_mentioned(context, service, "nodePort", &port.to_string());
-        match sibling.or_else(|| node_ports::draw(&mut random, taken)) {
+        let taken = |port: i64| drawn.contains(&port) || is_port_taken(context, service, port);
+        match sibling.or_else(|| port_range.draw(&mut random, taken)) {
             Some(node) => {
                 drawn.push(node);
                 service.object("spec").items_mut("ports")[index].put("nodePort", node);
@@ -144,9 +146,13 @@ fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
     }
     let needs_port = lifecycle::needs_health_check(service.sub("spec"));
     if needs_port && service.sub("spec").int("healthCheckNodePort").unwrap_or(0) == 0 {
-        let taken = |port: i64| drawn.contains(&port) || is_mentioned(context, service, "nodePort", &port.to_string());
-        if let Some(port) = node_ports::draw(&mut random, taken) {
-            service.object("spec").put("healthCheckNodePort", port);
+        let taken = |port: i64| drawn.contains(&port) || is_port_taken(context, service, port);
+        match port_range.draw(&mut random, taken) {
+            Some(port) => service.object("spec").put("healthCheckNodePort", port),
+            None => {
+                let detail = "failed to allocate a HealthCheck NodePort: range is full";
+                errors.invalid(&spec_path.child("healthCheckNodePort"), 0, detail);
+            }
         }
     }
 }
@@ -156,10 +162,11 @@ fn is_taken(context: &Context<'_>, ip: IpAddr) -> bool {
     context.cluster.cached("networking.k8s.io", "ipaddresses", "", &ip.to_string()).is_some()
 }
 
-/// Whether a cached service other than this one has `"field":value` in its bytes. Cheaper than parsing every service,
+/// Whether a cached service other than this one has the port in its bytes. Cheaper than parsing every service,
 /// and only a hint: it may err towards taken, and the claim in the store has the last word.
-fn is_mentioned(context: &Context<'_>, service: &Value, field: &str, value: &str) -> bool {
-    let needle = format!("\"{field}\":{value}");
+fn is_port_taken(context: &Context<'_>, service: &Value, port: i64) -> bool {
+    // The end of both `nodePort` and `healthCheckNodePort`.
+    let needle = format!("odePort\":{port}");
     let name = service.sub("metadata").text("name");
     let Some(services) = context.cluster.snapshot("", "services") else { return false };
     services.iter().any(|entry| {
