@@ -93,6 +93,11 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
         }
         (Some(target), Some(every)) => {
             let shelf = Shelf::new(target, &options.access.s3)?;
+            if matches!(&shelf, Shelf::S3(bucket) if bucket.has_temporary_keys()) {
+                say!(
+                    "Warning: backups fail when the session token expires. Use --s3-credentials-file, and renew it there."
+                );
+            }
             Schedule { shelf, every, keep: options.keep, passphrase }.begin(layout).await?;
         }
         (None, _) if options.off => files::remove(&layout.backup_schedule())?,

@@ -13,13 +13,13 @@ use crate::files;
 #[serde(rename_all = "lowercase")]
 pub enum Shelf {
     Directory(PathBuf),
-    S3(Bucket),
+    S3(Box<Bucket>),
 }
 
 impl Shelf {
     pub fn new(place: &str, server: &s3::Server) -> Result<Self> {
         match place.split_once("://") {
-            Some(("s3", rest)) => Bucket::new(rest, server).map(Self::S3),
+            Some(("s3", rest)) => Bucket::new(rest, server).map(Box::new).map(Self::S3),
             Some((scheme, _)) => {
                 Err(Error::new(format!("backups do not go to {scheme}://")).hint("name a path or s3://BUCKET/KEY"))
             }
