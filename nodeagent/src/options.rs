@@ -49,8 +49,9 @@ pub struct Options {
     /// State directory of the OCI runtime; containerd's default if not set.
     #[arg(long)]
     pub runtime_root: Option<PathBuf>,
-    /// Handlers that a RuntimeClass may name, as HANDLER=RUNTIME, e.g. gvisor=io.containerd.runsc.v1.
-    #[arg(long, value_delimiter = ',')]
+    /// Handlers that a RuntimeClass may name, beside those that are found installed: NAME=SHIM, NAME=/BINARY, or NAME= with
+    /// settings, e.g. vm=shim=io.containerd.kata.v2;config=/etc/vm.toml;pod-annotations=io.katacontainers.*
+    #[arg(long, value_delimiter = ',', value_parser = crate::runtime::handlers::validate_flag)]
     pub runtime_handler: Vec<String>,
     /// Serving certificate of the agent's API (logs, exec, attach, port-forward, metrics).
     #[arg(long, visible_alias = "cert")]
@@ -138,7 +139,8 @@ pub struct Options {
     /// Directory in which the results of CNI ADD are cached until DEL.
     #[arg(long, default_value = "/var/lib/cni/results")]
     pub cni_state_dir: PathBuf,
-    /// Name of the bridge in the CNI configuration that the agent writes when there is no other.
+    /// Name of the bridge in the CNI configuration that the agent writes when there is no other. If it is empty, the pod
+    /// network is left to another plugin: the agent writes no configuration, and makes no routes to other nodes.
     #[arg(long, default_value = "cnio0")]
     pub cni_bridge: String,
     /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr.

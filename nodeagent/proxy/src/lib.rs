@@ -8,6 +8,7 @@ mod dns;
 mod doors;
 mod listeners;
 mod options;
+mod parts;
 mod policies;
 mod run;
 mod scraping;

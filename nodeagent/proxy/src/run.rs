@@ -6,6 +6,7 @@ use keelson_client::Client;
 use keelson_process::{BoxError, Process, supervised};
 
 use crate::context::Context;
+use crate::parts::Part;
 use crate::{Options, dns, doors, policies, scraping, services};
 
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +27,9 @@ pub struct CommandLine {
     pub options: Options,
     #[command(flatten)]
     metrics_ports: scraping::Ports,
+    /// Parts that other software takes over. The proxy removes its rules for them.
+    #[arg(long, value_name = "PARTS", value_enum, value_delimiter = ',')]
+    disable: Vec<Part>,
 }
 
 impl CommandLine {
@@ -36,10 +40,18 @@ impl CommandLine {
 
 /// With the defaults for all flags that [`Options`] does not have.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    serve(CommandLine { options, metrics_ports: scraping::Ports::default() }, process).await
+    serve(CommandLine { options, metrics_ports: scraping::Ports::default(), disable: Vec::new() }, process).await
 }
 
-async fn serve(CommandLine { options, metrics_ports }: CommandLine, process: Process) -> Result<(), Error> {
+async fn serve(command_line: CommandLine, process: Process) -> Result<(), Error> {
+    let CommandLine { mut options, metrics_ports, disable } = command_line;
+    for part in &disable {
+        part.remove(&options).await.map_err(|source| Error::Part { part: "the removal of a disabled part", source })?;
+    }
+    if disable.contains(&Part::Dns) {
+        // The address is then that of a Service like any other.
+        options.cluster_dns.clear();
+    }
     let synced = process.health.check("caches");
     if options.healthz_port != 0 {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
@@ -61,13 +73,21 @@ async fn serve(CommandLine { options, metrics_ports }: CommandLine, process: Pro
             Ok(())
         },
         async {
+            if disable.contains(&Part::Services) {
+                return Ok(());
+            }
             supervised!("services", services::run(context.clone())).await.map_err(part("the addresses of Services"))
         },
         async { dns::run(context.clone()).await.map_err(part("the cluster DNS")) },
         async {
             supervised!("firewall", doors::keep_open(context.clone())).await.map_err(part("the way past firewalls"))
         },
-        async { policies::enforce(context.clone()).await.map_err(part("the network policies")) },
+        async {
+            if disable.contains(&Part::NetworkPolicy) {
+                return Ok(());
+            }
+            policies::enforce(context.clone()).await.map_err(part("the network policies"))
+        },
     )?;
     Ok(())
 }

@@ -112,6 +112,11 @@ impl NetworkList {
         })
     }
 
+    /// Whether any of its plugins asks for this capability.
+    pub fn declares(&self, capability: &str) -> bool {
+        self.plugins.iter().filter_map(|plugin| plugin.config.get("capabilities")).any(|all| all[capability] == true)
+    }
+
     pub fn supports(&self, version: &str) -> bool {
         numbers(&self.cni_version) >= numbers(version)
     }

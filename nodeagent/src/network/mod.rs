@@ -5,6 +5,7 @@
 //! CHECK see the configuration and the result of their ADD even after a restart or an edited configuration.
 
 mod attachments;
+mod capabilities;
 mod config;
 mod error;
 mod namespace;
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tracing::{debug, warn};
 
+pub(crate) use capabilities::Capabilities;
 pub(crate) use config::{OWN_CONFIGURATION, has_foreign_configuration};
 pub use error::Error;
 pub use namespace::NetworkNamespaces;
@@ -80,8 +82,23 @@ impl Network {
 
     /// Attaches; on failure what the plugins did is undone. The pod's addresses, in the order of the result.
     pub async fn add(&self, pod: &Pod<'_>) -> Result<Vec<IpAddr>, Error> {
+        self.add_with(pod, None).await
+    }
+
+    /// The same with more capabilities than `portMappings`.
+    pub(crate) async fn add_with(&self, pod: &Pod<'_>, more: Option<&Capabilities<'_>>) -> Result<Vec<IpAddr>, Error> {
         let list = NetworkList::first(&self.options.conf_dir)?;
         let mut attachment = Attachment::new(&list, pod);
+        if let Some(more) = more {
+            let mut values = more.values();
+            if list.declares("bandwidth") {
+                values
+                    .extend(more.bandwidth().map_err(Error::InvalidConfiguration)?.map(|it| ("bandwidth".into(), it)));
+            }
+            for (name, value) in values.into_iter().filter(|(name, _)| list.declares(name)) {
+                attachment.capabilities[name] = value;
+            }
+        }
         // Written first: an ADD cut off by a crash is known to DEL and GC.
         self.attachments.store(&attachment)?;
         match self.add_all(&list, &attachment).await {
@@ -183,18 +200,26 @@ impl Network {
     }
 }
 
-/// Results of before 0.3.0 had another shape; no configuration of today asks for them.
+/// Those of the pod's own interface: a plugin such as Multus reports its further interfaces too.
 fn addresses(result: &Value) -> Result<Vec<IpAddr>, Error> {
-    let ips = result.get("ips").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let mut found = Vec::with_capacity(ips.len());
-    for ip in ips {
-        let text = ip.get("address").and_then(Value::as_str).unwrap_or_default();
+    let interface = |ip: &Value| result["interfaces"].get(usize::try_from(ip["interface"].as_u64()?).ok()?);
+    let mut ips: Vec<&Value> = result["ips"].as_array().into_iter().flatten().collect();
+    let is_own = |ip: &&Value| interface(ip).is_none_or(|interface| interface["name"] == INTERFACE);
+    if ips.iter().any(is_own) {
+        ips.retain(is_own);
+    }
+    // As results before version 0.3.0 have them.
+    let old = [&result["ip4"]["ip"], &result["ip6"]["ip"]].into_iter().filter_map(Value::as_str);
+    let mut found: Vec<IpAddr> = Vec::with_capacity(ips.len());
+    for text in ips.iter().map(|ip| ip["address"].as_str().unwrap_or_default()).chain(old) {
         let address = text.split('/').next().unwrap_or_default();
         found.push(address.parse().map_err(|_| Error::InvalidResult { what: format!("{text:?} is not an address") })?);
     }
     if found.is_empty() {
         return Err(Error::InvalidResult { what: "no IP address".into() });
     }
+    // The first is the pod's podIP, and Services are IPv4.
+    found.sort_by_key(IpAddr::is_ipv6);
     Ok(found)
 }
 

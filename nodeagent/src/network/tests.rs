@@ -157,3 +157,48 @@ fn configurations_that_are_none_are_refused() {
         NetworkList::parse(&json!({ "name": "n", "type": "bridge", "cniVersion": "0.3.1" })).expect("one plugin");
     assert!(list.supports("0.3.0") && !list.supports("0.4.0") && !list.supports("1.1.0"));
 }
+
+#[tokio::test]
+async fn the_end_of_what_a_failing_plugin_printed_is_in_its_error() {
+    let (directory, network) = setup(&chain());
+    plugin(directory.path(), "first", "seq 100000 >&2; echo 'panic: no route' >&2; exit 2");
+    plugin(directory.path(), "second", "exit 0");
+    let error = network.add(&pod("sandbox", Path::new("/run/netns/none"))).await.expect_err("ADD").to_string();
+    assert!(error.ends_with(r#"100000\npanic: no route""#) && error.len() < 1000, "{error}");
+}
+
+#[tokio::test]
+async fn a_plugin_gets_the_capabilities_that_it_declares_at_add_and_del() {
+    let declared = json!({ "bandwidth": true, "ipRanges": true, "dns": false });
+    let (directory, network) = setup(&json!({ "name": "n", "type": "first", "capabilities": declared }));
+    plugin(directory.path(), "first", RESULT);
+    let add = async |rate: &str| {
+        let annotations = [("kubernetes.io/egress-bandwidth".to_owned(), rate.to_owned())].into();
+        let subnet = "10.0.0.0/24".parse().ok();
+        let more = Capabilities { annotations: &annotations, dns: [&[]; 3], cgroup: "/pod", subnet };
+        network.add_with(&pod("sandbox", Path::new("/run/netns/none")), Some(&more)).await
+    };
+    for wrong in ["fast", "10", "2P"] {
+        assert!(add(wrong).await.expect_err(wrong).to_string().contains("egress-bandwidth"));
+    }
+    add("1M").await.expect("ADD");
+    network.del("sandbox").await.expect("DEL");
+    let expected = json!({
+        "ipRanges": [[{ "subnet": "10.0.0.0/24" }]],
+        "bandwidth": { "egressRate": 1_000_000, "egressBurst": 1_000_000 },
+    });
+    let told: Vec<Value> = calls(directory.path()).iter().map(|call| call.2["runtimeConfig"].clone()).collect();
+    assert_eq!(told, [expected.clone(), expected]);
+}
+
+#[test]
+fn the_pods_addresses_are_those_of_its_own_interface_in_results_of_any_version() {
+    let several = json!({ "interfaces": [{ "name": "net1" }, { "name": "eth0" }], "ips": [
+        { "address": "192.0.2.1/24", "interface": 0 },
+        { "address": "fd00::9/64", "interface": 1 },
+        { "address": "10.0.0.9/24", "interface": 1 },
+    ] });
+    for result in [several, json!({ "ip4": { "ip": "10.0.0.9/24" }, "ip6": { "ip": "fd00::9/64" } })] {
+        assert_eq!(format!("{:?}", addresses(&result).expect("addresses")), "[10.0.0.9, fd00::9]");
+    }
+}

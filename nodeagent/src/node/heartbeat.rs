@@ -177,6 +177,7 @@ impl Heartbeat {
         NodeStatus {
             conditions: Some(conditions::conditions(&findings, previous, Timestamp::now())),
             images: Some(list_images(images.unwrap_or_default())),
+            runtime_handlers: Some(super::object::handlers(runtime.handler_names())),
             ..self.description.status()
         }
     }

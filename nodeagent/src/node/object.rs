@@ -1,6 +1,6 @@
 //! The Node object: made at registration, kept up to date after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{
@@ -61,7 +61,7 @@ impl Description {
             }),
             node_info: Some(self.info.clone()),
             features: Some(NodeFeatures { supplemental_groups_policy: Some(true) }),
-            runtime_handlers: Some(handlers()),
+            runtime_handlers: Some(handlers(BTreeSet::new())),
             ..NodeStatus::default()
         }
     }
@@ -99,14 +99,16 @@ impl Description {
     }
 }
 
-/// What the usual runtime can do, which pods that name no class get.
-fn handlers() -> Vec<NodeRuntimeHandler> {
+/// The usual runtime, which pods that name no class get, and what it can do. Of the others only the names are known.
+pub(super) fn handlers(names: BTreeSet<String>) -> Vec<NodeRuntimeHandler> {
     let features = NodeRuntimeHandlerFeatures {
         recursive_read_only_mounts: Some(kernel::has_recursive_read_only()),
         user_namespaces: Some(kernel::has_user_namespaces()),
     };
     let of = |name: &str| NodeRuntimeHandler { name: Some(name.to_owned()), features: Some(features.clone()) };
-    vec![of(""), of("runc")]
+    let others = names.into_iter().filter(|name| !matches!(name.as_str(), "" | "runc"));
+    let others = others.map(|name| NodeRuntimeHandler { name: Some(name), features: None });
+    [of(""), of("runc")].into_iter().chain(others).collect()
 }
 
 /// What an administrator has added to the node's capacity stays, and pods may have all of it.

@@ -95,10 +95,15 @@ impl Keeper {
             self.uid = uid;
             self.changed.notify_one();
         }
+        let subnet = own.and_then(|node| routes::subnets(&node).into_iter().next());
+        self.context.runtime.set_pod_cidr(subnet);
+        if self.network.bridge.is_empty() {
+            // Another plugin makes the routes. Those of an earlier agent go.
+            return self.kernel.apply(&routes::Ways::new(), None, None).await;
+        }
         let store = self.nodes.store();
         let others = store.values().map(|node| -> &Node { node });
         let wanted = routes::ways(&facts.name, &facts.ips, self.uplink.as_ref(), others);
-        let subnet = own.and_then(|node| routes::subnets(&node).into_iter().next());
         if let Some(subnet) = subnet {
             self.configure(subnet, self.uplink.as_ref().map(|uplink| routes::pod_mtu(uplink, &wanted)));
         }

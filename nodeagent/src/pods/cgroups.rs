@@ -55,6 +55,16 @@ pub fn of_pod(pod: &Pod) -> Resources {
     )
 }
 
+/// The same without the overhead: what a runtime sizes a virtual machine by.
+pub(super) fn of_containers(pod: &Pod) -> Resources {
+    if spec::spec(pod).overhead.is_none() {
+        return of_pod(pod);
+    }
+    let mut bare = pod.clone();
+    bare.spec.iter_mut().for_each(|spec| spec.overhead = None);
+    of_pod(&bare)
+}
+
 /// The limits of the containers together, of what every one of them limits: thousandths of a CPU, and bytes.
 pub(super) fn summed_limits(pod: &Pod) -> impl Iterator<Item = (&'static str, i64)> {
     let cpu = at_its_peak(pod, |amounts| amounts.cpu_limit).map(|limit| ("cpu", limit));

@@ -12,8 +12,9 @@ use containerd_client::types::Mount as SnapshotMount;
 use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
+use super::handlers::Handler;
 use super::image::Unpacked;
-use super::record::{ContainerRecord, Record, shim_options};
+use super::record::{ContainerRecord, Record};
 use super::sandbox::oci_failure;
 use super::stop::stop_signal;
 use super::table::Row;
@@ -84,6 +85,9 @@ impl Runtime {
             };
             let runtime = self.clone();
             let mut oci = blocking(move || runtime.oci_spec(draft)).await?;
+            let handler = Handler::of_record(&sandbox.runtime);
+            oci::annotations::of_pod(&mut oci, &sandbox.pod, &handler.passed(&sandbox.annotations));
+            oci::annotations::of_container(&mut oci, &spec.name, &spec.image);
             let mut shifted = Vec::new();
             if let Some(first) = sandbox.first_user {
                 user_namespace::give_root(&mounts, first).map_err(Error::io("giving away the root of", &id))?;
@@ -259,7 +263,7 @@ impl Runtime {
             stdout: streams.stdout,
             stderr: streams.stderr,
             terminal: record.tty,
-            options: shim_options(&record.runtime, inner.options.runc_root.as_deref()),
+            options: Handler::of_record(&record.runtime).shim_options(inner.options.runc_root.as_deref()),
             ..CreateTaskRequest::default()
         };
         let created = tokio::time::timeout(CREATE_TIMEOUT, containerd.tasks().create(containerd.request(task))).await;

@@ -18,6 +18,8 @@ mod events;
 mod exec;
 mod files;
 mod follow;
+mod gvisor;
+pub(crate) mod handlers;
 mod image;
 mod image_volumes;
 mod logs;
@@ -44,6 +46,7 @@ pub use error::Error;
 pub use exec::Resizer;
 pub use options::{Options, Registries};
 pub use request::*;
+pub(crate) use sandbox::PodDetails;
 pub use space::Space;
 pub use state::*;
 pub use table::EventReceiver;
@@ -80,6 +83,8 @@ struct Inner {
     table: table::Table,
     /// Where the pods' addresses have to be; `None` where the network's plugins alone know.
     pod_subnet: Mutex<Option<IpNet>>,
+    /// The node's podCIDR, whoever gives out the addresses.
+    pod_cidr: Mutex<Option<IpNet>>,
     listeners: Mutex<Listeners>,
     /// By container: commands that are being started in it.
     exec_starts: KeyedSemaphore,
@@ -113,6 +118,7 @@ impl Runtime {
             logger: logs::install_logger(&options.data_dir)?,
             table: table::Table::default(),
             pod_subnet: Mutex::new(None),
+            pod_cidr: Mutex::new(None),
             listeners: Mutex::default(),
             exec_starts: KeyedSemaphore::new(exec::PARALLEL_STARTS),
             containerd,
@@ -132,6 +138,11 @@ impl Runtime {
         let answer = containerd.version().version(()).await.map_err(containerd::failed("asking for the version"))?;
         let version = answer.into_inner().version;
         Ok(Version { name: "containerd".into(), version: version.trim_start_matches('v').to_string() })
+    }
+
+    /// The names that a RuntimeClass may have as its handler here.
+    pub(crate) fn handler_names(&self) -> std::collections::BTreeSet<String> {
+        handlers::Handlers::new(&self.inner.options.handlers).names()
     }
 
     /// `Err`: why pods cannot have a network now.

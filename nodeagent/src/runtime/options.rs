@@ -32,7 +32,7 @@ pub struct Options {
     pub cni_bin_dirs: Vec<PathBuf>,
     /// Results of CNI ADD, kept for DEL and CHECK.
     pub cni_cache_dir: PathBuf,
-    /// The runtimes that RuntimeClasses may ask for: their handler, and containerd's name of it.
+    /// The runtimes that RuntimeClasses may ask for: their handler, and its shim or binary as `--runtime-handler` takes it.
     pub handlers: BTreeMap<String, String>,
     pub registries: Registries,
     pub max_parallel_pulls: usize,

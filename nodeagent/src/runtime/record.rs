@@ -12,13 +12,12 @@ use prost_types::Any;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::handlers::{Handler, RUNC};
 use super::{Exit, PodIdentity, TerminationMessagePolicy};
 
 pub const KIND: &str = "keelson.dev/kind";
 const RECORD: &str = "keelson.dev/record";
 pub const EXIT: &str = "keelson.dev/exit";
-/// containerd's name of the runtime of all pods whose class names no other.
-pub const RUNC: &str = "io.containerd.runc.v2";
 const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,7 +34,7 @@ pub struct SandboxRecord {
     pub attempt: u32,
     pub created_at: SystemTime,
     pub cgroup_parent: String,
-    /// containerd's name of it.
+    /// A [`Handler`].
     #[serde(default = "runc")]
     pub runtime: String,
     pub directory: PathBuf,
@@ -90,10 +89,10 @@ impl Record {
         }
     }
 
-    fn runtime(&self) -> &str {
+    fn handler(&self) -> Handler {
         match self {
-            Record::Sandbox(record) => &record.runtime,
-            Record::Container(record) => &record.runtime,
+            Record::Sandbox(record) => Handler::of_record(&record.runtime),
+            Record::Container(record) => Handler::of_record(&record.runtime),
         }
     }
 
@@ -129,12 +128,12 @@ impl Record {
         spec: &oci_spec::runtime::Spec,
         runc_root: Option<&Path>,
     ) -> Result<Stored, serde_json::Error> {
-        let options = shim_options(self.runtime(), runc_root);
+        let handler = self.handler();
         Ok(Stored {
             id: id.to_string(),
             labels: self.labels(),
             image: image.to_string(),
-            runtime: Some(StoredRuntime { name: self.runtime().to_owned(), options }),
+            runtime: Some(StoredRuntime { options: handler.shim_options(runc_root), name: handler.shim }),
             spec: Some(Any { type_url: SPEC_TYPE.into(), value: serde_json::to_vec(spec)? }),
             snapshotter: snapshotter.to_string(),
             snapshot_key: id.to_string(),
@@ -175,18 +174,4 @@ fn read<T: DeserializeOwned>(stored: &Stored, kind: &str) -> Option<T> {
             None
         }
     }
-}
-
-/// Options of the runc shim; the fields that we use of containerd.runc.v1.Options.
-#[derive(Clone, PartialEq, prost::Message)]
-struct RuncOptions {
-    #[prost(string, tag = "7")]
-    root: String,
-}
-
-/// What the shim of this runtime is told beside the specification.
-pub fn shim_options(runtime: &str, runc_root: Option<&Path>) -> Option<Any> {
-    use prost::Message;
-    let root = runc_root.filter(|_| runtime == RUNC)?.display().to_string();
-    Some(Any { type_url: "containerd.runc.v1.Options".into(), value: RuncOptions { root }.encode_to_vec() })
 }

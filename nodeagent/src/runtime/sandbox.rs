@@ -1,5 +1,6 @@
 //! Sandboxes: a pod's cgroup, namespaces, network and pause container, made and taken down as one.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -15,13 +16,25 @@ use serde_json::json;
 use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
-use super::record::{RUNC, Record, SandboxRecord, shim_options};
-use super::{ContainerFilter, Error, Protocol, Runtime, Sandbox, SandboxSpec, files, oci, random_id, user_namespace};
+use super::handlers::{Handler, Handlers};
+use super::record::{Record, SandboxRecord};
+use super::{
+    ContainerFilter, Error, Protocol, Resources, Runtime, Sandbox, SandboxSpec, files, gvisor, oci, random_id,
+    user_namespace,
+};
 use crate::network;
 
 const DELETE_ATTEMPTS: u32 = 5;
 /// Of a pod's shared memory, as upstream has it.
 const SHARED_MEMORY: &str = "size=67108864,mode=1777";
+
+/// What network plugins and runtimes are told of a pod beside its [`SandboxSpec`].
+#[derive(Default)]
+pub(crate) struct PodDetails {
+    pub annotations: BTreeMap<String, String>,
+    /// Of all containers together, without the pod's overhead.
+    pub containers: Resources,
+}
 
 impl Runtime {
     /// Cgroup, network namespace, CNI ADD, pause container: all up when it returns. Cleans up after itself when it
@@ -30,10 +43,14 @@ impl Runtime {
     /// A caller that is no longer interested does not stop it half way: the sandbox is then among
     /// [`Runtime::sandboxes`].
     pub async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<Sandbox, Error> {
+        self.create_sandbox_with(spec, PodDetails::default()).await
+    }
+
+    pub(crate) async fn create_sandbox_with(&self, spec: &SandboxSpec, details: PodDetails) -> Result<Sandbox, Error> {
         let (runtime, spec) = (self.clone(), spec.clone());
         super::to_the_end(async move {
             let id = random_id(32);
-            match runtime.build_sandbox(&id, &spec).await {
+            match runtime.build_sandbox(&id, &spec, &details).await {
                 Ok(sandbox) => Ok(sandbox),
                 Err(error) => {
                     if let Err(left) = runtime.tear_down_sandbox(&id, spec.host_network).await {
@@ -47,14 +64,22 @@ impl Runtime {
         .await
     }
 
-    async fn build_sandbox(&self, id: &str, spec: &SandboxSpec) -> Result<Sandbox, Error> {
+    fn handler(&self, spec: &SandboxSpec) -> Result<Handler, Error> {
+        let options = &self.inner.options;
+        let handler = Handlers::new(&options.handlers).get(&spec.handler);
+        let mut handler = handler.map_err(|why| Error::InvalidSpec(format!("failed to get sandbox runtime: {why}")))?;
+        if handler.is_runsc_without_its_shim() {
+            handler.binary = handler
+                .binary
+                .map(|binary| gvisor::wrapper(&binary, &handler.runsc_flags, &options.data_dir))
+                .transpose()?;
+        }
+        Ok(handler)
+    }
+
+    async fn build_sandbox(&self, id: &str, spec: &SandboxSpec, details: &PodDetails) -> Result<Sandbox, Error> {
         let inner = &self.inner;
-        let runtime = match spec.handler.as_str() {
-            "" => RUNC,
-            handler => inner.options.handlers.get(handler).ok_or_else(|| {
-                Error::InvalidSpec(format!("failed to get sandbox runtime: no runtime for {handler:?} is configured"))
-            })?,
-        };
+        let handler = self.handler(spec)?;
         let netns = (!spec.host_network).then(|| inner.namespaces.path(id));
         fs::create_dir_all(&spec.directory).map_err(Error::io("creating", &spec.directory))?;
         let first_user = spec.own_users.then(|| user_namespace::reserve(&spec.directory)).transpose();
@@ -65,14 +90,14 @@ impl Runtime {
             attempt: spec.attempt,
             created_at: SystemTime::now(),
             cgroup_parent: spec.cgroup_parent.clone(),
-            runtime: runtime.to_owned(),
+            runtime: handler.to_string(),
             directory: spec.directory.clone(),
             hostname: spec.hostname.clone(),
             host_network: spec.host_network,
             host_pid: spec.host_pid,
             host_ipc: spec.host_ipc,
             share_process_namespace: spec.share_process_namespace,
-            annotations: spec.annotations.clone(),
+            annotations: handler.passed(&details.annotations).into_iter().chain(spec.annotations.clone()).collect(),
         };
         let mut sandbox = from_record(id, &record);
         sandbox.netns = netns.clone();
@@ -88,15 +113,19 @@ impl Runtime {
                 false => inner.namespaces.create(id).await.map(|_| ()).map_err(Error::Network),
             }
         };
-        let (made, rootfs) = tokio::join!(make_namespace, self.prepare_pause(id, spec, record, netns.as_deref()));
+        let (made, rootfs) =
+            tokio::join!(make_namespace, self.prepare_pause(id, spec, details, record, netns.as_deref()));
         made?;
         let rootfs = rootfs?;
 
-        let (network, pause) = (self.attach_network(id, spec, netns.as_deref()), self.start_pause(id, runtime, rootfs));
+        let (network, pause) =
+            (self.attach_network(id, spec, details, netns.as_deref()), self.start_pause(id, &handler, rootfs));
         let (addresses, pid) = if spec.own_users && !spec.host_network {
             let pid = pause.await?;
             inner.namespaces.adopt(id, pid)?;
             (network.await?, pid)
+        } else if handler.needs_network_first() {
+            (network.await?, pause.await.map_err(gvisor::with_advice)?)
         } else {
             // The network is set up from outside the namespace while the pause container starts inside. Neither is cut
             // off when the other fails: what is half made cannot be cleaned up.
@@ -115,7 +144,13 @@ impl Runtime {
         inner.table.require_sandbox(id)
     }
 
-    async fn attach_network(&self, id: &str, spec: &SandboxSpec, netns: Option<&Path>) -> Result<Vec<IpAddr>, Error> {
+    async fn attach_network(
+        &self,
+        id: &str,
+        spec: &SandboxSpec,
+        details: &PodDetails,
+        netns: Option<&Path>,
+    ) -> Result<Vec<IpAddr>, Error> {
         let Some(netns) = netns else { return Ok(Vec::new()) };
         let pod = network::Pod {
             sandbox_id: id,
@@ -125,13 +160,20 @@ impl Runtime {
             uid: &spec.pod.uid,
             port_mappings: port_mappings(spec),
         };
-        self.inner.network.add(&pod).await.map_err(Error::Network)
+        let capabilities = network::Capabilities {
+            annotations: &details.annotations,
+            dns: [&spec.dns.servers, &spec.dns.searches, &spec.dns.options],
+            cgroup: &spec.cgroup_parent,
+            subnet: *self.inner.pod_cidr.lock(),
+        };
+        self.inner.network.add_with(&pod, Some(&capabilities)).await.map_err(Error::Network)
     }
 
     async fn prepare_pause(
         &self,
         id: &str,
         spec: &SandboxSpec,
+        details: &PodDetails,
         record: SandboxRecord,
         netns: Option<&Path>,
     ) -> Result<Vec<Mount>, Error> {
@@ -145,7 +187,13 @@ impl Runtime {
             image: &unpacked,
             limits: &inner.limits,
         };
-        let oci = oci::sandbox(&input)?;
+        let mut oci = oci::sandbox(&input)?;
+        let handler = Handler::of_record(&record.runtime);
+        if handler.is_runsc_without_its_shim() {
+            gvisor::allow_low_ports(&mut oci);
+        }
+        oci::annotations::of_pod(&mut oci, &spec.pod, &handler.passed(&record.annotations));
+        oci::annotations::of_sandbox(&mut oci, &details.containers);
         let rootfs = self.prepare_snapshot(id, &unpacked.chain_id).await?;
         if let Some(first) = record.first_user {
             user_namespace::give_root(&rootfs, first).map_err(Error::io("giving away the root of", id))?;
@@ -159,9 +207,9 @@ impl Runtime {
         Ok(rootfs)
     }
 
-    async fn start_pause(&self, id: &str, runtime: &str, rootfs: Vec<Mount>) -> Result<u32, Error> {
+    async fn start_pause(&self, id: &str, handler: &Handler, rootfs: Vec<Mount>) -> Result<u32, Error> {
         let containerd = &self.inner.containerd;
-        let options = shim_options(runtime, self.inner.options.runc_root.as_deref());
+        let options = handler.shim_options(self.inner.options.runc_root.as_deref());
         let task = CreateTaskRequest { container_id: id.to_string(), rootfs, options, ..CreateTaskRequest::default() };
         let created = containerd.tasks().create(containerd.request(task)).await.map_err(oci_failure)?;
         let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };

@@ -8,6 +8,11 @@ use super::{Event, Runtime};
 use crate::network::has_foreign_configuration;
 
 impl Runtime {
+    /// For plugins that declare the capability `ipRanges`.
+    pub(crate) fn set_pod_cidr(&self, subnet: Option<IpNet>) {
+        *self.inner.pod_cidr.lock() = subnet;
+    }
+
     /// Traffic for `subnet`, and for no other, comes to this node. Sandboxes with an address outside are no longer ready:
     /// to their pods it is as if they had died.
     pub fn keep_pods_in(&self, subnet: IpNet) {

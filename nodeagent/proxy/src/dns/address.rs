@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use futures::TryStreamExt;
 use rtnetlink::Error;
 
 /// The kernel numbers `lo` so in every network namespace.
@@ -18,4 +19,14 @@ pub async fn ensure(address: IpAddr) -> Result<(), Error> {
         Err(Error::NetlinkError(there)) if there.raw_code() == -nix::libc::EEXIST => Ok(()),
         added => added,
     }
+}
+
+/// Takes the address from the node if it has it.
+pub async fn remove(address: IpAddr) -> Result<(), Error> {
+    let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
+    let connection = tokio::spawn(connection);
+    let found = links.address().get().set_link_index_filter(LOOPBACK).set_address_filter(address).execute();
+    let removed = found.try_for_each(|message| links.address().del(message).execute()).await;
+    connection.abort();
+    removed
 }

@@ -30,9 +30,11 @@ use tokio::runtime::Handle;
 
 use crate::Options;
 use crate::context::Context;
+pub use address::remove as remove_address;
 use cluster::zone::Zone;
 pub use others::StubDomain;
 use others::{Others, Servers};
+pub use rules::TABLE;
 use server::Server;
 
 pub const PORT: u16 = 53;

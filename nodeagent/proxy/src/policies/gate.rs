@@ -34,6 +34,11 @@ pub struct Question {
     pub answer: oneshot::Sender<()>,
 }
 
+/// For a proxy that enforces no policies: no pod waits for it.
+pub fn pass_all(directory: &Path) -> io::Result<()> {
+    remove(&directory.join(SOCKET))
+}
+
 pub struct Gate {
     path: PathBuf,
     sender: mpsc::Sender<Question>,

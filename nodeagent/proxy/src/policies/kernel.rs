@@ -14,7 +14,7 @@ use super::policy::Direction;
 use super::ruleset::{Member, Members, Ruleset, Set, chain_of};
 use super::translate;
 
-const TABLE: &str = "keelson-policies";
+pub const TABLE: &str = "keelson-policies";
 const BRIDGES_ASK: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
 pub struct Kernel {

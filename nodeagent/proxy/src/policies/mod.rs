@@ -16,3 +16,5 @@ mod ruleset;
 mod translate;
 
 pub use enforcer::enforce;
+pub use gate::pass_all;
+pub use kernel::TABLE;

@@ -20,3 +20,4 @@ mod tables;
 mod virtual_ips;
 
 pub use proxy::run;
+pub use table::NAME as TABLE;

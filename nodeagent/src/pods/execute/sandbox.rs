@@ -12,7 +12,7 @@ use super::super::mail::{Done, Failure};
 use super::super::{cgroups, dns, host_ports, security};
 use super::Job;
 use crate::fairness::throttled;
-use crate::runtime::{PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
+use crate::runtime::{PodDetails, PodIdentity, PortMapping, Protocol, Resources, SandboxSpec};
 use crate::spec::{self, Role};
 use crate::volumes::kernel;
 
@@ -33,7 +33,9 @@ impl Job {
         let handler = self.runtime_handler().await.map_err(|error| self.no_sandbox(error))?;
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
         self.check_host_ports(&spec).await.map_err(|error| self.no_sandbox(error))?;
-        let made = throttled(&self.context.starts, self.context.runtime.create_sandbox(&spec)).await;
+        let annotations = self.pod.metadata.annotations.clone().unwrap_or_default();
+        let details = PodDetails { annotations, containers: cgroups::of_containers(&self.pod) };
+        let made = throttled(&self.context.starts, self.context.runtime.create_sandbox_with(&spec, details)).await;
         let sandbox = made.map_err(|error| self.no_sandbox(error))?;
         if !spec.host_network {
             self.context.policy_gate.wait(&spec.pod, &sandbox.ips).await;

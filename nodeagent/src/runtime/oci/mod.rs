@@ -3,6 +3,7 @@
 //! Everything here is a function of what was asked, of the image, and of what this host allows ([`HostLimits`]);
 //! reading the root file system's users is the one look outside.
 
+pub mod annotations;
 mod apparmor;
 mod capabilities;
 mod devices;
