@@ -89,5 +89,5 @@ minimum_rust() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$here/Cargo.toml"; }
 
 # The newest version of the C library that the programs in a directory ask for.
 libc_version() {
-    objdump --dynamic-syms "$1"/{apiserver,raftstore,nodeagent,keelson} | grep -o 'GLIBC_[0-9.]*' | sed 's/GLIBC_//' | sort -uV | tail -n 1
+    readelf --wide --version-info "$1"/{apiserver,raftstore,nodeagent,keelson} | grep -o 'GLIBC_[0-9.]*' | sed 's/GLIBC_//' | sort -uV | tail -n 1
 }
