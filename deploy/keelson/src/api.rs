@@ -72,16 +72,20 @@ pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> 
         .hint(format!("look into {logs}")))
 }
 
-/// Waits until all of these nodes are Ready, by the word of the agents that run now: what an earlier agent reported
-/// stays in the API while none runs.
+/// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an earlier agent reported
+/// stays in the API while none runs. A CNI plugin of others is not waited for: it is installed through the API afterwards.
 pub async fn wait_until_ready(
     client: &Client,
     layout: &Layout,
-    names: &[String],
+    cluster: &crate::cluster::Cluster,
     limit: Duration,
     logs: &str,
 ) -> Result<()> {
-    let mut waiting: Vec<String> = names.to_vec();
+    let names = cluster.node_names();
+    let is_up = |node: &Node| {
+        is_ready(node) || !cluster.networking.has(crate::networking::Part::Cni) && lacks_only_a_network(node)
+    };
+    let mut waiting = names.clone();
     let ready = async {
         loop {
             if let Ok(nodes) = nodes(client).await {
@@ -91,7 +95,7 @@ pub async fn wait_until_ready(
                         let agent = Record::of_running(layout, &plan::agent_process(name));
                         let has_reported =
                             |node: &Node| agent.as_ref().is_some_and(|agent| reported_since(node, agent));
-                        !nodes.iter().any(|node| is(node, name) && is_ready(node) && has_reported(node))
+                        !nodes.iter().any(|node| is(node, name) && is_up(node) && has_reported(node))
                     })
                     .cloned()
                     .collect();
@@ -123,6 +127,11 @@ pub fn address(node: &Node) -> Option<IpAddr> {
 /// The node's condition Ready.
 pub fn is_ready(node: &Node) -> bool {
     ready_condition(node).is_some_and(|condition| condition.status == "True")
+}
+
+fn lacks_only_a_network(node: &Node) -> bool {
+    let message = ready_condition(node).and_then(|condition| condition.message.as_deref());
+    message.is_some_and(|message| message.starts_with("container runtime network not ready"))
 }
 
 /// Whether this agent, rather than one before it, was the last to report. Both times are of this machine's clock, in

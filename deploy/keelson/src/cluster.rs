@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::networking::Networking;
 use crate::ranges::Ranges;
 
 /// The version of `cluster.json`; a newer one is refused.
@@ -70,6 +71,8 @@ pub struct Cluster {
     pub writes_audit_log: bool,
     #[serde(default, skip_serializing_if = "Ranges::is_default")]
     pub ranges: Ranges,
+    #[serde(default, skip_serializing_if = "Networking::is_default")]
+    pub networking: Networking,
     /// Of the first machine's one node and store member, if they are not `node-1` and `member-1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_name: Option<String>,
@@ -174,6 +177,7 @@ impl Cluster {
             last_good: None,
             writes_audit_log: false,
             ranges: Ranges::default(),
+            networking: Networking::default(),
             node_name: None,
             cluster_dns: None,
             cluster_domain: None,

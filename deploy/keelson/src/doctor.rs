@@ -10,6 +10,7 @@ use crate::check::{Outcome, Status, fail, pass, warn};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::networking::{CNI_CONFIGURATIONS, Part};
 use crate::output::{self, say};
 use crate::{machine, supervisor};
 
@@ -24,6 +25,7 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
         vec![("binaries", found.map_or_else(|error| Outcome::of(Status::Fail, &error), |_| pass("all are installed")))];
     all.extend(checks(layout, cluster.as_ref()));
     all.push(("address ranges", ranges(cluster.as_ref())));
+    all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));
     output::lines(all.iter().map(|(name, outcome)| format!("{:<4} {name}: {outcome}", outcome.status.label())))?;
     match all.iter().filter(|(_, outcome)| outcome.status == Status::Fail).count() {
         0 => Ok(()),
@@ -56,6 +58,7 @@ fn checks(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outc
         ("disk", disk(&layout.state())),
         ("clock", clock(jiff::Timestamp::now())),
         ("CA certificates", certificates()),
+        ("SELinux", selinux()),
     ]
 }
 
@@ -199,7 +202,39 @@ fn certificates() -> Outcome {
     }
 }
 
+fn selinux() -> Outcome {
+    match std::fs::read_to_string("/sys/fs/selinux/enforce").is_ok_and(|mode| mode.trim() == "1") {
+        true => warn(
+            "it is enforcing, and Keelson gives containers and volumes no labels",
+            "do not rely on seLinuxOptions; if pods are denied access, run `setenforce 0`",
+        ),
+        false => pass("it is not enforcing"),
+    }
+}
+
+fn pod_network(cluster: &Cluster, directory: &Path) -> Outcome {
+    let mut names = crate::files::names(directory);
+    names.retain(|name| [".conf", ".conflist", ".json"].iter().any(|ending| name.ends_with(ending)));
+    let (is_built_in, directory) = (cluster.networking.has(Part::Cni), directory.display());
+    names.retain(|name| !(is_built_in && (name.contains("podman") || name.contains("nerdctl"))));
+    match (is_built_in, names.first()) {
+        (true, None) => pass("the built-in one"),
+        (true, Some(name)) => warn(
+            format!("{directory}/{name} is not used"),
+            "to use it in place of the built-in network: keelson down; keelson up --disable cni",
+        ),
+        (false, Some(name)) => pass(format!("{directory}/{name}")),
+        (false, None) => warn(format!("{directory} has no configuration"), "install a CNI plugin"),
+    }
+}
+
 fn ranges(cluster: Option<&Cluster>) -> Outcome {
+    if cluster.is_some_and(|cluster| !cluster.networking.has(Part::Cni)) {
+        return Outcome {
+            status: Status::NotApplicable,
+            ..pass("another CNI plugin's routes cannot be told from the machine's")
+        };
+    }
     let evaluate = || {
         let routes = machine::routes()?;
         let ranges = match cluster {

@@ -27,6 +27,7 @@ mod machine;
 mod manifests;
 mod metrics_ports;
 mod network;
+mod networking;
 mod node;
 mod node_metadata;
 mod output;

@@ -16,6 +16,7 @@ use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::firewall;
+use crate::networking::Part;
 
 const NAMESPACES: &str = "/run/netns";
 /// The way of a node that is the machine itself to nodes behind routers.
@@ -28,7 +29,12 @@ pub fn namespace_file(name: &str) -> PathBuf {
 /// Makes what is missing.
 pub async fn ensure(cluster: &Cluster) -> Result<()> {
     write_sysctl("net/ipv4/ip_forward", "1")?;
+    // It has the address that another plugin will give to its own bridge.
+    let left_over = (!cluster.networking.has(Part::Cni)).then(|| cluster.pod_bridge());
     if cluster.network == Network::Host {
+        if let Some(bridge) = left_over {
+            remove_link(&connect()?, bridge).await?;
+        }
         return firewall::ensure(cluster);
     }
     let links = connect()?;
@@ -39,6 +45,9 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
         ensure_node_link(&links, cluster, index, bridge, &namespace).await?;
         let (address, gateway) = (cluster.node_address(index), cluster.gateway());
         within(&namespace, move || configure_node(address, gateway)).await?;
+        if let Some(bridge) = left_over {
+            within(&namespace, move || async move { remove_link(&connect()?, bridge).await }).await?;
+        }
     }
     firewall::ensure(cluster)
 }
@@ -62,14 +71,17 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
         remove_address(&links, "lo", cluster.dns_address()).await?;
     }
     for name in names {
-        if let Some(index) = link(&links, &name).await? {
-            match links.link().del(index).execute().await {
-                Err(rtnetlink::Error::NetlinkError(gone)) if gone.raw_code() == -nix::libc::ENODEV => {}
-                deleted => deleted.map_err(|error| Error::tried(format!("delete link {name}"), error))?,
-            }
-        }
+        remove_link(&links, &name).await?;
     }
     firewall::remove(cluster)
+}
+
+async fn remove_link(links: &Handle, name: &str) -> Result<()> {
+    let Some(index) = link(links, name).await? else { return Ok(()) };
+    match links.link().del(index).execute().await {
+        Err(rtnetlink::Error::NetlinkError(gone)) if gone.raw_code() == -nix::libc::ENODEV => Ok(()),
+        deleted => deleted.map_err(|error| Error::tried(format!("delete link {name}"), error)),
+    }
 }
 
 fn remove_namespace(file: &Path) -> Result<()> {

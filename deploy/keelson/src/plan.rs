@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::{Layout, program};
+use crate::networking::{CNI_BINARIES, CNI_CONFIGURATIONS, Part};
 use crate::ranges::Ranges;
 
 /// When a process is stopped relative to the others: the lowest first.
@@ -141,6 +142,10 @@ impl<'a> Flags<'a> {
         self
     }
 
+    fn optional(self, name: &str, value: Option<impl std::fmt::Display>) -> Self {
+        value.into_iter().fold(self, |flags, value| flags.set(name, value))
+    }
+
     fn path(self, name: &str, path: PathBuf) -> Self {
         self.set(name, path.display())
     }
@@ -256,8 +261,9 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .set("service-account-issuer", format!("https://kubernetes.default.svc.{}", cluster.domain()))
         .encryption()
         .set("service-cluster-ip-range", cluster.ranges.services)
-        .set("cluster-dns", cluster.dns_address())
         .set("relay-metrics", crate::metrics_ports::relays(cluster))
+        .optional("service-node-port-range", cluster.networking.node_ports.as_ref())
+        .optional("cluster-dns", cluster.networking.has(Part::Dns).then(|| cluster.dns_address()))
         .traces("apiserver");
     let flags = cluster.virtual_ip.iter().fold(flags, |flags, address| flags.set("virtual-ip", address));
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };
@@ -353,6 +359,7 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .set("healthz-port", cluster.ports().proxy_health)
         .set("metrics-port", crate::metrics_ports::of_proxy(cluster))
         .set("dns-metrics-port", crate::metrics_ports::of_dns(cluster))
+        .optional("disable", cluster.networking.disabled_except(Part::Cni))
         .traces(&name);
     ProcessSpec {
         name,
@@ -369,6 +376,12 @@ fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
     let node = &cluster.node_names()[index];
     let address = node_address(cluster, facts, index);
     let state = layout.node_state(node);
+    let own_plugins = layout.state().join("cni/bin").display().to_string();
+    // The usual directory is read only on request: Podman and earlier clusters leave their configurations in it.
+    let (cni_configurations, cni_binaries, bridge) = match cluster.networking.has(Part::Cni) {
+        true => (state.join("cni/net.d"), format!("{own_plugins},{CNI_BINARIES}"), cluster.pod_bridge()),
+        false => (CNI_CONFIGURATIONS.into(), format!("{CNI_BINARIES},{own_plugins}"), ""),
+    };
     let flags = Flags::new(layout)
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
@@ -385,10 +398,10 @@ fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
         .set("cluster-dns", cluster.dns_address())
         .set("cluster-domain", cluster.domain())
         .set("cgroup-root", cluster.cgroup_root(node))
-        .path("cni-conf-dir", state.join("cni/net.d"))
-        .path("cni-bin-dir", layout.state().join("cni/bin"))
+        .path("cni-conf-dir", cni_configurations)
+        .set("cni-bin-dir", cni_binaries)
         .path("cni-state-dir", state.join("cni/state"))
-        .set("cni-bridge", cluster.pod_bridge())
+        .set("cni-bridge", bridge)
         .set("non-masquerade-cidr", cluster.ranges.pods)
         .traces(&agent_process(node));
     ProcessSpec {
@@ -498,6 +511,19 @@ mod tests {
             let initial = member.arguments.iter().find(|flag| flag.starts_with("--initial-cluster=")).expect("given");
             assert_eq!(initial.matches("https://").count(), 3, "{initial}");
         }
+    }
+
+    #[test]
+    fn parts_that_are_left_to_others_and_the_node_ports_reach_their_components() {
+        let facts = Facts { host_address: IpAddr::from([192, 0, 2, 1]), containerd: "/usr/bin/containerd".into() };
+        let mut cluster = Cluster::new(0, Network::Host, 1, 1, "/opt/keelson".into());
+        cluster.networking.node_ports = Some("80-90".into());
+        cluster.networking.disabled = [Part::Cni, Part::Dns].into();
+        let all = processes(&cluster, &Layout::new("/tmp/x"), &facts);
+        let has = |kind, flag: &str| all.iter().any(|it| it.is(kind) && it.arguments.iter().any(|own| own == flag));
+        assert!(has("apiserver", "--service-node-port-range=80-90") && !has("apiserver", "--cluster-dns=10.96.0.10"));
+        assert!(has("nodeproxy", "--disable=dns") && has("nodeagent", "--cluster-dns=10.96.0.10"));
+        assert!(has("nodeagent", "--cni-bridge=") && has("nodeagent", "--cni-conf-dir=/etc/cni/net.d"));
     }
 
     #[test]

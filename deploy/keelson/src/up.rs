@@ -11,6 +11,7 @@ use crate::cluster::{Cluster, Network};
 use crate::config::{self, ComponentFlags};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
+use crate::networking::{self, Part};
 use crate::output::say;
 use crate::plan::Facts;
 use crate::progress::Progress;
@@ -46,6 +47,9 @@ pub struct Options {
 
     #[command(flatten)]
     ranges: ranges::Options,
+
+    #[command(flatten)]
+    networking: networking::Options,
 
     /// DNS domain of the cluster's Services [default: cluster.local]
     #[arg(long, value_name = "DOMAIN", value_parser = domain)]
@@ -131,6 +135,12 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     if !cluster.ranges.is_default() {
         say!("\nPods have addresses in {}, and Services in {}.", cluster.ranges.pods, cluster.ranges.services);
     }
+    if !cluster.networking.has(Part::Cni) {
+        say!(
+            "\nThe built-in pod network is off: a node is Ready once {} has a configuration.",
+            networking::CNI_CONFIGURATIONS
+        );
+    }
     say!("\nThe cluster is up: {} node(s), {} store member(s). Next:\n", cluster.nodes, cluster.members);
     next_commands(layout, &cluster)
 }
@@ -182,7 +192,7 @@ async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progres
 async fn wait_for_nodes(layout: &Layout, cluster: &Cluster) -> Result<()> {
     rollout::wait_for_processes(layout, cluster).await?;
     let logs = layout.logs().display().to_string();
-    api::wait_until_ready(&api::client(layout)?, layout, &cluster.node_names(), READY_LIMIT, &logs).await
+    api::wait_until_ready(&api::client(layout)?, layout, cluster, READY_LIMIT, &logs).await
 }
 
 /// Starts a worker, and returns when its node is Ready.
@@ -279,6 +289,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
             .hint("leave --nodes and --members out"));
     }
     cluster.binaries = binaries;
+    options.networking.give(&mut cluster.networking, supervisor::is_running(layout))?;
     options.addresses.refuse_overlap(layout, &cluster.ranges)?;
     options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;

@@ -33,7 +33,8 @@ fn chosen_ranges() -> Result<()> {
     let fleet = Fleet::new()?;
     let (first, second) = (fleet.machine("alpha")?, fleet.machine("beta")?);
     first.start(
-        "up --node-name=alpha --cluster-cidr=10.200.0.0/16 --node-cidr-mask-size=26 --service-cidr=10.201.0.0/20",
+        "up --node-name=alpha --cluster-cidr=10.200.0.0/16 --node-cidr-mask-size=26 --service-cidr=10.201.0.0/20 \
+         --service-node-port-range=8000-8000",
     )?;
     second.shell("ip route add blackhole 10.200.9.0/24")?;
     let refused = second.join(&first, "server").err().map(|error| error.to_string()).unwrap_or_default();
@@ -49,6 +50,7 @@ fn chosen_ranges() -> Result<()> {
     )?;
     second.start("join")?;
     assert_eq!(second.kubectl("get node b --output=jsonpath={.spec.podCIDR}")?.trim(), "10.200.0.64/26");
+    assert!(second.kubectl("create service nodeport web --tcp=80 --output=json")?.contains(r#""nodePort": 8000"#));
     eventually("the API is reached at its Service", || second.kubectl("get nodes --server=https://10.201.0.1"))
         .map(drop)
 }

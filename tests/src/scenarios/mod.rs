@@ -20,6 +20,7 @@ mod network;
 mod network_policy;
 mod one_node;
 mod operator;
+mod other_plugins;
 mod pods;
 mod policies;
 mod scraping;
@@ -70,6 +71,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(on_the_cluster);
     scenarios.push(Scenario::alone("purge", life_cycle::purge));
     scenarios.push(Scenario::apart("two-clusters-at-once", life_cycle::two_at_once));
+    scenarios.push(other_plugins::SCENARIO);
     scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(years::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);

@@ -12,13 +12,14 @@ use crate::files;
 use crate::layout::Layout;
 
 /// Keys that are flags of `up` or `join`.
-pub const FLAGS: [&str; 17] = [
+pub const FLAGS: [&str; 19] = [
     "advertise-address",
     "allow-overlap",
     "binaries",
     "cluster-cidr",
     "cluster-dns",
     "cluster-domain",
+    "disable",
     "members",
     "name",
     "network",
@@ -28,14 +29,16 @@ pub const FLAGS: [&str; 17] = [
     "nodes",
     "server",
     "service-cidr",
+    "service-node-port-range",
     "tls-san",
     "virtual-ip",
 ];
 /// Each is a mapping of that component's flags.
 pub const COMPONENTS: [&str; 6] = ["apiserver", "controllers", "nodeagent", "nodeproxy", "raftstore", "scheduler"];
-const MAPPINGS: [&str; 3] = ["node-labels", "proxy", "registry-mirrors"];
+const MAPPINGS: [&str; 4] = ["node-labels", "proxy", "registry-mirrors", "runtimes"];
 const OTHERS: [&str; 3] = ["insecure-registries", "node-taints", "token"];
 const PROXY: [&str; 3] = ["http", "https", "no-proxy"];
+const RUNTIME: [&str; 5] = ["binary", "config", "pod-annotations", "runsc-flags", "shim"];
 
 #[derive(Debug)]
 pub struct Entry {
@@ -55,6 +58,16 @@ impl Entry {
     /// A single value counts as a list of one.
     pub fn items(&self) -> Vec<String> {
         self.value.as_array().map_or_else(|| vec![self.text()], |items| items.iter().map(text).collect())
+    }
+
+    /// An entry of `runtimes` as the agent's `--runtime-handler` takes it.
+    pub fn runtime_handler(&self) -> String {
+        let Some(fields) = self.value.as_object() else { return format!("{}={}", self.name, self.text()) };
+        let settings = fields.iter().flat_map(|(key, value)| {
+            let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            values.iter().filter(|value| !value.is_null()).map(move |value| format!("{key}={}", text(value)))
+        });
+        format!("{}={}", self.name, settings.collect::<Vec<_>>().join(";"))
     }
 
     pub fn origin(&self) -> String {
@@ -146,6 +159,11 @@ fn split(whole: Entry, source: &str) -> Result<Vec<Entry>> {
                 };
                 if key == "proxy" && !PROXY.contains(&name.as_str()) {
                     Err(unknown(&entry, name, &PROXY))
+                } else if key == "runtimes"
+                    && let Some(fields) = value.as_object()
+                    && let Some(field) = fields.keys().find(|field| !RUNTIME.contains(&field.as_str()))
+                {
+                    Err(unknown(&Entry { line: line_of(source, field, Some(line)), ..entry }, field, &RUNTIME))
                 } else {
                     Ok(entry)
                 }
@@ -207,6 +225,7 @@ mod tests {
         for (source, expected) in [
             ("nodes: 1\nclustr-cidr: x\n", "f:2: unknown key clustr-cidr (did you mean cluster-cidr?)"),
             ("\nproxy:\n  noproxy: x\n", "f:3: unknown key noproxy (did you mean no-proxy?)"),
+            ("runtimes:\n  a:\n    binery: x\n", "f:3: unknown key binery (did you mean binary?)"),
             ("zzz: 1", "f:1: unknown key zzz (use one of"),
             ("apiserver: [--v=2]", "f:1: apiserver takes a mapping"),
             ("nodes: 1\nnodes: 2", "twice"),

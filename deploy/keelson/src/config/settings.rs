@@ -161,6 +161,7 @@ fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
             .of("registry-mirrors")
             .map(|entry| format!("--registry-mirror={}={}", entry.name, entry.items().join(";"))),
     );
+    agent.extend(config.of("runtimes").map(|entry| format!("--runtime-handler={}", entry.runtime_handler())));
     for (key, flag) in [("insecure-registries", "insecure-registry"), ("node-taints", "register-with-taints")] {
         agent.extend(
             config.of(key).map(Entry::text).filter(|list| !list.is_empty()).map(|list| format!("--{flag}={list}")),
@@ -292,7 +293,11 @@ pub fn validate(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()>
 fn with_origin(error: Error, config: &Config) -> Error {
     let said = error.to_string();
     let first_flag = said.split("'--").nth(1).and_then(|rest| rest.split(['\'', ' ', '=', '[']).next());
-    match config.entries.iter().find(|entry| said.starts_with(&entry.key) && Some(entry.name.as_str()) == first_flag) {
+    let is_refused = |entry: &&Entry| match entry.key.as_str() {
+        "runtimes" => said.contains(&format!("'{}'", entry.runtime_handler())),
+        key => said.starts_with(key) && Some(entry.name.as_str()) == first_flag,
+    };
+    match config.entries.iter().find(is_refused) {
         Some(entry) => error.hint(format!("correct {}", entry.origin())),
         None => error,
     }
@@ -307,13 +312,16 @@ mod tests {
     fn the_file_and_the_command_line_make_one_list_of_flags() -> Result<()> {
         let mut config = Config::default();
         let source = "nodeagent: {max-pods: 5, config: kubelet.yaml, system-reserved: {cpu: 1}}\n\
-            registry-mirrors: {docker.io: [http://a, http://b]}\nproxy: {https: http://p, no-proxy: [x.example]}";
+            registry-mirrors: {docker.io: [http://a, http://b]}\nproxy: {https: http://p, no-proxy: [x.example]}\n\
+            runtimes: {crun: /bin/crun, vm: {shim: io.containerd.kata.v2, pod-annotations: [a.*, b]}}";
         config.add(Path::new("/etc/k/config.yaml"), source)?;
         let cluster = Cluster::new(0, Network::Host, 1, 1, PathBuf::new());
         let given = Flags::from([("nodeagent-node-1".to_owned(), vec!["--max-pods=9".to_owned()])]);
         let all = combined(&configured_flags(&config, &cluster), &given);
         let expected = [
             "--registry-mirror=docker.io=http://a;http://b",
+            "--runtime-handler=crun=/bin/crun",
+            "--runtime-handler=vm=shim=io.containerd.kata.v2;pod-annotations=a.*;pod-annotations=b",
             "--config=/etc/k/kubelet.yaml",
             "--system-reserved=cpu=1",
             "--max-pods=9",

@@ -1,9 +1,12 @@
 //! `keelson config`: the settings that are in force, and where each comes from.
 
+use clap::ValueEnum;
+
 use super::file::{COMPONENTS, Config, Entry};
 use crate::cluster::{Cluster, Network};
 use crate::error::Result;
 use crate::layout::Layout;
+use crate::networking::{DEFAULT_NODE_PORTS, Networking, Part};
 use crate::{machine, output};
 
 /// Key, value in force, and the origin if the file does not say it.
@@ -52,6 +55,11 @@ fn as_rows(entry: &Entry) -> Vec<(String, String)> {
         "registry-mirrors" => {
             ("nodeagent.registry-mirror".to_owned(), format!("{}={}", entry.name, entry.items().join(";")))
         }
+        "runtimes" => ("nodeagent.runtime-handler".to_owned(), entry.runtime_handler()),
+        "disable" => {
+            let parts = entry.text().split(',').filter_map(|name| Part::from_str(name, false).ok()).collect();
+            (entry.key.clone(), disabled(&Networking { disabled: parts, node_ports: None }))
+        }
         "insecure-registries" => ("nodeagent.insecure-registry".to_owned(), entry.text()),
         "node-taints" => ("nodeagent.register-with-taints".to_owned(), entry.text()),
         "name" => ("node-name".to_owned(), entry.text()),
@@ -63,6 +71,10 @@ fn as_rows(entry: &Entry) -> Vec<(String, String)> {
         key => (format!("{key}.{}", entry.name), entry.text()),
     };
     vec![(key, value)]
+}
+
+fn disabled(networking: &Networking) -> String {
+    networking.disabled_except(Part::None).unwrap_or_else(|| "none".to_owned())
 }
 
 fn in_force(cluster: &Cluster) -> Vec<Row> {
@@ -79,6 +91,11 @@ fn in_force(cluster: &Cluster) -> Vec<Row> {
         ("cluster-cidr", Some(cluster.ranges.pods.to_string())),
         ("node-cidr-mask-size", Some(cluster.ranges.node_mask.to_string())),
         ("service-cidr", Some(cluster.ranges.services.to_string())),
+        (
+            "service-node-port-range",
+            Some(cluster.networking.node_ports.as_deref().unwrap_or(DEFAULT_NODE_PORTS).to_owned()),
+        ),
+        ("disable", Some(disabled(&cluster.networking))),
         ("cluster-dns", Some(cluster.dns_address().to_string())),
         ("cluster-domain", Some(cluster.domain().to_owned())),
         ("binaries", Some(cluster.binaries.display().to_string())),

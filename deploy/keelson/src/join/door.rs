@@ -111,8 +111,8 @@ async fn judge(
         let why = format!("this machine has keelson {version}, and the cluster {VERSION}");
         return refuse(why, "install the cluster's version here: only versions next to each other work together");
     }
-    if !request.knows_ranges && !cluster.ranges.is_default() {
-        let why = format!("this machine's keelson {version} knows only the default address ranges");
+    if !(request.knows_ranges || cluster.ranges.is_default() && cluster.networking.is_default()) {
+        let why = format!("this machine's keelson {version} knows only the default address ranges and network");
         return refuse(why, "install the cluster's version here");
     }
     let apart = Timestamp::now().as_second().abs_diff(request.now);
@@ -216,7 +216,8 @@ fn welcome(
     let api = url(plan::api_address(cluster, facts), cluster.ports().api_grpc);
     let (cluster_dns, cluster_domain) = (cluster.dns_address(), cluster.cluster_domain.clone());
     let servers = Server::own(cluster).into_iter().chain(servers::known(layout)).collect();
-    Ok(Welcome { certificate, authority, api, servers, cluster_dns, cluster_domain, ranges: cluster.ranges, server })
+    let (ranges, networking) = (cluster.ranges, cluster.networking.clone());
+    Ok(Welcome { certificate, authority, api, servers, cluster_dns, cluster_domain, ranges, networking, server })
 }
 
 #[cfg(test)]

@@ -121,6 +121,7 @@ fn take_over(layout: &Layout, cluster: &mut Cluster, node: String, asked: Asked)
     cluster.address = Some(address);
     cluster.cluster_dns = Some(welcome.cluster_dns);
     cluster.ranges = welcome.ranges;
+    cluster.networking = welcome.networking;
     cluster.cluster_domain = welcome.cluster_domain;
     servers::remember(layout, &welcome.servers)?;
     crate::files::directory(&layout.pki(), 0o700)?;

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
 use crate::cluster::Member;
+use crate::networking::Networking;
 use crate::ranges::Ranges;
 use crate::servers::Server;
 
@@ -54,6 +55,8 @@ struct Welcome {
     cluster_domain: Option<String>,
     #[serde(default)]
     ranges: Ranges,
+    #[serde(default)]
+    networking: Networking,
     /// The one that answers first.
     #[serde(default)]
     servers: Vec<Server>,
