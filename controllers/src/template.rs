@@ -1,6 +1,7 @@
 //! Which pod template is which: equality without the hash label, and the hash that names what is made from it.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
+use keelson_objects::quantity::Quantity;
 use serde_json::Value;
 
 pub const HASH_LABEL: &str = "pod-template-hash";
@@ -8,10 +9,44 @@ pub const HASH_LABEL: &str = "pod-template-hash";
 /// Letters and digits that make no words and no ambiguous names.
 const SAFE_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Whether two templates say the same, the hash label aside. An absent and an empty field say the same.
+/// Whether two templates say the same, the hash label aside. An absent and an empty field say the same, and so do
+/// two spellings of an amount.
 pub fn same(left: &PodTemplateSpec, right: &PodTemplateSpec) -> bool {
     let (left, right) = (unhashed(left), unhashed(right));
-    left == right || canonical(&left) == canonical(&right)
+    let [mut left, mut right] = match left == right {
+        true => return true,
+        false => [left, right].map(|template| canonical(&template)),
+    };
+    // Not in what is hashed: the hashes of existing templates must stay.
+    [&mut left, &mut right].into_iter().for_each(|template| count_amounts(&mut template["spec"]));
+    left == right
+}
+
+/// Puts numbers in place of the quantities of a pod's spec. Resources are rounded as the API server rounds them, which a
+/// ControllerRevision of an earlier release may not show.
+fn count_amounts(value: &mut Value) {
+    let count = |amount: &mut Value, round: fn(Quantity) -> Quantity| {
+        if let Ok(quantity) = Quantity::from_value(amount) {
+            *amount = round(quantity).nano_value().to_string().into();
+        }
+    };
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(count_amounts),
+        Value::Object(members) => {
+            for (name, member) in members {
+                match (name.as_str(), member) {
+                    ("limits" | "requests" | "overhead", Value::Object(amounts)) => {
+                        amounts.values_mut().for_each(|amount| count(amount, Quantity::rounded_to_milli));
+                    }
+                    ("sizeLimit" | "divisor", amount) => count(amount, |exact| exact),
+                    // Their keys are the user's.
+                    ("metadata" | "nodeSelector" | "matchLabels" | "volumeAttributes" | "options", _) => {}
+                    (_, member) => count_amounts(member),
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn unhashed(template: &PodTemplateSpec) -> PodTemplateSpec {
@@ -166,5 +201,15 @@ mod tests {
         for (text, expected) in [("", 0x811c_9dc5), ("a", 0xe40c_292c), ("foobar", 0xbf9c_f968)] {
             assert_eq!(fnv32a(FNV_OFFSET, text.as_bytes()), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn another_spelling_of_an_amount_is_no_new_template() {
+        let asking = |cpu: &str, memory: &str| -> PodTemplateSpec {
+            let container = serde_json::json!({"name": "c", "resources": {"requests": {"cpu": cpu, "memory": memory}}});
+            serde_json::from_value(serde_json::json!({"spec": {"containers": [container]}})).expect("a template")
+        };
+        assert!(same(&asking("100u", "1Gi"), &asking("1m", "1073741824")));
+        assert!(!same(&asking("1m", "1Gi"), &asking("1m", "1G")));
     }
 }

@@ -105,8 +105,8 @@ pub fn expand_and_warn(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Re
 }
 
 fn read(path: &Path) -> Result<Value, Error> {
-    let text = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-    let document: Value = serde_yaml_ng::from_str(&text)
+    let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
+    let document: Value = keelson_formats::yaml::from_slice(&text, &Default::default())
         .map_err(|error| Error::Form { path: path.to_owned(), reason: error.to_string() })?;
     // As a patch, an empty file would wipe out all before it.
     Ok(if document.is_null() { serde_json::json!({}) } else { document })
@@ -182,20 +182,8 @@ fn is_unset(value: &Value) -> bool {
 
 /// Whole seconds of a duration as Go writes it: `10s`, `1m30s`, `1h`.
 pub fn seconds(text: &str) -> Option<u64> {
-    let mut rest = text;
-    let mut total = 0;
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|sign: char| !sign.is_ascii_digit())?);
-        let unit = match after.chars().next()? {
-            's' => 1,
-            'm' if !after.starts_with("ms") => 60,
-            'h' => 3600,
-            _ => return None,
-        };
-        total += number.parse::<u64>().ok()?.checked_mul(unit)?;
-        rest = &after[1..];
-    }
-    (total > 0).then_some(total)
+    let duration = keelson_formats::durations::parse(text).ok()?;
+    Some(duration.as_secs()).filter(|seconds| *seconds > 0 && duration.subsec_nanos() == 0)
 }
 
 fn text(value: &Value) -> String {

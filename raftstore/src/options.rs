@@ -145,23 +145,8 @@ pub enum CompactionMode {
 
 /// A time as etcd's flags write it: 90s, 5m, 1h30m.
 pub fn duration(text: &str) -> Option<std::time::Duration> {
-    let mut rest = text;
-    let mut total = std::time::Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|character: char| !character.is_ascii_digit())?;
-        let number: u64 = rest[..digits].parse().ok()?;
-        let unit_end = rest[digits..].find(|character: char| character.is_ascii_digit());
-        let (unit, after) = rest[digits..].split_at(unit_end.unwrap_or(rest.len() - digits));
-        total += match unit {
-            "ms" => std::time::Duration::from_millis(number),
-            "s" => std::time::Duration::from_secs(number),
-            "m" => std::time::Duration::from_secs(number.checked_mul(60)?),
-            "h" => std::time::Duration::from_secs(number.checked_mul(3600)?),
-            _ => return None,
-        };
-        rest = after;
-    }
-    (!text.is_empty()).then_some(total)
+    // A bare 0 is a number of revisions or hours, where a flag takes those too.
+    keelson_formats::durations::parse(text).ok().filter(|_| text != "0")
 }
 
 #[cfg(test)]

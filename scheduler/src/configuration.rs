@@ -7,6 +7,7 @@ mod plugins;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use keelson_formats::{json::Limits, yaml};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -92,9 +93,9 @@ struct PluginConfig {
 /// Takes a KubeSchedulerConfiguration out of the arguments, with flags in its place. Files of flag names stay.
 pub fn expand(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Configuration), Error> {
     let Some((path, rest)) = take_config(&arguments) else { return Ok((arguments, Configuration::default())) };
-    let text = std::fs::read_to_string(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
+    let text = std::fs::read(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
     let form = |reason: String| Error::Form { path: path.clone(), reason };
-    let document: Value = serde_yaml_ng::from_str(&text).map_err(|error| form(error.to_string()))?;
+    let document: Value = yaml::from_slice(&text, &Limits::default()).map_err(|error| form(error.to_string()))?;
     if document.get("kind").and_then(Value::as_str) != Some("KubeSchedulerConfiguration") {
         return Ok((arguments, Configuration::default()));
     }
@@ -206,7 +207,7 @@ mod tests {
     use serde_json::json;
 
     fn parsed(text: &str) -> Result<(Vec<String>, Configuration), String> {
-        read(&serde_yaml_ng::from_str(text).expect("YAML"))
+        read(&yaml::from_slice(text.as_bytes(), &Limits::default()).expect("YAML"))
     }
 
     #[test]

@@ -76,19 +76,7 @@ pub struct Options {
 
 /// `1m30s`, `15s`, `500ms`, as Go writes durations.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits =
-            rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or("a duration needs a unit, as in 15s")?;
-        let (number, tail) = rest.split_at(digits);
-        let number: f64 = number.parse().map_err(|_| format!("{text:?} is not a duration such as 15s"))?;
-        let units = [("ms", 0.001), ("h", 3600.0), ("m", 60.0), ("s", 1.0)];
-        let found = units.into_iter().find_map(|(unit, seconds)| tail.strip_prefix(unit).map(|tail| (seconds, tail)));
-        let (seconds, tail) = found.ok_or_else(|| format!("{text:?} is not a duration such as 15s"))?;
-        total += Duration::try_from_secs_f64(number * seconds).map_err(|error| error.to_string())?;
-        rest = tail;
-    }
+    let total = keelson_formats::durations::parse(text)?;
     match total.is_zero() {
         true => Err("a duration above zero is needed".to_owned()),
         false => Ok(total),

@@ -19,6 +19,9 @@ const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 /// Nodes on which victims are looked for: a tenth of all, and of small clusters so many.
 const LOOK_AT_LEAST: usize = 100;
+/// In a larger cluster so many do, once one of them breaks no budget and costs only pods of the lowest priority there is. Other nodes
+/// could be better only by the number and age of their victims.
+const FEW: usize = 10;
 
 /// A node on which room can be made.
 #[derive(Clone, Debug)]
@@ -49,7 +52,8 @@ pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<C
 
 pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Candidate, String> {
     let mut best: Option<(Rank, Candidate)> = None;
-    look(cluster, pod, refusals, &mut |rank, node, victims| {
+    let few = if cluster.node_count() > LOOK_AT_LEAST { FEW } else { usize::MAX };
+    look(cluster, pod, refusals, few, &mut |rank, node, victims| {
         if best.as_ref().is_none_or(|(best, _)| rank < *best) {
             best = Some((rank, candidate(node, victims)));
         }
@@ -60,7 +64,8 @@ pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusa
 /// All that [`make_room`] would choose among.
 pub(crate) fn offers(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Vec<Offer>, String> {
     let mut offers = Vec::new();
-    look(cluster, pod, refusals, &mut |(violations, ..), node, victims| {
+    // Extenders may strike out any of them.
+    look(cluster, pod, refusals, usize::MAX, &mut |(violations, ..), node, victims| {
         let residents = node.pods.values().cloned().collect();
         offers.push(Offer { candidate: candidate(node, victims), violations, residents });
     })?;
@@ -85,6 +90,7 @@ fn look(
     cluster: &ClusterState,
     pod: &PodInfo,
     refusals: &Refusals<'_>,
+    few: usize,
     each: &mut impl FnMut(Rank, &NodeInfo, &[&Arc<PodInfo>]),
 ) -> Result<(), String> {
     if !pod.profile().preempts {
@@ -100,7 +106,7 @@ fn look(
     let enough = (nodes / 10).max(LOOK_AT_LEAST);
     let (rivals, prepared) = (filters::rivals(cluster, pod), filters::prepare(cluster, pod));
     let mut search = Search { cluster, pod, rivals, prepared, victims: Vec::new() };
-    let (mut found, mut keeps_budgets) = (0, false);
+    let (mut found, mut keeps_budgets, mut is_cheapest) = (0, false, false);
     let mut reasons = Reasons::default();
     for node in refusals.resolvable() {
         match search.on(node) {
@@ -109,10 +115,11 @@ fn look(
             Ok(Some(rank)) => {
                 found += 1;
                 keeps_budgets |= rank.0 == 0;
+                is_cheapest |= rank.0 == 0 && Some(rank.1) == cluster.lowest_priority();
                 each(rank, node, &search.victims);
             }
         }
-        if found >= enough && keeps_budgets {
+        if (found >= enough && keeps_budgets) || (found >= few && is_cheapest) {
             break;
         }
     }
@@ -240,6 +247,27 @@ mod tests {
             outcome(&cluster, &prioritized("p", 10, "4")).unwrap(),
             ("a".to_owned(), vec!["a1".to_owned(), "a2".to_owned()])
         );
+    }
+
+    #[test]
+    fn a_large_cluster_is_searched_until_the_lowest_priority_is_found() {
+        let names: Vec<String> = (0..150).map(|number| format!("n{number:03}")).collect();
+        let mut cluster = cluster(&names.iter().map(String::as_str).collect::<Vec<_>>());
+        for name in &names {
+            place(&mut cluster, &prioritized(name, if name == "n050" { 1 } else { 2 }, "4"), name);
+        }
+        let urgent = prioritized("urgent", 10, "4");
+        let tried = |cluster: &ClusterState| {
+            let unfit = decide(cluster, &urgent, 0, |_| 0).unwrap_err();
+            let mut tried = 0;
+            let refusals = Refusals::of(cluster, unfit.rejections.iter().cloned());
+            look(cluster, &urgent, &refusals, FEW, &mut |_, _, _| tried += 1).expect("victims");
+            tried
+        };
+        assert_eq!((tried(&cluster), outcome(&cluster, &urgent).expect("victims").0.as_str()), (51, "n050"));
+        cluster.remove_pod(&ObjectKey::new("default", "n050"));
+        place(&mut cluster, &prioritized("other", 2, "4"), "n050");
+        assert_eq!(tried(&cluster), FEW);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub const ENTRY: Entry = Entry {
         let Some(path) = &options.root_ca_file else {
             return Ok(None);
         };
-        let ca = std::fs::read_to_string(path)
+        let ca = keelson_formats::text::read(path)
             .map_err(|source| crate::error::Error::RootCa { path: path.clone(), source })?;
         let workers = options.concurrency.concurrent_serviceaccount_token_syncs;
         let path = path.clone();
@@ -63,7 +63,7 @@ pub async fn start(context: &Context, workers: usize, path: PathBuf, ca: String)
     context.spawn_vital(CONTROLLER, async move {
         loop {
             tokio::time::sleep(LOOK).await;
-            let now = std::fs::read_to_string(&path).unwrap_or_default();
+            let now = keelson_formats::text::read(&path).unwrap_or_default();
             if !now.is_empty() && now != *read.borrow() {
                 read.send_replace(now);
                 namespaces.store().iter().for_each(|(key, _)| queue.add(key.clone()));

@@ -60,7 +60,7 @@ pub fn rename(from: &Path, to: &Path) -> Result<()> {
 }
 
 pub fn text(path: &Path) -> Result<String> {
-    std::fs::read_to_string(path).map_err(|error| Error::file("read", path, error))
+    keelson_formats::text::read(path).map_err(|error| Error::file("read", path, error))
 }
 
 /// Of what is in a directory, sorted; none if it is not there.
@@ -85,7 +85,7 @@ pub fn is_yaml(path: &Path) -> bool {
 /// A YAML file that a user wrote.
 pub fn yaml(path: &Path) -> Result<serde_json::Value> {
     let text = text(path)?;
-    let parsed = parse_yaml(text.trim_start_matches('\u{feff}').as_bytes(), &Limits::default());
+    let parsed = parse_yaml(text.as_bytes(), &Limits::default());
     parsed.map(|parsed| parsed.value).map_err(|error| Error::tried(format!("read {}", path.display()), error))
 }
 

@@ -69,7 +69,7 @@ fn is_free(file: &Path) -> bool {
 /// The CA in a kubeconfig that knows one cluster, as `give` writes it. One that `keelson kubeconfig` has printed on another machine has
 /// the same name, and another address.
 fn single_authority(text: &str) -> Option<String> {
-    let configuration: Value = serde_yaml_ng::from_str(text).ok()?;
+    let configuration: Value = keelson_formats::yaml::from_slice(text.as_bytes(), &Default::default()).ok()?;
     let [only] = configuration["clusters"].as_array()?.as_slice() else { return None };
     let authority = only["cluster"]["certificate-authority-data"].as_str()?;
     let is_local = only["cluster"]["server"].as_str()?.starts_with("https://127.0.0.1:");

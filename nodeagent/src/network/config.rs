@@ -67,7 +67,7 @@ impl NetworkList {
         if metadata.len() > FILE_LIMIT {
             return Err(Error::InvalidConfiguration(format!("{} is larger than {FILE_LIMIT} bytes", path.display())));
         }
-        let text = fs::read(path).map_err(Error::io("reading", path))?;
+        let text = keelson_formats::text::read_bytes(path).map_err(Error::io("reading", path))?;
         let source = serde_json::from_slice(&text)
             .map_err(|error| Error::InvalidConfiguration(format!("{}: {error}", path.display())))?;
         Self::parse(&source).map_err(|error| Error::InvalidConfiguration(format!("{}: {error}", path.display())))

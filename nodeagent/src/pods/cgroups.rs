@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::qos::{self, Class};
 use crate::resources::{quantity_milli, quantity_value};
 use crate::runtime::Resources;
-use crate::spec::{self, Role};
+use crate::spec;
 
 const PERIOD: i64 = 100_000;
 const MIN_QUOTA: i64 = 1000;
@@ -84,15 +84,12 @@ fn overhead<'a>(pod: &'a Pod, name: &str) -> Option<&'a Quantity> {
 
 /// The most that the containers have at one time: an init container runs beside the sidecars before it, and nothing else.
 fn at_its_peak(pod: &Pod, of: fn(&Amounts) -> Option<i64>) -> Option<i64> {
-    let (mut lasting, mut peak) = (0_i64, 0);
-    for (container, role) in spec::all_containers(pod) {
-        let together = lasting.saturating_add(of(&Amounts::of(container.resources.as_ref()))?);
-        peak = together.max(peak);
-        if role != Role::Init {
-            lasting = together;
-        }
-    }
-    Some(peak)
+    let amount = |container: &Container| of(&Amounts::of(container.resources.as_ref()));
+    let init = spec::init_containers(pod)
+        .iter()
+        .map(|container| Some((amount(container)?, container.restart_policy.as_deref())));
+    let containers: Option<Vec<i64>> = spec::app_containers(pod).iter().map(amount).collect();
+    Some(keelson_objects::pod::peak(init.collect::<Option<Vec<_>>>()?, containers?))
 }
 
 /// The groups of the two lower classes, which compete with each Guaranteed pod: each weighs what its pods ask for.

@@ -29,7 +29,7 @@ pub type Warning = (&'static str, String);
 
 /// The node's own resolver configuration, as it holds for pods too. Without a file the node has nothing to hand on.
 pub fn host_config(resolv_conf: &Path) -> DnsConfig {
-    let read = |path: &Path| parse_resolv_conf(&std::fs::read_to_string(path).unwrap_or_default());
+    let read = |path: &Path| parse_resolv_conf(&keelson_formats::text::read(path).unwrap_or_default());
     let config = read(resolv_conf);
     let is_stub = |server: &String| RESOLVED_STUBS.contains(&server.as_str());
     if config.servers.is_empty() || !config.servers.iter().all(is_stub) {

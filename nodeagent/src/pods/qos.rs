@@ -1,29 +1,10 @@
 //! Quality-of-service classes: Guaranteed, Burstable, BestEffort, from the requests and limits of a pod.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use keelson_objects::pod::Demand;
+pub use keelson_objects::pod::QosClass as Class;
 
-use crate::resources::quantity_milli;
 use crate::spec;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
-    Guaranteed,
-    Burstable,
-    BestEffort,
-}
-
-impl Class {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Class::Guaranteed => "Guaranteed",
-            Class::Burstable => "Burstable",
-            Class::BestEffort => "BestEffort",
-        }
-    }
-}
 
 /// The class of a pod: what the API server recorded at creation, or else computed from its spec.
 pub fn class(pod: &Pod) -> Class {
@@ -36,35 +17,17 @@ pub fn class(pod: &Pod) -> Class {
 }
 
 fn compute(pod: &Pod) -> Class {
-    let pod_level = spec::spec(pod).resources.as_ref();
-    let containers: Vec<Option<&ResourceRequirements>> = match pod_level {
-        Some(resources) if has_any(Some(resources)) => vec![Some(resources)],
-        _ => spec::all_containers(pod).map(|(container, _)| container.resources.as_ref()).collect(),
-    };
-    if !containers.iter().any(|resources| has_any(*resources)) {
-        return Class::BestEffort;
-    }
-    let guaranteed = containers.iter().all(|resources| ["cpu", "memory"].iter().all(|name| is_fixed(*resources, name)));
-    if guaranteed { Class::Guaranteed } else { Class::Burstable }
+    let containers = spec::all_containers(pod).map(|(container, _)| demands(container.resources.as_ref()));
+    Class::of(demands(spec::spec(pod).resources.as_ref()), containers)
 }
 
-fn amount(list: Option<&BTreeMap<String, Quantity>>, name: &str) -> i64 {
-    list.and_then(|list| list.get(name)).map_or(0, quantity_milli)
-}
-
-fn has_any(resources: Option<&ResourceRequirements>) -> bool {
-    let Some(resources) = resources else { return false };
-    ["cpu", "memory"]
-        .iter()
-        .any(|name| amount(resources.requests.as_ref(), name) > 0 || amount(resources.limits.as_ref(), name) > 0)
-}
-
-/// A limit is set, and the request (which defaults to the limit) equals it.
-fn is_fixed(resources: Option<&ResourceRequirements>, name: &str) -> bool {
-    let Some(resources) = resources else { return false };
-    let limit = amount(resources.limits.as_ref(), name);
-    let requested = resources.requests.as_ref().and_then(|requests| requests.get(name));
-    limit > 0 && requested.is_none_or(|request| quantity_milli(request) == limit)
+/// No API server has filled in the requests of a static pod, which default to the limits.
+fn demands(resources: Option<&ResourceRequirements>) -> [Demand; 2] {
+    let lists = resources.map_or([None, None], |resources| [resources.requests.as_ref(), resources.limits.as_ref()]);
+    Class::RESOURCES.map(|name| {
+        let [request, limit] = lists.map(|list| list?.get(name)?.0.parse().ok());
+        Demand { request: request.or(limit).unwrap_or_default(), limit: limit.unwrap_or_default() }
+    })
 }
 
 #[cfg(test)]

@@ -109,14 +109,15 @@ fn listen<K: Object>(informer: &Arc<Informer<K>>, link: &Link) -> JoinHandle<()>
 impl PodReferences {
     /// Resolves when every watch has shown its object, or that there is none.
     pub async fn synced(&self) {
-        for informer in self.config_maps.values() {
-            informer.synced().await;
+        let key = |name: &str| ObjectKey::new(&self.namespace, name);
+        for (name, informer) in &self.config_maps {
+            informer.known(&key(name)).await;
         }
-        for informer in self.secrets.values() {
-            informer.synced().await;
+        for (name, informer) in &self.secrets {
+            informer.known(&key(name)).await;
         }
-        for informer in self.claims.values() {
-            informer.synced().await;
+        for (name, informer) in &self.claims {
+            informer.known(&key(name)).await;
         }
     }
 

@@ -62,7 +62,7 @@ impl Files {
         self.next_look = tokio::time::Instant::now() + PERIOD;
         let (mut pods, mut complaints) = (BTreeMap::new(), HashSet::new());
         for file in manifests(path) {
-            let text = std::fs::read_to_string(&file).map_err(|error| error.to_string());
+            let text = keelson_formats::text::read(&file).map_err(|error| error.to_string());
             match text.and_then(|text| pod_of(&text, &self.node)) {
                 Ok(pod) => {
                     pods.entry((pod.metadata.namespace.clone(), pod.metadata.name.clone())).or_insert(Arc::new(pod));
@@ -88,7 +88,8 @@ fn manifests(path: &Path) -> Vec<PathBuf> {
 }
 
 fn pod_of(text: &str, node: &str) -> Result<Pod, String> {
-    let mut pod: Pod = serde_yaml_ng::from_str(text).map_err(|error| error.to_string())?;
+    let mut pod: Pod =
+        keelson_formats::yaml::from_slice(text.as_bytes(), &Default::default()).map_err(|error| error.to_string())?;
     let said = serde_json::to_string(&pod).map_err(|error| error.to_string())?;
     let hash = hex::encode(&Sha256::digest(format!("{node}\n{said}"))[..16]);
     let said = std::mem::take(&mut pod.metadata);

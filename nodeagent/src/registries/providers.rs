@@ -56,8 +56,12 @@ struct Answer {
 impl Providers {
     /// The programs that `file` names lie in `directory`.
     pub fn read(file: &Path, directory: &Path) -> Result<Providers, BoxError> {
-        let document: Value = serde_yaml_ng::from_str(std::fs::read_to_string(file)?.trim_start_matches('\u{feff}'))?;
-        let all = Vec::<Provider>::deserialize(document.get("providers").ok_or("it names no providers")?)?;
+        #[derive(Deserialize)]
+        struct File {
+            providers: Option<Vec<Provider>>,
+        }
+        let file: File = keelson_formats::yaml::from_slice(&std::fs::read(file)?, &Default::default())?;
+        let all = file.providers.ok_or("it names no providers")?;
         for provider in &all {
             durations::parse(&provider.default_cache_duration)?;
             if provider.name.contains('/') || !directory.join(&provider.name).is_file() {

@@ -23,7 +23,7 @@ pub fn for_image<'a>(image: &Reference, secrets: impl Iterator<Item = &'a Secret
 /// The same from Docker's `config.json`s. One that is not there gives none; one that cannot be read is named in the log.
 pub fn of_files(files: &[PathBuf], repository: &str) -> Vec<RegistryAuth> {
     let read = |file: &PathBuf| {
-        let entries = match std::fs::read(file) {
+        let entries = match keelson_formats::text::read_bytes(file) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
             text => text.and_then(|text| Ok(of_config(&String::from_utf8_lossy(&text))?)),
         };

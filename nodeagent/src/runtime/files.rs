@@ -12,11 +12,12 @@ const NODE_HOSTS: &str = "/etc/hosts";
 
 pub fn write_pod_files(spec: &SandboxSpec, addresses: &[IpAddr]) -> Result<(), Error> {
     let resolv_conf = if spec.dns == DnsConfig::default() {
-        fs::read_to_string(NODE_RESOLV_CONF).unwrap_or_default()
+        keelson_formats::text::read(NODE_RESOLV_CONF).unwrap_or_default()
     } else {
         resolv_conf(&spec.dns)
     };
-    let node_hosts = if spec.host_network { fs::read_to_string(NODE_HOSTS).unwrap_or_default() } else { String::new() };
+    let node_hosts =
+        if spec.host_network { keelson_formats::text::read(NODE_HOSTS).unwrap_or_default() } else { String::new() };
     let files = [
         ("etc-hosts", hosts(spec, addresses, &node_hosts)),
         ("hostname", format!("{}\n", spec.hostname)),

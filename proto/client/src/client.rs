@@ -28,6 +28,11 @@ impl Client {
         Client::start(options, None)
     }
 
+    /// The name of the program, from its user agent.
+    pub(crate) fn component(&self) -> &str {
+        &self.field_manager
+    }
+
     fn start(options: ClientOptions, kubeconfig: Option<&Path>) -> Result<Client, Error> {
         let user_agent = options.user_agent.clone();
         let field_manager = user_agent.split('/').next().unwrap_or_default().into();

@@ -91,7 +91,8 @@ impl Kubeconfig {
         let path = path.as_ref();
         let text = read_file(path)?;
         let form = |message: String| KubeconfigError::Form { path: path.to_owned(), message };
-        let file: File = serde_yaml_ng::from_slice(&text).map_err(|error| form(error.to_string()))?;
+        let file: File =
+            keelson_formats::yaml::from_slice(&text, &Default::default()).map_err(|error| form(error.to_string()))?;
         let missing = |what: &'static str, name: &str| KubeconfigError::Missing {
             path: path.to_owned(),
             what,
@@ -154,7 +155,7 @@ fn material(
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, KubeconfigError> {
-    std::fs::read(path).map_err(|source| KubeconfigError::Read { path: path.to_owned(), source })
+    keelson_formats::text::read_bytes(path).map_err(|source| KubeconfigError::Read { path: path.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -138,6 +139,55 @@ async fn an_informer_follows_resumes_and_starts_over() {
     assert_eq!(describe(subscription.next().await), "added c 11");
     shutdown.begin();
     assert_eq!(describe(subscription.next().await), "end");
+}
+
+#[tokio::test]
+async fn an_unreadable_object_is_reported_and_not_taken_for_absent() {
+    let (sender, mut watches) = mpsc::unbounded_channel();
+    let script = Script { watches: Some(sender), ..Script::default() };
+    let client = client(&[format!("http://{}", serve(script.clone()).await)]);
+    let informer = Informer::<ConfigMap>::start(&client, InformerOptions::default(), &Shutdown::new());
+    let mut subscription = informer.subscribe();
+    let broken = |name, version| {
+        let mut object = config_map(name, version);
+        object["binaryData"] = json!({"key": "YW\nJj"});
+        object
+    };
+
+    let (_, events) = watches.recv().await.unwrap();
+    let expired = json!({"kind": "Status", "status": "Failure", "reason": "Expired", "code": 410});
+    let first = [
+        (Type::Added, config_map("a", "1")),
+        bookmark("1", true),
+        (Type::Modified, broken("a", "2")),
+        (Type::Error, expired),
+    ];
+    events.send(response(first.into())).await.unwrap();
+    assert_eq!(describe(subscription.next().await), "added a 1");
+    let (_, events) = watches.recv().await.unwrap();
+    let again = [
+        (Type::Added, broken("a", "2")),
+        (Type::Added, broken("b", "3")),
+        (Type::Added, config_map("c", "4")),
+        bookmark("4", true),
+    ];
+    events.send(response(again.into())).await.unwrap();
+    assert_eq!(describe(subscription.next().await), "added c 4", "a keeps its last state");
+
+    let never_read = keelson_client::ObjectKey::new("ns", "b");
+    let mut known = std::pin::pin!(informer.known(&never_read));
+    assert!(known.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    events.send(response(vec![(Type::Deleted, broken("a", "5"))])).await.unwrap();
+    assert_eq!(describe(subscription.next().await), "deleted a");
+    events.send(response(vec![(Type::Modified, config_map("b", "6"))])).await.unwrap();
+    known.await;
+    assert!(informer.get("ns", "b").is_some());
+
+    while script.calls.lock().unwrap().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let event: Value = serde_json::from_slice(&script.calls.lock().unwrap()[0].body).unwrap();
+    assert_eq!((&event["reason"], &event["involvedObject"]["name"]), (&json!("Unreadable"), &json!("a")));
 }
 
 #[tokio::test]

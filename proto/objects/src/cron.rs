@@ -231,40 +231,9 @@ fn number(text: &str) -> Result<u64, Error> {
     }
 }
 
-/// Nanoseconds of a unit.
-const UNITS: &[(&str, f64)] =
-    &[("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 60e9), ("h", 3600e9)];
-
 /// A duration as Go writes it: `1h30m`, `1.5h`.
 fn duration(text: &str) -> Result<SignedDuration, Error> {
-    let invalid = || Error(format!("time: invalid duration {text:?}"));
-    let unsigned = text.trim_start_matches(['+', '-']);
-    if text.len() - unsigned.len() > 1 || unsigned.is_empty() {
-        return Err(invalid());
-    }
-    if unsigned == "0" {
-        return Ok(SignedDuration::ZERO);
-    }
-    let mut rest = unsigned;
-    let mut nanoseconds = 0.0;
-    while !rest.is_empty() {
-        let end = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(rest.len());
-        let amount: f64 = rest[..end].parse().map_err(|_| invalid())?;
-        rest = &rest[end..];
-        let end = rest.find(|letter: char| letter.is_ascii_digit() || letter == '.').unwrap_or(rest.len());
-        let unit = &rest[..end];
-        rest = &rest[end..];
-        if unit.is_empty() {
-            return Err(Error(format!("time: missing unit in duration {text:?}")));
-        }
-        let size = UNITS.iter().find(|(name, _)| *name == unit).map(|(_, size)| size);
-        let size = size.ok_or_else(|| Error(format!("time: unknown unit {unit:?} in duration {text:?}")))?;
-        nanoseconds += amount * size;
-    }
-    if text.starts_with('-') {
-        nanoseconds = -nanoseconds;
-    }
-    SignedDuration::try_from_secs_f64(nanoseconds / 1e9).map_err(|_| invalid())
+    crate::durations::nanoseconds(text).map(SignedDuration::from_nanos).map_err(Error)
 }
 
 #[cfg(test)]

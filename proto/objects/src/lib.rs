@@ -4,7 +4,6 @@
 //! types where a component acts on them. Everything here is pure: no I/O, no clocks except [`time::now`].
 
 pub mod cron;
-pub mod durations;
 pub mod field;
 pub mod go_regex;
 pub mod int_or_string;
@@ -13,8 +12,8 @@ pub mod meta;
 pub mod names;
 pub mod openapi;
 pub mod patch;
+pub mod pod;
 pub mod protobuf;
-pub mod quantity;
 pub mod schema;
 pub mod selector;
 pub mod status;
@@ -25,3 +24,5 @@ pub mod time;
 pub mod value;
 pub mod versions;
 pub mod virtual_ips;
+
+pub use keelson_formats::{durations, quantity};

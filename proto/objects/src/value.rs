@@ -1,13 +1,17 @@
 //! What is asked of JSON values most often, without the hash that their maps take of every name.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// Up to here, comparing names is quicker than hashing one.
 const FEW: usize = 32;
 
 /// As `value.get(name)`.
 pub fn member<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
-    let members = value.as_object()?;
+    find(value.as_object()?, name)
+}
+
+/// As `members.get(name)`.
+pub(crate) fn find<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     if members.len() > FEW {
         return members.get(name);
     }

@@ -8,7 +8,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use serde_yaml_ng::Value;
+use keelson_formats::{json::Limits, yaml};
+use serde_json::Value;
 
 /// A file that cannot be used, and why.
 #[derive(Debug, thiserror::Error)]
@@ -63,19 +64,16 @@ fn named_file(arguments: &[OsString]) -> Option<PathBuf> {
 }
 
 fn flags_of(path: &Path, command: &clap::Command) -> Result<Vec<OsString>, Error> {
-    let text = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
+    let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
     let form = |reason: String| Error::Form { path: path.to_owned(), reason };
-    let value: Value = serde_yaml_ng::from_str(&text).map_err(|error| form(error.to_string()))?;
+    let value: Value = yaml::from_slice(&text, &Limits::default()).map_err(|error| form(error.to_string()))?;
     let mapping = match value {
         Value::Null => return Ok(Vec::new()),
-        Value::Mapping(mapping) => mapping,
+        Value::Object(mapping) => mapping,
         _ => return Err(form("the document is not a mapping".to_owned())),
     };
     let mut flags = Vec::new();
-    for (key, value) in mapping {
-        let Value::String(name) = key else {
-            return Err(form("a key is not a string".to_owned()));
-        };
+    for (name, value) in mapping {
         let Some(argument) = command.get_arguments().find(|argument| argument.get_long() == Some(&name)) else {
             return Err(form(format!("there is no flag --{name}")));
         };
@@ -100,14 +98,12 @@ fn scalar(value: &Value) -> Result<String, String> {
         Value::Bool(value) => Ok(value.to_string()),
         Value::Number(value) => Ok(value.to_string()),
         Value::String(value) => Ok(value.clone()),
-        Value::Sequence(items) => Ok(items.iter().map(scalar).collect::<Result<Vec<_>, _>>()?.join(",")),
-        Value::Mapping(entries) => {
-            let pairs = entries.iter().map(|(key, value)| Ok(format!("{}={}", scalar(key)?, scalar(value)?)));
+        Value::Array(items) => Ok(items.iter().map(scalar).collect::<Result<Vec<_>, _>>()?.join(",")),
+        Value::Object(entries) => {
+            let pairs = entries.iter().map(|(key, value)| Ok(format!("{key}={}", scalar(value)?)));
             Ok(pairs.collect::<Result<Vec<_>, String>>()?.join(","))
         }
-        Value::Null | Value::Tagged(_) => {
-            Err("a flag's value is a string, a number, a boolean, a list or a mapping".to_owned())
-        }
+        Value::Null => Err("a flag's value is a string, a number, a boolean, a list or a mapping".to_owned()),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
+use keelson_objects::pod::{self, Amount};
 use keelson_objects::quantity::Quantity;
 
 use super::{Container, PodSpec};
@@ -61,11 +62,6 @@ impl Resources {
         self.combine(other, i64::saturating_sub);
     }
 
-    /// The greater of each.
-    fn raise_to(&mut self, other: &Resources) {
-        self.combine(other, i64::max);
-    }
-
     fn combine(&mut self, other: &Resources, with: impl Fn(i64, i64) -> i64) {
         self.milli_cpu = with(self.milli_cpu, other.milli_cpu);
         self.memory = with(self.memory, other.memory);
@@ -81,6 +77,16 @@ impl Resources {
             && self.memory == 0
             && self.ephemeral_storage == 0
             && self.scalars.values().all(|amount| *amount == 0)
+    }
+}
+
+impl Amount for Resources {
+    fn increase(&mut self, by: &Resources) {
+        self.add(by);
+    }
+
+    fn raise_to(&mut self, other: &Resources) {
+        self.combine(other, i64::max);
     }
 }
 
@@ -105,24 +111,8 @@ fn container(resources: Option<&ResourceRequirements>, floor: bool) -> Resources
 /// its containers' (KEP-2837).
 pub fn pod_requests(spec: &PodSpec, floor: bool) -> Resources {
     let of = |item: &Container| container(item.resources.as_ref(), floor);
-    let mut running = Resources::default();
-    for item in &spec.containers {
-        running.add(&of(item));
-    }
-    let mut sidecars = Resources::default();
-    let mut starting = Resources::default();
-    for item in spec.init_containers.iter().flatten() {
-        let mut moment = of(item);
-        if item.restart_policy.as_deref() == Some("Always") {
-            running.add(&moment);
-            sidecars.add(&moment);
-            moment = sidecars.clone();
-        } else {
-            moment.add(&sidecars);
-        }
-        starting.raise_to(&moment);
-    }
-    running.raise_to(&starting);
+    let init = spec.init_containers.iter().flatten().map(|item| (of(item), item.restart_policy.as_deref()));
+    let mut running = pod::peak(init, spec.containers.iter().map(of));
     let whole = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     for (name, amount) in Resources::of(whole)
         .named()

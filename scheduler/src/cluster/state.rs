@@ -44,6 +44,8 @@ pub struct ClusterState {
     budgets: BTreeMap<ObjectKey, Budget>,
     /// The pods on nodes that use a claim.
     claim_users: HashMap<ObjectKey, BTreeSet<ObjectKey>>,
+    /// How many pods on nodes have each priority.
+    priorities: BTreeMap<i32, usize>,
     /// Not yet taken by [`Self::take_pod_changes`].
     pod_changes: Vec<PodChange>,
 }
@@ -107,6 +109,8 @@ impl ClusterState {
         let before = node.add_pod(pod.clone());
         self.census.shift_pod(&pod, node, 1, &self.namespaces);
         before.iter().for_each(|before| self.census.shift_pod(before, node, -1, &self.namespaces));
+        *self.priorities.entry(pod.priority).or_default() += 1;
+        before.iter().for_each(|before| uncount(&mut self.priorities, before.priority));
         self.pod_changes.extend(PodChange::between(before.clone(), Some(pod)));
         before
     }
@@ -158,6 +162,11 @@ impl ClusterState {
 
     pub fn node(&self, name: &str) -> Option<&NodeInfo> {
         self.nodes.get(name).filter(|node| node.node.is_some())
+    }
+
+    /// Of the pods on nodes.
+    pub(crate) fn lowest_priority(&self) -> Option<i32> {
+        self.priorities.keys().next().copied()
     }
 
     pub fn node_count(&self) -> usize {
@@ -280,6 +289,7 @@ impl ClusterState {
                     self.claim_users.remove(claim);
                 }
             }
+            pod.iter().for_each(|pod| uncount(&mut self.priorities, pod.priority));
             self.pod_changes.extend(PodChange::between(pod, None));
             if info.is_void() {
                 self.nodes.remove(&place.node);
@@ -306,4 +316,11 @@ fn decides_otherwise(old: &Node, new: &Node) -> bool {
             != new.spec.as_ref().map(|spec| (&spec.taints, spec.unschedulable))
         || old.metadata.labels != new.metadata.labels
         || allocatable(old) != allocatable(new)
+}
+
+fn uncount(counts: &mut BTreeMap<i32, usize>, priority: i32) {
+    match counts.get_mut(&priority) {
+        Some(count @ 2..) => *count -= 1,
+        _ => drop(counts.remove(&priority)),
+    }
 }

@@ -42,7 +42,8 @@ impl Tls {
         let read = |data: &str, file: &str| -> Result<Vec<u8>, BoxError> {
             match (data, file) {
                 ("", "") => Ok(Vec::new()),
-                ("", file) => std::fs::read(file).map_err(|error| format!("cannot read {file}: {error}").into()),
+                ("", file) => keelson_formats::text::read_bytes(file)
+                    .map_err(|error| format!("cannot read {file}: {error}").into()),
                 (data, _) => Ok(BASE64_STANDARD.decode(data)?),
             }
         };

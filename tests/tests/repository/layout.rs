@@ -60,14 +60,15 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 7] = [
-        ("keelson-cel", &[]),
+    let allowed: [(&str, &[&str]); 8] = [
+        ("keelson-formats", &[]),
+        ("keelson-cel", &["keelson-formats"]),
         ("keelson-nftables", &[]),
         ("keelson-wire", &[]),
-        ("keelson-objects", &[]),
-        ("keelson-process", &[]),
+        ("keelson-objects", &["keelson-formats"]),
+        ("keelson-process", &["keelson-formats"]),
+        ("keelson-client", &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process"]),
         ("keelson-failover", &["keelson-process"]),
-        ("keelson-client", &["keelson-wire", "keelson-objects", "keelson-process"]),
     ];
     for (package, may) in allowed {
         for needed in &dependencies[package] {

@@ -83,7 +83,10 @@ pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Re
     let opened = directory.join("opened");
     let plain = match (beginning == seal::MAGIC, passphrase) {
         (true, Some(passphrase)) => {
-            seal::open(File::open(file)?, File::create(&opened)?, passphrase).map(|()| opened.as_path())?
+            let open = |passphrase: &str| seal::open(File::open(file)?, File::create(&opened)?, passphrase);
+            // Earlier releases took a byte-order mark in the file for a part of the passphrase.
+            open(passphrase).or_else(|error| open(&format!("\u{feff}{passphrase}")).map_err(|_| error))?;
+            opened.as_path()
         }
         (true, None) => return Err(io::Error::other("it is encrypted: give --passphrase-file")),
         // Who could replace an encrypted backup by one of their own would otherwise go unnoticed.
@@ -98,4 +101,26 @@ pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Re
         io::ErrorKind::StorageFull => error,
         _ => io::Error::other(format!("it is damaged ({error})")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_whose_passphrase_had_a_byte_order_mark_opens() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let file = |name: &str| directory.path().join(name);
+        std::fs::write(file("passphrase"), "\u{feff}secret\r\n")?;
+        let passphrase = crate::files::text(&file("passphrase")).expect("text");
+        for sealed_with in ["\u{feff}secret", "secret"] {
+            let plain = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), Default::default()))
+                .into_inner()?
+                .finish()?;
+            seal::seal(plain.as_slice(), File::create(file("backup"))?, sealed_with, 1)?;
+            unpack(&file("backup"), directory.path(), passphrase.lines().next())?;
+            assert!(unpack(&file("backup"), directory.path(), Some("other")).is_err());
+        }
+        Ok(())
+    }
 }

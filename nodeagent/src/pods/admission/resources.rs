@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use keelson_objects::pod::{self, Amount};
 
 use super::Host;
 use crate::events::Reason;
 use crate::resources::{quantity_milli, quantity_value};
-use crate::spec::{self, Role};
+use crate::spec;
 
 /// Thousandths of a CPU, whole units of all else.
 pub(super) type Amounts = BTreeMap<String, i64>;
@@ -42,7 +43,7 @@ pub(super) fn lacks(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Vec<Lack>
     asked.retain(|_, amount| *amount > 0);
     let mut used = Amounts::new();
     for other in others {
-        combine(&mut used, &taken_by(other), i64::saturating_add);
+        used.increase(&taken_by(other));
     }
     let rest = asked.keys().map(String::as_str).filter(|name| !FIRST.contains(name));
     let lack = |name: &str| {
@@ -97,25 +98,11 @@ fn is_extended(name: &str) -> bool {
 /// runtime's overhead comes on top (KEP-688).
 pub fn requests(pod: &PodSpec) -> Amounts {
     let of = |container: &Container| amounts(container.resources.as_ref().and_then(|asked| asked.requests.as_ref()));
-    let mut running = Amounts::new();
-    for container in &pod.containers {
-        combine(&mut running, &of(container), i64::saturating_add);
-    }
-    let mut sidecars = Amounts::new();
-    let mut starting = Amounts::new();
-    for container in pod.init_containers.iter().flatten() {
-        let mut moment = of(container);
-        if spec::role_of_init(container) == Role::Sidecar {
-            combine(&mut running, &moment, i64::saturating_add);
-            combine(&mut sidecars, &moment, i64::saturating_add);
-            continue;
-        }
-        combine(&mut moment, &sidecars, i64::saturating_add);
-        combine(&mut starting, &moment, i64::max);
-    }
-    combine(&mut running, &starting, i64::max);
+    let init =
+        pod.init_containers.iter().flatten().map(|container| (of(container), container.restart_policy.as_deref()));
+    let mut running = pod::peak(init, pod.containers.iter().map(of));
     running.extend(amounts(pod.resources.as_ref().and_then(|whole| whole.requests.as_ref())));
-    combine(&mut running, &amounts(pod.overhead.as_ref()), i64::saturating_add);
+    running.increase(&amounts(pod.overhead.as_ref()));
     running
 }
 
@@ -127,11 +114,4 @@ pub fn requested(pod: &Pod, resource: &str) -> i64 {
 fn amounts(list: Option<&BTreeMap<String, Quantity>>) -> Amounts {
     let read = |name: &str| if name == "cpu" { quantity_milli } else { quantity_value };
     list.into_iter().flatten().map(|(name, amount)| (name.clone(), read(name)(amount))).collect()
-}
-
-fn combine(into: &mut Amounts, more: &Amounts, with: fn(i64, i64) -> i64) {
-    for (name, amount) in more {
-        let present = into.entry(name.clone()).or_default();
-        *present = with(*present, *amount);
-    }
 }

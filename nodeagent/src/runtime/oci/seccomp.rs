@@ -95,7 +95,7 @@ pub fn of_container(security: &Security, has: impl Fn(Capability) -> bool) -> Re
 
 fn of_file(path: &Path) -> Result<LinuxSeccomp, Error> {
     let failed = |why: String| Error::InvalidSpec(format!("cannot load seccomp profile {path:?}: {why}"));
-    let text = std::fs::read(path).map_err(|error| match error.kind() {
+    let text = keelson_formats::text::read_bytes(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => failed(format!("open {}: no such file or directory", path.display())),
         _ => failed(error.to_string()),
     })?;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use keelson_formats::quantity;
+
 use super::{Row, text};
 use crate::error::Error;
 use crate::value::Value;
@@ -71,7 +73,7 @@ pub(super) const TABLE: &[Row] = &[
 ];
 
 const UNIT: i128 = 1_000_000_000;
-const MOST: i128 = i64::MAX as i128 * UNIT;
+
 const SHAPE: Error =
     Error::text("quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'");
 const SUFFIX: Error = Error::text("unable to parse quantity's suffix");
@@ -82,54 +84,16 @@ pub struct Quantity(i128);
 
 impl Quantity {
     fn parse(text: &str) -> Result<Self, Error> {
-        let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
-        let end =
-            digits.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(digits.len());
-        let (number, suffix) = digits.split_at(end);
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
-            return Err(SHAPE);
+        match text.parse::<quantity::Quantity>() {
+            Ok(amount) => Ok(Self(amount.nano_value())),
+            Err(quantity::Error::Format) => Err(SHAPE),
+            Err(quantity::Error::Suffix) => Err(SUFFIX),
         }
-        let (twos, tens) = scale(suffix)?;
-        // The number as digits times a power of ten; what is below a billionth is rounded up.
-        let mut amount: i128 = 0;
-        for digit in whole.bytes().chain(fraction.bytes().take(27)) {
-            amount = (amount.saturating_mul(10) + i128::from(digit - b'0')).min(i128::MAX >> 8);
-        }
-        let mut tens = tens + 9 - fraction.len().min(27) as i32;
-        amount = amount.checked_mul(1 << twos).unwrap_or(i128::MAX);
-        while tens > 0 && amount != 0 && amount < MOST {
-            amount *= 10;
-            tens -= 1;
-        }
-        let mut more = false;
-        while tens < 0 && amount != 0 {
-            more |= amount % 10 != 0;
-            amount /= 10;
-            tens += 1;
-        }
-        amount = (amount + i128::from(more)).min(MOST);
-        Ok(Self(if text.starts_with('-') { -amount } else { amount }))
     }
 
     fn whole(self) -> Option<i64> {
         i64::try_from(self.0 / UNIT).ok().filter(|_| self.0 % UNIT == 0)
     }
-}
-
-/// The powers of two and ten that a suffix stands for.
-fn scale(suffix: &str) -> Result<(u32, i32), Error> {
-    const TENS: [(&str, i32); 10] =
-        [("n", -9), ("u", -6), ("m", -3), ("", 0), ("k", 3), ("M", 6), ("G", 9), ("T", 12), ("P", 15), ("E", 18)];
-    const TWOS: [(&str, u32); 6] = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
-    if let Some((_, tens)) = TENS.iter().find(|(name, _)| *name == suffix) {
-        return Ok((0, *tens));
-    }
-    if let Some((_, twos)) = TWOS.iter().find(|(name, _)| *name == suffix) {
-        return Ok((*twos, 0));
-    }
-    let exponent = suffix.strip_prefix(['e', 'E']).and_then(|digits| digits.parse::<i32>().ok());
-    exponent.map(|exponent| (0, exponent.clamp(-100, 100))).ok_or(SUFFIX)
 }
 
 impl fmt::Display for Quantity {

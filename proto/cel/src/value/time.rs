@@ -17,16 +17,7 @@ pub struct Timestamp {
 }
 
 const SECOND: i64 = 1_000_000_000;
-const UNITS: [(&str, i64); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", SECOND),
-    ("m", 60 * SECOND),
-    ("h", 3600 * SECOND),
-];
+
 const EPOCH: civil::DateTime = civil::DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const FIRST: i64 = -62_135_596_800;
 const LAST: i64 = 253_402_300_799;
@@ -35,40 +26,7 @@ const OVERFLOW: Error = Error::text("timestamp overflow");
 impl Duration {
     /// Reads `1h30m`, `-1.5s`, `0`.
     pub fn parse(text: &str) -> Option<Self> {
-        let (negative, mut rest) = match text.strip_prefix('-') {
-            Some(rest) => (true, rest),
-            None => (false, text.strip_prefix('+').unwrap_or(text)),
-        };
-        if rest == "0" {
-            return Some(Self(0));
-        }
-        if rest.is_empty() {
-            return None;
-        }
-        let mut sum: i128 = 0;
-        while !rest.is_empty() {
-            let number = rest.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
-            let (digits, after) = rest.split_at(number);
-            let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-            if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
-                return None;
-            }
-            let unit =
-                after.find(|character: char| character.is_ascii_digit() || character == '.').unwrap_or(after.len());
-            let (unit, next) = after.split_at(unit);
-            let (_, size) = UNITS.iter().find(|(name, _)| *name == unit)?;
-            let whole: i128 = if whole.is_empty() { 0 } else { whole.parse::<u64>().ok()?.into() };
-            let mut part = 0.0;
-            if !fraction.is_empty() {
-                part = format!("0.{fraction}").parse::<f64>().ok()? * *size as f64;
-            }
-            sum += whole * i128::from(*size) + part as i128;
-            if sum > i128::from(i64::MAX) + 1 {
-                return None;
-            }
-            rest = next;
-        }
-        i64::try_from(if negative { -sum } else { sum }).ok().map(Self)
+        keelson_formats::durations::nanoseconds(text).ok().map(Self)
     }
 
     pub fn add(self, other: Self) -> Result<Self, Error> {

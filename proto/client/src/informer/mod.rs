@@ -11,6 +11,7 @@ mod held;
 pub mod index;
 mod reflector;
 mod subscription;
+mod unreadable;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -96,6 +97,7 @@ pub struct Informer<K> {
     cache: Arc<cache::Cache>,
     freshness: Arc<Freshness>,
     synced: watch::Receiver<bool>,
+    unreadable: Arc<unreadable::Unreadable>,
     _stop: Arc<StopOnDrop>,
     kind: PhantomData<fn() -> K>,
 }
@@ -106,6 +108,7 @@ impl<K> Clone for Informer<K> {
             cache: self.cache.clone(),
             freshness: self.freshness.clone(),
             synced: self.synced.clone(),
+            unreadable: self.unreadable.clone(),
             _stop: self._stop.clone(),
             kind: PhantomData,
         }
@@ -132,6 +135,7 @@ impl<K: Cached> Informer<K> {
             client: api.client().for_reading(),
             target: api.target("", ""),
         });
+        let unreadable = Arc::new(unreadable::Unreadable::new());
         let reflector = reflector::Reflector {
             progress: freshness.progress.clone(),
             client: api.client().clone(),
@@ -141,15 +145,26 @@ impl<K: Cached> Informer<K> {
             read: reflector::read(options.transform),
             cache: cache.clone(),
             synced: Arc::new(sender),
+            unreadable: unreadable.clone(),
             shutdown: shutdown.clone(),
         };
         reflector.start();
-        Informer { cache, freshness, synced, _stop: Arc::new(StopOnDrop(shutdown)), kind: PhantomData }
+        Informer { cache, freshness, synced, unreadable, _stop: Arc::new(StopOnDrop(shutdown)), kind: PhantomData }
     }
 
     /// Resolves when the cache holds a complete state; false if the informer ended before.
     pub async fn synced(&self) -> bool {
         self.synced.clone().wait_for(|synced| *synced).await.is_ok()
+    }
+
+    /// Resolves when the cache shows a state of this object, or that there is none. Unlike [`synced`](Self::synced) it also waits while
+    /// the object exists and has never been readable.
+    pub async fn known(&self, key: &ObjectKey) {
+        if self.synced().await {
+            let mut keys = self.unreadable.keys.subscribe();
+            // The sender is here.
+            let _ = keys.wait_for(|keys| !keys.contains(key) || self.cache.get(key).is_some()).await;
+        }
     }
 
     pub fn has_synced(&self) -> bool {

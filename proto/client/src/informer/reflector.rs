@@ -1,19 +1,21 @@
 //! The task that keeps a cache equal to the server's state: one watch, resumed after every break.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use keelson_process::{Shutdown, supervised};
-use keelson_wire::api as wire;
+use keelson_wire::api::{self as wire, watch_event::Type};
 use rand::Rng;
 use tokio::sync::watch;
 
 use super::cache::{Cache, Change, Objects};
 use super::freshness::Progress;
 use super::held::{Held, hold};
+use super::unreadable::{Identity, Unreadable};
 use crate::watch::{decode, object};
-use crate::{Cached, Client, Error, WatchEvent, WatchOptions};
+use crate::{Cached, Client, Error, ObjectKey, WatchEvent, WatchOptions};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -43,6 +45,13 @@ enum Ending {
     Stopped,
 }
 
+/// The present state, while it is incomplete.
+#[derive(Default)]
+struct Initial {
+    objects: Objects,
+    unreadable: HashSet<ObjectKey>,
+}
+
 /// Reads an object and takes out what nobody here reads.
 type Read = Arc<dyn Fn(&Bytes) -> Result<Held, Error> + Send + Sync>;
 
@@ -66,6 +75,7 @@ pub(super) struct Reflector {
     pub cache: Arc<Cache>,
     pub progress: Arc<Progress>,
     pub synced: Arc<watch::Sender<bool>>,
+    pub unreadable: Arc<Unreadable>,
     pub shutdown: Shutdown,
 }
 
@@ -139,7 +149,7 @@ impl Reflector {
             Err(error) if error.is_expired() => return Ending::Expired,
             Err(error) => return Ending::Failed(error),
         };
-        let mut initial = send_initial_events.then(Objects::new);
+        let mut initial = send_initial_events.then(Initial::default);
         loop {
             // A watch that was opened for a bookmark is left to bring it.
             let may_reopen = initial.is_none() && (timeout.is_none() || *progressed);
@@ -166,7 +176,7 @@ impl Reflector {
         &self,
         batch: Vec<wire::WatchEvent>,
         position: &mut Position,
-        initial: &mut Option<Objects>,
+        initial: &mut Option<Initial>,
     ) -> Option<Ending> {
         let mut changes = Vec::with_capacity(batch.len());
         let mut ending = None;
@@ -176,8 +186,9 @@ impl Reflector {
                 Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => Change::Applied(object),
                 Some(Ok(WatchEvent::Deleted(object))) => Change::Deleted(object),
                 Some(Ok(WatchEvent::Bookmark { resource_version, initial_end })) => {
-                    if initial_end && let Some(objects) = initial.take() {
+                    if initial_end && let Some(Initial { objects, unreadable }) = initial.take() {
                         self.cache.replace(objects);
+                        self.unreadable.keys.send_replace(unreadable);
                         self.synced.send_replace(true);
                     }
                     if initial.is_none() && !resource_version.is_empty() {
@@ -191,16 +202,27 @@ impl Reflector {
                     break;
                 }
                 Some(Err(error)) => {
-                    tracing::error!(resource = self.resource(), %error, "an object cannot be read and is left out");
+                    let Some(object) = Identity::of(&event.object) else {
+                        tracing::error!(resource = self.resource(), %error, "a watch event cannot be read");
+                        continue;
+                    };
+                    // Its last readable state may be among them.
+                    self.apply(std::mem::take(&mut changes));
+                    self.take_unreadable(&object, event.r#type(), &error, initial.as_mut());
+                    if let (None, Some(version)) = (&initial, object.reference.resource_version) {
+                        *position = Position::After(version);
+                    }
                     continue;
                 }
             };
             match (initial.as_mut(), change) {
-                (Some(objects), Change::Applied(object)) => {
-                    objects.insert(object.key(), object);
+                (Some(initial), Change::Applied(object)) => {
+                    initial.unreadable.remove(&object.key());
+                    initial.objects.insert(object.key(), object);
                 }
-                (Some(objects), Change::Deleted(object)) => {
-                    objects.remove(&object.key());
+                (Some(initial), Change::Deleted(object)) => {
+                    initial.unreadable.remove(&object.key());
+                    initial.objects.remove(&object.key());
                 }
                 (None, change) => {
                     let (Change::Applied(object) | Change::Deleted(object)) = &change;
@@ -209,12 +231,43 @@ impl Reflector {
                 }
             }
         }
-        if !changes.is_empty() {
-            self.cache.apply(changes);
-        }
+        self.apply(changes);
         if let Position::After(version) = position {
             self.progress.revision.send_replace(version.parse().unwrap_or_default());
         }
         ending
+    }
+
+    fn apply(&self, changes: Vec<Change>) {
+        if changes.is_empty() {
+            return;
+        }
+        let mut readable = Vec::new();
+        if !self.unreadable.is_empty() {
+            readable.extend(changes.iter().map(|(Change::Applied(object) | Change::Deleted(object))| object.key()));
+        }
+        self.cache.apply(changes);
+        readable.iter().for_each(|key| self.unreadable.forget(key));
+    }
+
+    fn take_unreadable(&self, object: &Identity, change: Type, error: &Error, initial: Option<&mut Initial>) {
+        let (key, last) = (&object.key, self.cache.get(&object.key));
+        if change == Type::Deleted {
+            match initial {
+                Some(initial) => {
+                    initial.objects.remove(key);
+                    initial.unreadable.remove(key);
+                }
+                None => self.cache.apply(last.map(Change::Deleted).into_iter().collect()),
+            }
+            return self.unreadable.forget(key);
+        }
+        tracing::error!(resource = self.resource(), %key, %error, "an object cannot be read; its last state stays in use");
+        self.unreadable.note(object, error, &self.client, &self.shutdown);
+        if let Some(initial) = initial {
+            initial.unreadable.insert(key.clone());
+            let last = last.filter(|last| object.reference.uid.as_deref() == Some(last.uid()));
+            initial.objects.extend(last.map(|last| (key.clone(), last)));
+        }
     }
 }

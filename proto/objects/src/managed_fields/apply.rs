@@ -98,8 +98,11 @@ pub async fn apply(
         let before = Identity { manager: BEFORE_FIRST_APPLY.to_owned(), operation: Operation::Update, ..who.clone() };
         take(versions, &json!({}), live, &mut entries, &before, now).await?;
     }
+    if who.manager != last_applied::MANAGER {
+        return merged(versions, live, config, entries, who, force, now).await;
+    }
     let mut applied = match merged(versions, live, config, entries.clone(), who, force, now).await {
-        Err(Refusal::Conflicts(conflicts)) if who.manager == last_applied::MANAGER => {
+        Err(Refusal::Conflicts(conflicts)) => {
             // What the same client applied in its old way is its own.
             let Some(own) = last_applied::fields(place, live, &who.api_version) else { return Err(conflicts.into()) };
             let left: Vec<_> = conflicts.0.into_iter().filter(|conflict| !own.contains(&conflict.path)).collect();
@@ -110,9 +113,7 @@ pub async fn apply(
         }
         applied => applied?,
     };
-    if who.manager == last_applied::MANAGER {
-        last_applied::renew(&mut applied.object, config);
-    }
+    last_applied::renew(&mut applied.object, config);
     Ok(applied)
 }
 
@@ -125,16 +126,17 @@ async fn merged(
     force: bool,
     now: &str,
 ) -> Result<Applied, Refusal> {
-    let (place, last) = (versions.own(), entries.find(who).cloned());
+    let (place, has_applied) = (versions.own(), entries.find(who).is_some());
     let mut object = merge(place, live, config)?;
     let own = entries.entry(who);
+    let last_fields = std::mem::take(&mut own.fields);
+    let mut last = own.clone();
+    last.fields = last_fields;
     own.who.api_version = who.api_version.clone();
     own.fields = fields(place, config)?;
-    if let Some(last) = last {
+    if has_applied {
         // Mostly a manager applies the fields that it applied before.
-        let mut given_up = last.fields.clone();
-        given_up.subtract(&own.fields);
-        if !given_up.is_empty() || last.who.api_version != who.api_version {
+        if !own.fields.covers(&last.fields) || last.who.api_version != who.api_version {
             object = prune(versions, object, &entries, &last, &who.api_version).await?;
         }
     }
@@ -157,7 +159,7 @@ async fn merged(
     }
     let own = entries.entry(who);
     own.fields.subtract(&OWNERLESS);
-    if object != *live {
+    if !crate::value::equal(&object, live) {
         own.time = now.to_owned();
     }
     entries.drop_empty();

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::FieldSet;
+use crate::value::{equal, member};
 
 /// So many entries of updates an object keeps; the oldest are joined then.
 const UPDATERS: usize = 10;
@@ -31,6 +32,8 @@ pub(super) struct Entry {
     /// RFC 3339; empty where none is known.
     pub time: String,
     pub fields: FieldSet,
+    /// The fields below those members of the object that the write leaves alone, as they are stored.
+    untouched: Vec<(String, Value)>,
 }
 
 /// One entry for each who.
@@ -63,6 +66,47 @@ impl Entries {
         entries.map(|(place, entry)| Entry::decode(place, entry)).collect::<Result<_, _>>().map(Entries)
     }
 
+    /// The same of a stored list, for nothing but an [`update`](super::update) from `live` to `new` by a writer of `api_version`. Most
+    /// writes change one member, such as the status, and the owners of the others need not be read to be written again.
+    pub fn decode_for_update(
+        mut managed_fields: Value,
+        live: &Value,
+        new: &Value,
+        api_version: &str,
+    ) -> Result<Entries, String> {
+        let entries = managed_fields.as_array_mut().map_or(&mut [][..], Vec::as_mut_slice);
+        // Entries that are joined, or compared in another version, are needed whole.
+        if entries.len() >= UPDATERS || entries.iter().any(|entry| entry["apiVersion"] != api_version) {
+            return Entries::decode(&managed_fields);
+        }
+        let stays = |key: &str| {
+            let both = key.strip_prefix("f:").and_then(|name| Some((name, member(live, name)?, member(new, name)?)));
+            match both {
+                Some(("metadata", Value::Object(live), Value::Object(new))) => {
+                    let compared = live.iter().filter(|(name, _)| *name != "managedFields");
+                    compared.clone().count() == new.len()
+                        && compared.into_iter().all(|(name, value)| new.get(name) == Some(value))
+                }
+                Some((_, live, new)) => equal(live, new),
+                None => false,
+            }
+        };
+        let decode = |(place, entry): (usize, &mut Value)| {
+            let mut untouched = Vec::new();
+            if let Some(fields) = entry.get_mut("fieldsV1").and_then(Value::as_object_mut) {
+                fields.retain(|key, below| {
+                    let is_untouched = stays(key);
+                    if is_untouched {
+                        untouched.push((key.clone(), below.take()));
+                    }
+                    !is_untouched
+                });
+            }
+            Ok(Entry { untouched, ..Entry::decode(place, entry)? })
+        };
+        entries.iter_mut().enumerate().map(decode).collect::<Result<_, _>>().map(Entries)
+    }
+
     /// None where there are no entries.
     pub fn encode(mut self) -> Option<Value> {
         if self.0.is_empty() {
@@ -83,7 +127,12 @@ impl Entries {
     /// The entry of this one, made if there is none.
     pub(super) fn entry(&mut self, who: &Identity) -> &mut Entry {
         let place = self.0.iter().position(|entry| entry.who.is(who)).unwrap_or_else(|| {
-            self.0.push(Entry { who: who.clone(), time: String::new(), fields: FieldSet::default() });
+            self.0.push(Entry {
+                who: who.clone(),
+                time: String::new(),
+                fields: FieldSet::default(),
+                untouched: Vec::new(),
+            });
             self.0.len() - 1
         });
         &mut self.0[place]
@@ -94,7 +143,7 @@ impl Entries {
     }
 
     pub(super) fn drop_empty(&mut self) {
-        self.0.retain(|entry| !entry.fields.is_empty());
+        self.0.retain(|entry| !entry.fields.is_empty() || !entry.untouched.is_empty());
     }
 
     /// Joins the oldest updates of each version until few enough are left.
@@ -147,7 +196,7 @@ impl Entry {
             Some(fields) => FieldSet::decode(fields).ok_or("error decoding set: it is no set of fields")?,
         };
         let who = Identity { manager: text("manager"), operation, api_version, subresource: text("subresource") };
-        Ok(Entry { who, time: text("time"), fields })
+        Ok(Entry { who, time: text("time"), fields, untouched: Vec::new() })
     }
 
     fn order(&self) -> (Operation, &str, &Identity) {
@@ -157,13 +206,18 @@ impl Entry {
     /// Without `json!`, which would copy the whole set once more.
     fn encode(self) -> Value {
         let operation = if self.who.operation == Operation::Apply { "Apply" } else { "Update" };
+        let mut fields = self.fields.encode();
+        if let Some(fields) = fields.as_object_mut().filter(|_| !self.untouched.is_empty()) {
+            fields.extend(self.untouched);
+            fields.sort_keys();
+        }
         let members: [(&str, Value); 7] = [
             ("manager", self.who.manager.into()),
             ("operation", operation.into()),
             ("apiVersion", self.who.api_version.into()),
             ("time", self.time.into()),
             ("fieldsType", "FieldsV1".into()),
-            ("fieldsV1", self.fields.encode()),
+            ("fieldsV1", fields),
             ("subresource", self.who.subresource.into()),
         ];
         let mut entry = Map::with_capacity(members.len());

@@ -73,6 +73,13 @@ impl FieldSet {
         }
     }
 
+    /// Whether every field of `other` is in this set.
+    pub(super) fn covers(&self, other: &FieldSet) -> bool {
+        other.nodes.iter().all(|(element, node)| {
+            self.get(element).is_some_and(|own| (own.member || !node.member) && own.below.covers(&node.below))
+        })
+    }
+
     pub(super) fn get(&self, element: &PathElement) -> Option<&Node> {
         self.nodes.get(element)
     }

@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 
 use super::place::{Form, Place};
 use super::{Malformed, PathElement, list};
+use crate::value::{equal, find};
 
 /// The live value with what the configuration says.
 pub(super) fn merge(place: Place<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
@@ -28,15 +29,17 @@ pub(super) fn merge(place: Place<'_>, live: &Value, config: &Value) -> Result<Va
 }
 
 fn members(place: Place<'_>, live: &Map<String, Value>, config: &Map<String, Value>) -> Result<Value, Malformed> {
-    let mut merged = live.clone();
-    for (name, value) in config {
-        let value = match live.get(name) {
-            Some(live) => merge(place.member(name).0, live, value)
+    let mut merged = Map::with_capacity(live.len());
+    for (name, live) in live {
+        let value = match find(config, name) {
+            Some(value) if !equal(live, value) => merge(place.member(name).0, live, value)
                 .map_err(|wrong| wrong.below(&PathElement::Field(name.clone())))?,
-            None => value.clone(),
+            _ => live.clone(),
         };
         merged.insert(name.clone(), value);
     }
+    let added = config.iter().filter(|(name, _)| find(live, name).is_none());
+    merged.extend(added.map(|(name, value)| (name.clone(), value.clone())));
     Ok(Value::Object(merged))
 }
 

@@ -61,14 +61,13 @@ pub(super) fn check(place: Place<'_>, value: &Value) -> Result<(), Malformed> {
     match place.form(value) {
         Form::Whole => Ok(()),
         Form::Members => value.as_object().into_iter().flatten().try_for_each(|(name, value)| {
-            let element = PathElement::Field(name.clone());
             let (below, is_named) = place.member(name);
             let is_known = is_named || !matches!(below, Place::Open) || place.takes_unknown();
             let checked = match is_known {
                 true => check(below, value),
                 false => Err(Malformed::new("field not declared in schema")),
             };
-            checked.map_err(|wrong| wrong.below(&element))
+            checked.map_err(|wrong| wrong.below(&PathElement::Field(name.clone())))
         }),
         Form::Items => list::distinct(place, Some(value))?
             .into_iter()

@@ -1,6 +1,6 @@
 //! An object without some of its fields.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::field_set::FieldSet;
 use super::place::{Form, Place};
@@ -21,7 +21,10 @@ pub(super) fn remove(place: Place<'_>, value: &Value, fields: &FieldSet) -> Resu
                 let kept = match fields.get(&element) {
                     Some(node) if node.member => None,
                     Some(node) => {
-                        remove(place.member(name).0, value, &node.below).map_err(|wrong| wrong.below(&element))?
+                        let left =
+                            remove(place.member(name).0, value, &node.below).map_err(|wrong| wrong.below(&element))?;
+                        // Only its parts are named, so it stays: somebody may own it as an empty map or list.
+                        left.or_else(|| Some(if value.is_array() { json!([]) } else { json!({}) }))
                     }
                     None => Some(value.clone()),
                 };

@@ -7,7 +7,7 @@ mod strategic;
 
 pub use json_patch::json_patch;
 pub use merge_patch::merge_patch;
-pub use strategic::{FieldRule, ListStrategy, PatchRules, strategic_merge};
+pub use strategic::{FieldRule, ListStrategy, PatchRules, strategic_merge, strategic_merged};
 
 /// The most operations that one JSON patch may have.
 pub const MAX_JSON_PATCH_OPERATIONS: usize = 10_000;

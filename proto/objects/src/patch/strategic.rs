@@ -47,12 +47,16 @@ pub trait PatchRules: Sized {
 
 /// Applies `patch` to `object`, which is as it was if that fails.
 pub fn strategic_merge<R: PatchRules>(object: &mut Value, patch: &Value, rules: &R) -> Result<(), Error> {
-    let (Value::Object(original), Value::Object(patch)) = (&*object, patch) else {
+    *object = strategic_merged(object.clone(), patch, rules)?;
+    Ok(())
+}
+
+/// The same for an object that is not needed again if the patch fails.
+pub fn strategic_merged<R: PatchRules>(object: Value, patch: &Value, rules: &R) -> Result<Value, Error> {
+    let (Value::Object(original), Value::Object(patch)) = (object, patch) else {
         return Err(malformed("invalid JSON document"));
     };
-    let merged = merge_maps(original.clone(), patch.clone(), Some(rules))?;
-    *object = Value::Object(merged);
-    Ok(())
+    merge_maps(original, patch.clone(), Some(rules)).map(Value::Object)
 }
 
 fn malformed(text: impl Into<String>) -> Error {

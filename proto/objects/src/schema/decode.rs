@@ -9,9 +9,10 @@ use serde_json::{Map, Value};
 use super::go::{self, Layout};
 use super::model::{Definitions, NodeId, Shape, TypeId};
 use super::normalize;
-use super::path::Path;
 use super::reference::SchemaRef;
+use super::{Path, canonical_bytes};
 use crate::durations;
+use crate::quantity::Quantity;
 
 /// The query parameter `fieldValidation`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -125,8 +126,17 @@ impl Decoder<'_> {
             },
             Shape::Map => match value {
                 Value::Object(map) => {
+                    let is_resources = normalize::is_resource_list(self.definitions, id);
                     for (key, value) in map.iter_mut() {
-                        self.value(value, NodeId(node.inner), &Path::Key(path, key), place)?;
+                        if is_resources && !value.is_null() {
+                            quantity(value, Quantity::rounded_to_milli)?;
+                        } else {
+                            self.value(value, NodeId(node.inner), &Path::Key(path, key), place)?;
+                        }
+                    }
+                    // Zero times, which typed clients other than Go's cannot read as null.
+                    if self.definitions.node(NodeId(node.inner)).shape == Shape::Time {
+                        map.retain(|_, value| !value.is_null());
                     }
                 }
                 other => self.mismatch(other, id, place),
@@ -148,29 +158,25 @@ impl Decoder<'_> {
                 _ => self.mismatch(value, id, place),
             },
             Shape::Integer64 if value.as_i64().is_some() => {}
-            Shape::Bytes => match value {
-                Value::String(text) => {
-                    if let Some(at) = base64_error(text) {
-                        self.type_error.get_or_insert_with(|| format!("illegal base64 data at input byte {at}"));
-                    }
+            Shape::Bytes => match (value.as_str().and_then(base64_error), canonical_bytes(value)) {
+                (Some(at), _) => {
+                    self.type_error.get_or_insert_with(|| format!("illegal base64 data at input byte {at}"));
                 }
-                Value::Null => {}
-                other => self.mismatch(other, id, place),
+                (None, Some(canonical)) => *value = canonical,
+                (None, None) if value.is_string() => {}
+                (None, None) => self.mismatch(value, id, place),
             },
             Shape::IntOrString => match value {
                 Value::String(_) => {}
                 other if other.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) => {}
                 other => return Err(unmarshal(other, "value", "int32")),
             },
-            Shape::Quantity => {
-                let canonical = crate::quantity::canonical(value).map_err(|error| error.to_string())?;
-                if value.as_str() != Some(canonical.as_str()) {
-                    *value = Value::String(canonical);
-                }
-            }
+            Shape::Quantity => return quantity(value, |exact| exact),
             Shape::Duration => {
                 let text = value.as_str().ok_or_else(|| unmarshal(value, "value", "string"))?;
-                durations::parse(text).map_err(|_| format!("time: invalid duration {text:?}"))?;
+                let nanoseconds = durations::nanoseconds(text)?;
+                let unsigned = durations::text(std::time::Duration::from_nanos(nanoseconds.unsigned_abs()));
+                *value = if nanoseconds < 0 { format!("-{unsigned}") } else { unsigned }.into();
             }
             Shape::Time => return time(value, Layout::Seconds),
             Shape::MicroTime => return time(value, Layout::Micro),
@@ -277,6 +283,11 @@ fn unmarshal(value: &Value, target: &str, wanted: &str) -> String {
     format!("json: cannot unmarshal {what} into Go {target} of type {wanted}")
 }
 
+fn quantity(value: &mut Value, round: fn(Quantity) -> Quantity) -> Result<(), String> {
+    *value = round(Quantity::from_value(value).map_err(|error| error.to_string())?).to_string().into();
+    Ok(())
+}
+
 fn time(value: &mut Value, layout: Layout) -> Result<(), String> {
     let text = match value {
         Value::String(text) => text,
@@ -285,9 +296,8 @@ fn time(value: &mut Value, layout: Layout) -> Result<(), String> {
         other => return Err(unmarshal(other, "value", "string")),
     };
     let canonical = go::canonical_time(text, layout)?;
-    if *text != canonical {
-        *text = canonical;
-    }
+    let is_zero = matches!(canonical.as_str(), "0001-01-01T00:00:00Z" | "0001-01-01T00:00:00.000000Z");
+    *value = if is_zero { Value::Null } else { canonical.into() };
     Ok(())
 }
 
@@ -495,5 +505,22 @@ mod tests {
         ] {
             assert_eq!(base64_error(text), expected, "{text:?}");
         }
+    }
+
+    #[test]
+    fn bytes_times_and_resources_have_one_form() {
+        let decoded = |name, mut value: Value| {
+            decode(&mut value, kind("", "v1", name), FieldValidation::Strict).unwrap();
+            value
+        };
+        let data =
+            json!({"wrapped": "YW\r\nJj\nZA==\n", "stray": "QR==", "null": null, "numbers": [97, 98], "plain": "YWI="});
+        let secret =
+            decoded("Secret", json!({"metadata": {"deletionTimestamp": "0001-01-01T00:00:00Z"}, "data": data}));
+        let data = json!({"wrapped": "YWJjZA==", "stray": "QQ==", "null": "", "numbers": "YWI=", "plain": "YWI="});
+        assert_eq!(secret, json!({"metadata": {}, "data": data}));
+        let quota =
+            decoded("ResourceQuota", json!({"spec": {"hard": {"cpu": 0.0001, "memory": "1.5Gi", "pods": null}}}));
+        assert_eq!(quota["spec"]["hard"], json!({"cpu": "1m", "memory": "1536Mi", "pods": "0"}));
     }
 }

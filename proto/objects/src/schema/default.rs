@@ -4,6 +4,7 @@ use serde_json::{Map, Value};
 
 use super::model::{Definitions, NodeId, Shape, StaticDefault, TypeId, When};
 use super::reference::SchemaRef;
+use crate::value::find;
 
 /// Sets the defaults of the schema everywhere in `value`, also inside of objects that defaults made.
 ///
@@ -48,12 +49,14 @@ fn set_object(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value
                 continue;
             }
             let name = definitions.text(property.name);
-            if is_missing(map.get(name), default) && holds(definitions, &default.when, map) {
+            // A declared default of "" only says what an absent field reads as.
+            let is_written = || !super::is_omitted(definitions, definitions.field(property.field), &default.value);
+            if is_missing(find(map, name), default) && is_written() && holds(definitions, &default.when, map) {
                 map.insert(name.to_owned(), default.value.clone());
             }
         }
     }
-    for (key, value) in map.iter_mut() {
+    for (key, value) in map.iter_mut().filter(|(_, value)| value.is_object() || value.is_array()) {
         if let Some(index) = definitions.find_property(id, key) {
             set_below(definitions, definitions.field(index).node, value);
         } else if let Some(additional) = of.additional {

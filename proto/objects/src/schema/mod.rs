@@ -8,30 +8,31 @@
 //! per request beyond the fields that the request has, and upstream's wording in every error.
 
 mod builder;
+mod bytes;
 mod decode;
 mod default;
+mod equality;
 mod facts;
 mod go;
-mod json;
 mod model;
 mod normalize;
 mod openapi_source;
-mod path;
 mod reference;
-mod yaml;
 
 use std::sync::LazyLock;
 
 pub use self::builder::BuildError;
+pub use self::bytes::{canonical_bytes, is_canonical_base64};
 pub use self::decode::{DecodeError, FieldValidation, decode, decode_with};
 pub use self::default::default;
-pub use self::json::{Limits, ParseError, Parsed, parse_json};
+pub use self::equality::{equivalent, identical, respell};
 pub use self::model::{Definitions, ListType, PatchStrategy, Shape};
 pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
 pub(crate) use self::normalize::{complete, is_omitted};
-pub(crate) use self::path::Path;
 pub use self::reference::{OwnedSchema, SchemaRef};
-pub use self::yaml::parse_yaml;
+pub use keelson_formats::json::{Limits, ParseError, Parsed, parse_json};
+pub(crate) use keelson_formats::path::Path;
+pub use keelson_formats::yaml::parse_yaml;
 
 /// The schemas of all built-in kinds. Read from the fact tables on first use (a few milliseconds), then shared.
 pub fn builtin() -> &'static Definitions {

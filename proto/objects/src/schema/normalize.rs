@@ -23,6 +23,11 @@ pub(super) fn zero(definitions: &Definitions, id: NodeId) -> Value {
     }
 }
 
+/// Upstream rounds the amounts in these up to thousandths.
+pub(super) fn is_resource_list(definitions: &Definitions, id: NodeId) -> bool {
+    definitions.text(definitions.node(id).go_name) == "v1.ResourceList"
+}
+
 /// Only a custom resource's nullable field keeps its null.
 pub(super) fn keeps_null(field: &Field) -> bool {
     field.flags.has(FieldFlags::NULLABLE)
@@ -71,7 +76,7 @@ pub(crate) fn complete(definitions: &Definitions, id: TypeId, map: &mut Map<Stri
             continue;
         }
         let name = definitions.text(property.name);
-        if !map.contains_key(name) {
+        if crate::value::find(map, name).is_none() {
             let mut value = zero(definitions, field.node);
             if let (Value::Object(inner), Shape::Object) = (&mut value, definitions.node(field.node).shape) {
                 complete(definitions, TypeId(definitions.node(field.node).inner), inner);

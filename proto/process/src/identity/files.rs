@@ -80,7 +80,7 @@ pub(super) fn client_verifier(ca: &[u8], client_auth: ClientAuth) -> Result<Arc<
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
+    keelson_formats::text::read_bytes(path).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
 pub(super) fn chain(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {

@@ -90,7 +90,7 @@ impl Servers {
     }
 
     fn read(&self) -> Box<[SocketAddr]> {
-        let text = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
+        let text = |path: &Path| keelson_formats::text::read(path).unwrap_or_default();
         let mut servers = nameservers(&text(&self.resolv_conf));
         if !servers.is_empty() && servers.iter().all(|server| RESOLVED_STUBS.contains(server)) {
             let real = nameservers(&text(Path::new(RESOLVED)));

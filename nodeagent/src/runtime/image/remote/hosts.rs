@@ -164,7 +164,7 @@ fn directories(registries: &Registries, host: &str) -> impl Iterator<Item = Path
 
 fn read(directory: &Path) -> Result<Option<Vec<Host>>, String> {
     let file = directory.join("hosts.toml");
-    let hosts = match std::fs::read_to_string(&file) {
+    let hosts = match keelson_formats::text::read(&file) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             return Ok(None);
         }

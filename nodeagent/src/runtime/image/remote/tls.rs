@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_formats::text;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
@@ -28,7 +29,8 @@ pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
     for client in &host.client {
         let unreadable =
             |error: &dyn std::fmt::Display| format!("cannot use the key {}: {error}", client.key.display());
-        let key = PrivateKeyDer::from_pem_file(&client.key).map_err(|error| unreadable(&error))?;
+        let key = text::read_bytes(&client.key).map_err(|error| unreadable(&error))?;
+        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| unreadable(&error))?;
         let identity = CertifiedKey::from_der(certificates(&client.certificate)?, key, &provider);
         identities.push(Arc::new(identity.map_err(|error| unreadable(&error))?));
     }
@@ -42,7 +44,8 @@ pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_file_iter(file).and_then(|all| all.collect::<Result<Vec<_>, _>>()) {
+    let pem = text::read_bytes(file).map_err(rustls::pki_types::pem::Error::Io);
+    match pem.and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>()) {
         Ok(all) if all.is_empty() => Err(format!("{} holds no certificate in PEM", file.display())),
         all => all.map_err(|error| format!("cannot read the certificate {}: {error}", file.display())),
     }

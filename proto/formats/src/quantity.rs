@@ -78,6 +78,18 @@ impl Quantity {
         ceiling(self.nanos, NANO / 1000)
     }
 
+    /// Billionths: the exact amount.
+    pub fn nano_value(&self) -> i128 {
+        self.nanos
+    }
+
+    /// The next whole thousandth away from zero. Lists of resources know no finer amount.
+    pub fn rounded_to_milli(self) -> Quantity {
+        const MILLI: i128 = NANO / 1000;
+        let rounded = (self.nanos.abs() + MILLI - 1) / MILLI * MILLI;
+        Quantity::from_nanos(rounded * self.nanos.signum(), self.format)
+    }
+
     pub fn as_f64(&self) -> f64 {
         self.nanos as f64 / NANO as f64
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A chain of steps from the document's root, printed as upstream prints it: `spec.containers[0].name`.
 #[derive(Clone, Copy)]
-pub(crate) enum Path<'p> {
+pub enum Path<'p> {
     Root,
     Key(&'p Path<'p>, &'p str),
     Index(&'p Path<'p>, usize),

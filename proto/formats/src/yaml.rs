@@ -4,13 +4,14 @@
 //! each node knows how large it would become. It is expanded once it is known to be within the limits.
 
 mod scalar;
+mod typed;
 
-use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io::{Chain, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use libyaml_safer::{Event, EventData, Parser, ScalarStyle};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::json::{Limits, MOST_DUPLICATES, ParseError, Parsed};
@@ -20,33 +21,53 @@ const MERGE_TAG: &str = "tag:yaml.org,2002:merge";
 /// Reads one YAML document. Keys that are not strings become strings, as upstream's conversion to JSON has it. A byte-order
 /// mark and empty documents before and after it are ignored.
 pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
+    let (nodes, Some(root)) = read(bytes, limits)? else {
+        return Ok(Parsed { value: Value::Null, duplicates: Vec::new() });
+    };
+    let mut duplicates = Vec::new();
+    let value =
+        Expansion { nodes: &nodes, as_spelled: false, overrides_are_duplicates: true, duplicates: &mut duplicates }
+            .node(root)?;
+    Ok(Parsed { value, duplicates })
+}
+
+/// Reads a configuration file into its type. A key that is given twice is an error, and a field without a value counts as
+/// absent. Where the type has a string, a number or `yes` is taken as it is spelled: `cpu: 0.50`, `args: [sleep, 60]`.
+pub fn from_slice<T: DeserializeOwned>(bytes: &[u8], limits: &Limits) -> Result<T, ParseError> {
+    let (value, spelled) = both_ways(bytes, limits)?;
+    T::deserialize(typed::Spelled { value: &value, spelled: &spelled })
+        .map_err(|error| ParseError::Syntax(error.to_string()))
+}
+
+/// The document, and the same with every scalar as a string.
+fn both_ways(bytes: &[u8], limits: &Limits) -> Result<(Value, Value), ParseError> {
+    let (nodes, Some(root)) = read(bytes, limits)? else { return Ok((Value::Null, Value::Null)) };
+    let mut duplicates = Vec::new();
+    let mut expand = |as_spelled| {
+        Expansion { nodes: &nodes, as_spelled, overrides_are_duplicates: false, duplicates: &mut duplicates }.node(root)
+    };
+    let both = (expand(false)?, expand(true)?);
+    match duplicates.into_iter().next() {
+        Some(duplicate) => Err(syntax(duplicate)),
+        None => Ok(both),
+    }
+}
+
+/// All nodes, and the root unless the document is empty.
+fn read(bytes: &[u8], limits: &Limits) -> Result<(Vec<Node>, Option<usize>), ParseError> {
     if bytes.len() > limits.bytes {
         return Err(ParseError::TooLarge { bytes: bytes.len(), limit: limits.bytes });
     }
-    let text = decode(bytes)?;
-    let bytes = text.strip_prefix('\u{feff}').unwrap_or(&text).as_bytes();
+    // The parser's own decoder panics at some incomplete characters.
+    let text = crate::text::decode(bytes).map_err(syntax)?;
+    let bytes = text.as_bytes();
     let added = AddedBreak::to(bytes);
     let mut parser = Parser::new();
     parser.set_input(bytes.chain(if added.is_some() { &b"\n"[..] } else { b"" }));
     let mut reader =
         Reader { parser, added, limits, nodes: Vec::new(), anchors: HashMap::new(), total: Size::default() };
-    let mut duplicates = Vec::new();
-    let value = match reader.only_document()? {
-        Some(root) => expand(&reader.nodes, root, &mut duplicates)?,
-        None => Value::Null,
-    };
-    Ok(Parsed { value, duplicates })
-}
-
-/// UTF-8, or UTF-16 with a byte-order mark. The parser's own decoder panics at some incomplete characters.
-fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, ParseError> {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return str::from_utf8(bytes).map(Cow::Borrowed).map_err(syntax),
-    };
-    let (pairs, []) = bytes.as_chunks() else { return Err(syntax("incomplete UTF-16 character")) };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().map_err(syntax)
+    let root = reader.only_document()?;
+    Ok((reader.nodes, root))
 }
 
 fn syntax(problem: impl std::fmt::Display) -> ParseError {
@@ -93,7 +114,8 @@ struct Node {
 
 /// Children are indexes of nodes.
 enum Content {
-    Scalar(Value),
+    /// With its spelling, if it is no string.
+    Scalar(Value, Option<String>),
     /// The key `<<`.
     Merge,
     List(Vec<usize>),
@@ -133,7 +155,7 @@ impl Reader<'_> {
                 _ => {
                     let line = event.start_mark.line + 1;
                     let root = self.node(event, 0)?;
-                    let is_empty = matches!(self.nodes[root].content, Content::Scalar(Value::Null));
+                    let is_empty = matches!(self.nodes[root].content, Content::Scalar(Value::Null, _));
                     if !is_empty && found.replace(root).is_some() {
                         return Err(syntax(format_args!("line {line}: expected one document, but found another")));
                     }
@@ -156,7 +178,13 @@ impl Reader<'_> {
                 let is_merge = value == "<<" && tag.as_deref().map_or(is_plain, |tag| tag == MERGE_TAG);
                 let content = match is_merge {
                     true => Content::Merge,
-                    false => Content::Scalar(scalar::resolve(value, tag.as_deref(), is_plain).map_err(syntax)?),
+                    false => match scalar::resolve(&value, tag.as_deref(), is_plain).map_err(syntax)? {
+                        Some(resolved) => {
+                            let spelling = (!resolved.is_string()).then_some(value);
+                            Content::Scalar(resolved, spelling)
+                        }
+                        None => Content::Scalar(value.into(), None),
+                    },
                 };
                 (anchor, content)
             }
@@ -168,7 +196,7 @@ impl Reader<'_> {
             Content::List(children) | Content::Map(children) => {
                 1 + children.iter().map(|child| self.nodes[*child].height).max().unwrap_or(0)
             }
-            Content::Scalar(_) | Content::Merge => 0,
+            Content::Scalar(..) | Content::Merge => 0,
         };
         let size =
             Size { values: self.total.values - before.values, text_bytes: self.total.text_bytes - before.text_bytes };
@@ -217,50 +245,57 @@ impl Reader<'_> {
     }
 }
 
-fn expand(nodes: &[Node], index: usize, duplicates: &mut Vec<String>) -> Result<Value, ParseError> {
-    match &nodes[index].content {
-        Content::Scalar(value) => Ok(value.clone()),
-        Content::Merge => Ok("<<".into()),
-        Content::List(items) => items.iter().map(|item| expand(nodes, *item, duplicates)).collect(),
-        Content::Map(_) => {
-            let mut map = Map::new();
-            fill(nodes, index, &mut map, duplicates)?;
-            Ok(Value::Object(map))
-        }
-    }
+struct Expansion<'a> {
+    nodes: &'a [Node],
+    as_spelled: bool,
+    /// Upstream's strict reading of request bodies also counts a key that replaces a merged one.
+    overrides_are_duplicates: bool,
+    duplicates: &'a mut Vec<String>,
 }
 
-/// Sets the entries of a map node in their order. As upstream, a merge replaces what stands before it, and counts as a duplicate.
-fn fill(
-    nodes: &[Node],
-    index: usize,
-    map: &mut Map<String, Value>,
-    duplicates: &mut Vec<String>,
-) -> Result<(), ParseError> {
-    let Content::Map(children) = &nodes[index].content else {
-        return Err(syntax("map merge requires map or sequence of maps as the value"));
-    };
-    for [key, value] in children.as_chunks().0 {
-        let key = match (&nodes[*key].content, &nodes[*value].content) {
-            (Content::Merge, Content::List(merged)) => {
-                // The first of several wins.
-                merged.iter().rev().try_for_each(|one| fill(nodes, *one, map, duplicates))?;
-                continue;
+impl Expansion<'_> {
+    fn node(&mut self, index: usize) -> Result<Value, ParseError> {
+        match &self.nodes[index].content {
+            Content::Scalar(_, Some(spelling)) if self.as_spelled => Ok(spelling.as_str().into()),
+            Content::Scalar(value, _) => Ok(value.clone()),
+            Content::Merge => Ok("<<".into()),
+            Content::List(items) => items.iter().map(|item| self.node(*item)).collect(),
+            Content::Map(_) => {
+                let mut map = Map::new();
+                self.fill(index, &mut map, true)?;
+                Ok(Value::Object(map))
             }
-            (Content::Merge, _) => {
-                fill(nodes, *value, map, duplicates)?;
-                continue;
-            }
-            (Content::Scalar(Value::String(text)), _) => text.clone(),
-            (Content::Scalar(other), _) => other.to_string(),
-            _ => return Err(syntax(format_args!("line {}: a key is a list or a map", nodes[*key].line))),
-        };
-        if map.contains_key(&key) && duplicates.len() < MOST_DUPLICATES {
-            duplicates.push(format!("line {}: key {key:?} already set in map", nodes[*value].line));
         }
-        map.insert(key, expand(nodes, *value, duplicates)?);
     }
-    Ok(())
+
+    /// Sets the entries of a map node in their order. As upstream, a merge replaces what stands before it.
+    fn fill(&mut self, index: usize, map: &mut Map<String, Value>, is_own: bool) -> Result<(), ParseError> {
+        let nodes = self.nodes;
+        let Content::Map(children) = &nodes[index].content else {
+            return Err(syntax("map merge requires map or sequence of maps as the value"));
+        };
+        let mut has_merge = !is_own;
+        for [key, value] in children.as_chunks().0 {
+            let key = match (&nodes[*key].content, &nodes[*value].content) {
+                (Content::Merge, merged) => {
+                    let merged = if let Content::List(all) = merged { all } else { std::slice::from_ref(value) };
+                    // The first of several wins.
+                    merged.iter().rev().try_for_each(|one| self.fill(*one, map, false))?;
+                    has_merge = true;
+                    continue;
+                }
+                (Content::Scalar(Value::String(text), _), _) => text.clone(),
+                (Content::Scalar(other, _), _) => other.to_string(),
+                _ => return Err(syntax(format_args!("line {}: a key is a list or a map", nodes[*key].line))),
+            };
+            let counts = self.overrides_are_duplicates || !has_merge;
+            if counts && map.contains_key(&key) && self.duplicates.len() < MOST_DUPLICATES {
+                self.duplicates.push(format!("line {}: key {key:?} already set in map", nodes[*value].line));
+            }
+            map.insert(key, self.node(*value)?);
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -303,6 +338,27 @@ mod tests {
         }
         assert_eq!(parse("# nothing\n").unwrap().value, Value::Null);
         assert!(parse("a: 1\n---\nb: 2\n").unwrap_err().to_string().contains("line 3: expected one document"));
+    }
+
+    #[test]
+    fn a_type_gets_its_strings_as_they_are_spelled() {
+        #[derive(Debug, Default, PartialEq, serde::Deserialize)]
+        #[serde(default)]
+        struct File {
+            mode: u32,
+            on_top: Option<bool>,
+            args: Vec<String>,
+            more: Vec<File>,
+        }
+        let read = |text: &str| from_slice::<File>(text.as_bytes(), &Limits::default());
+        let args = ["sleep", "0.50", "yes", "0440"].map(str::to_owned).to_vec();
+        let file = read("\u{feff}mode: 0440\r\non_top: yes\r\nargs: [sleep, 0.50, yes, 0440]\r\nmore:\r\n---\r\n");
+        assert_eq!(file, Ok(File { mode: 0o440, on_top: Some(true), args, more: Vec::new() }));
+        assert_eq!(read("more: [&a {mode: 1}, {<<: *a, mode: 2}]").unwrap().more[1].mode, 2);
+        assert!(
+            read("mode: 1\nmode: 2").unwrap_err().to_string().ends_with(r#"line 2: key "mode" already set in map"#)
+        );
+        assert!(read("mode: x").is_err() && read("args: [[]]").is_err());
     }
 
     #[test]

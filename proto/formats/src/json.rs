@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Number, Value, map::Entry};
 
 use super::path::Path;
 
@@ -120,15 +120,16 @@ impl Reader<'_> {
                 b':' => self.at += 1,
                 byte => return Err(unexpected(byte, "after object key")),
             }
-            let here = Path::Key(path, &key);
-            let value = self.value(&here, depth)?;
-            if map.contains_key(&key) && self.duplicates.len() < MOST_DUPLICATES {
-                let duplicate = format!("duplicate field \"{here}\"");
-                if !self.duplicates.contains(&duplicate) {
-                    self.duplicates.push(duplicate);
+            let value = self.value(&Path::Key(path, &key), depth)?;
+            match map.entry(key) {
+                Entry::Vacant(entry) => {
+                    entry.insert(value);
+                }
+                Entry::Occupied(mut entry) => {
+                    self.note_duplicate(&Path::Key(path, entry.key()));
+                    entry.insert(value);
                 }
             }
-            map.insert(key, value);
             match self.skip_space().ok_or_else(end)? {
                 b',' => self.at += 1,
                 b'}' => {
@@ -136,6 +137,15 @@ impl Reader<'_> {
                     return Ok(Value::Object(map));
                 }
                 byte => return Err(unexpected(byte, "after object key:value pair")),
+            }
+        }
+    }
+
+    fn note_duplicate(&mut self, path: &Path<'_>) {
+        if self.duplicates.len() < MOST_DUPLICATES {
+            let duplicate = format!("duplicate field \"{path}\"");
+            if !self.duplicates.contains(&duplicate) {
+                self.duplicates.push(duplicate);
             }
         }
     }

@@ -5,10 +5,9 @@ use serde_json::Value;
 
 const CORE_TAGS: &str = "tag:yaml.org,2002:";
 
-pub(super) fn resolve(text: String, tag: Option<&str>, is_plain: bool) -> Result<Value, String> {
-    let Some(tag) = tag else {
-        return Ok(if is_plain { typed(&text)?.unwrap_or(Value::String(text)) } else { Value::String(text) });
-    };
+/// None: it is the string that it spells.
+pub(super) fn resolve(text: &str, tag: Option<&str>, is_plain: bool) -> Result<Option<Value>, String> {
+    let Some(tag) = tag else { return if is_plain { typed(text) } else { Ok(None) } };
     let name = tag.strip_prefix(CORE_TAGS).unwrap_or_default();
     let fits: fn(&Value) -> bool = match name {
         "null" => Value::is_null,
@@ -18,11 +17,11 @@ pub(super) fn resolve(text: String, tag: Option<&str>, is_plain: bool) -> Result
         "binary" => {
             let bytes = STANDARD.decode(text.split_ascii_whitespace().collect::<String>());
             let bytes = bytes.map_err(|_| "!!binary value contains invalid base64 data")?;
-            return Ok(String::from_utf8_lossy(&bytes).into());
+            return Ok(Some(String::from_utf8_lossy(&bytes).into()));
         }
-        _ => return Ok(Value::String(text)),
+        _ => return Ok(None),
     };
-    typed(&text)?.filter(fits).ok_or_else(|| format!("cannot decode `{text}` as a !!{name}"))
+    typed(text)?.filter(fits).map(Some).ok_or_else(|| format!("cannot decode `{text}` as a !!{name}"))
 }
 
 /// None: it is a string.
@@ -77,6 +76,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn resolve(text: String, tag: Option<&str>, is_plain: bool) -> Result<Value, String> {
+        Ok(super::resolve(&text, tag, is_plain)?.unwrap_or(text.into()))
+    }
 
     #[test]
     fn plain_scalars_are_those_of_yaml_1_1() {
