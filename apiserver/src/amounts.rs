@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keelson_objects::pod::{self, Amount};
 use keelson_objects::quantity::Quantity;
 use serde_json::Value;
 
@@ -25,16 +26,7 @@ pub fn text(amounts: &Amounts) -> String {
 }
 
 pub fn add(into: &mut Amounts, more: &Amounts) {
-    combine(into, more, |present, more| present + more);
-}
-
-fn combine(into: &mut Amounts, more: &Amounts, with: fn(Quantity, Quantity) -> Quantity) {
-    for (name, amount) in more {
-        match into.get_mut(name) {
-            Some(present) => *present = with(*present, *amount),
-            None => drop(into.insert(name.clone(), *amount)),
-        }
-    }
+    into.increase(more);
 }
 
 /// The `requests` or `limits` of a pod. What is said of it as a whole counts instead of its containers' (KEP-2837).
@@ -48,23 +40,9 @@ pub fn of_pod(spec: &Value, list: &str) -> Amounts {
 /// (KEP-753).
 pub(crate) fn of_containers(spec: &Value, list: &str) -> Amounts {
     let of = |holder: &Value| read(holder.sub("resources").sub(list));
-    let mut running = Amounts::new();
-    for container in spec.items("containers") {
-        add(&mut running, &of(container));
-    }
-    let (mut sidecars, mut starting) = (Amounts::new(), Amounts::new());
-    for container in spec.items("initContainers") {
-        let mut moment = of(container);
-        if container.text("restartPolicy") == "Always" {
-            add(&mut running, &moment);
-            add(&mut sidecars, &moment);
-            continue;
-        }
-        add(&mut moment, &sidecars);
-        combine(&mut starting, &moment, Quantity::max);
-    }
-    combine(&mut running, &starting, Quantity::max);
-    running
+    let init =
+        spec.items("initContainers").iter().map(|container| (of(container), container.sub("restartPolicy").as_str()));
+    pod::peak(init, spec.items("containers").iter().map(of))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::Read;
 use std::path::Path;
 
-use keelson_objects::schema::{self, Limits};
+use keelson_formats::{json::Limits, yaml};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -38,15 +38,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Error> {
     if bytes.len() > SIZE_LIMIT {
         return Err(Error::in_file(path, format_args!("the file is larger than {} MiB", SIZE_LIMIT >> 20)));
     }
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        char::decode_utf16(rest.as_chunks().0.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
-    };
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    };
-    text.ok_or_else(|| Error::in_file(path, "the file is not text: save it as UTF-8"))
+    keelson_formats::text::decode(&bytes).map(Into::into).map_err(|error| Error::in_file(path, error))
 }
 
 /// A YAML or JSON file. A key that is given twice is an error, and a key without a value counts as absent.
@@ -56,15 +48,12 @@ pub(crate) fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<T, Error> {
 
 pub(crate) fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     let limits = Limits { bytes: SIZE_LIMIT, ..Limits::default() };
-    let mut parsed = schema::parse_yaml(text.as_bytes(), &limits).map_err(|error| error.to_string())?;
-    if let Some(duplicate) = parsed.duplicates.pop() {
-        return Err(duplicate);
-    }
-    if parsed.value.is_null() {
+    let mut value: Value = yaml::from_slice(text.as_bytes(), &limits).map_err(|error| error.to_string())?;
+    if value.is_null() {
         return Err("the file is empty".to_owned());
     }
-    drop_nulls(&mut parsed.value);
-    serde_json::from_value(parsed.value).map_err(|error| error.to_string())
+    drop_nulls(&mut value);
+    serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
 fn drop_nulls(value: &mut Value) {

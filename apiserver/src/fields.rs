@@ -3,7 +3,7 @@
 //! The decoder has checked types against the schema before a strategy sees an object, so a field of the wrong type
 //! reads as absent here instead of being an error a second time.
 
-use keelson_objects::value::member;
+use keelson_objects::{schema, value::member};
 use serde_json::{Map, Value};
 
 static NULL: Value = Value::Null;
@@ -89,7 +89,11 @@ impl FieldsMut for Value {
         if !self.is_object() {
             *self = Value::Object(Map::new());
         }
-        let field = &mut self[name];
+        // Indexing would copy the name each time.
+        if member(self, name).is_none() {
+            self[name] = Value::Null;
+        }
+        let field = self.get_mut(name).expect("it is there, or was just added");
         if !field.is_object() {
             *field = Value::Object(Map::new());
         }
@@ -124,20 +128,33 @@ impl FieldsMut for Value {
     }
 }
 
-/// Whether two fields say the same. Absent, null, and a field's zero value are alike: upstream compares decoded
-/// structs, in which they cannot be told apart.
+/// Whether two parts of objects say the same. `false`, `0`, `""` and `{}` differ from absence, as they do in upstream's pointer
+/// fields; only null and an empty list do not.
+///
+/// That is equality by the schema for what a strategy is given, because the pipeline has spelled the old object as the new one
+/// wherever they are equivalent. Values from anywhere else are compared by their type, with `same_as`.
 pub fn same(left: &Value, right: &Value) -> bool {
+    let is_absent = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
     match (left, right) {
         (Value::Object(a), Value::Object(b)) => {
             a.iter().all(|(key, value)| same(value, right.sub(key)))
-                && b.iter().all(|(key, value)| member(left, key).is_some() || is_empty(value))
+                && b.iter().all(|(key, value)| member(left, key).is_some() || is_absent(value))
         }
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
-        (a, b) => a == b || (is_empty(a) && is_empty(b)),
+        (a, b) => a == b || (is_absent(a) && is_absent(b)),
     }
 }
 
-fn is_empty(value: &Value) -> bool {
+/// Equality by the schema of a type of `k8s.io/api`, such as `rbac.v1.Subject`.
+pub(crate) fn same_as(type_name: &str, left: &Value, right: &Value) -> bool {
+    let schema = schema::builtin().definition(&format!("io.k8s.api.{type_name}")).expect("the name of a built-in type");
+    let none = Value::Object(Map::new());
+    let [left, right] = [left, right].map(|value| if value.is_null() { &none } else { value });
+    schema::equivalent(left, right, schema)
+}
+
+/// Null, or Go's zero value.
+pub(crate) fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Array(items) => items.is_empty(),

@@ -206,7 +206,7 @@ impl Parts {
             None => None,
         };
         let readable = |path: &PathBuf| {
-            std::fs::read_to_string(path).map(|_| path.clone()).map_err(|error| Error::Read(path.clone(), error))
+            keelson_formats::text::read(path).map(|_| path.clone()).map_err(|error| Error::Read(path.clone(), error))
         };
         let trusted = Trusted {
             clients: readable(&options.client_ca_file)?,

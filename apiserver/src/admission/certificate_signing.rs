@@ -5,7 +5,7 @@ use keelson_objects::status::StatusError;
 
 use super::forbidden;
 use crate::certificates::{is_request, permit};
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, same_as};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 
@@ -22,7 +22,13 @@ impl Plugin for CertificateSigning {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
-        let changed = attributes.old_object.filter(|old| !same(old.sub("status"), attributes.object.sub("status")));
+        let changed = attributes.old_object.filter(|old| {
+            !same_as(
+                "certificates.v1.CertificateSigningRequestStatus",
+                old.sub("status"),
+                attributes.object.sub("status"),
+            )
+        });
         let Some(old) = changed else { return Ok(()) };
         permit(attributes.cluster, attributes.user, "sign", old).await.map_err(|why| forbidden(attributes, why))
     }

@@ -62,7 +62,7 @@ impl Flags {
         for name in enabled.iter().filter(|name| WITHOUT_EFFECT.contains(name)) {
             tracing::warn!(plugin = name, "this admission plugin has no effect on this server");
         }
-        Ok(Config { chain: Chain::new(plugins) })
+        Ok(Config { chain: Chain::built_in(plugins) })
     }
 }
 

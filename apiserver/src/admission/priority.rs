@@ -107,10 +107,10 @@ async fn class_of(cluster: &Cluster, name: &str) -> Result<Option<Class>, Status
 
 /// Where two say that they are it, the lower one is.
 fn default_class(cluster: &Cluster) -> Option<Class> {
-    // every pod asks, and hardly a class is it: most need not be parsed
-    const MARK: &[u8] = br#""globalDefault":true"#;
     let classes = cluster.snapshot(GROUP, CLASSES)?;
-    let is_marked = |entry: &&Arc<Entry>| entry.json().windows(MARK.len()).any(|window| window == MARK);
+    // every pod asks, and hardly a class is it: most need not be parsed
+    let is_marked =
+        |entry: &&Arc<Entry>| str::from_utf8(entry.json()).is_ok_and(|json| json.contains(r#""globalDefault":true"#));
     let is_default = |entry: &&Arc<Entry>| entry.value().is_ok_and(|class| class.flag("globalDefault") == Some(true));
     classes.iter().filter(is_marked).filter(is_default).filter_map(Class::read).min_by_key(|class| class.priority)
 }
@@ -126,7 +126,7 @@ fn resolve(pod: &mut Value, class: Option<Class>) -> Result<(), String> {
         ));
     }
     let policy = spec.text("preemptionPolicy");
-    if !policy.is_empty() && policy != preemption {
+    if spec.present("preemptionPolicy") && policy != preemption {
         return Err(format!(
             "the string value of PreemptionPolicy ({policy}) must not be provided in pod spec; priority admission controller computed {preemption} from the given PriorityClass name"
         ));

@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, same_as};
+
+const TOLERATION: &str = "core.v1.Toleration";
 
 /// Without those that say no more than another does. Of equal ones the first stays.
 pub(super) fn merged(tolerations: &[Value]) -> Vec<Value> {
@@ -10,7 +12,7 @@ pub(super) fn merged(tolerations: &[Value]) -> Vec<Value> {
     for (index, toleration) in tolerations.iter().enumerate() {
         let before = kept.iter().any(|other| covers(other, toleration));
         let later = &tolerations[index + 1..];
-        if !before && !later.iter().any(|other| !same(other, toleration) && covers(other, toleration)) {
+        if !before && !later.iter().any(|other| !same_as(TOLERATION, other, toleration) && covers(other, toleration)) {
             kept.push(toleration.clone());
         }
     }
@@ -19,7 +21,7 @@ pub(super) fn merged(tolerations: &[Value]) -> Vec<Value> {
 
 /// Whether whatever `less` tolerates, `more` tolerates as well, for as long.
 pub(super) fn covers(more: &Value, less: &Value) -> bool {
-    if same(more, less) {
+    if same_as(TOLERATION, more, less) {
         return true;
     }
     let any_key = more.text("key").is_empty() && more.text("operator") == "Exists";

@@ -40,12 +40,12 @@ pub async fn publish(cluster: &Cluster) -> Result<(), StatusError> {
 
 fn data(trusted: &Trusted) -> std::io::Result<Value> {
     let list = |names: &[&str]| json!(names).to_string();
-    let mut data = json!({ "client-ca-file": std::fs::read_to_string(&trusted.clients)? });
+    let mut data = json!({ "client-ca-file": keelson_formats::text::read(&trusted.clients)? });
     if let Some(proxies) = &trusted.proxies {
         let names: Vec<&str> = trusted.proxy_names.iter().map(String::as_str).collect();
         for (key, value) in [
             ("requestheader-allowed-names", list(&names)),
-            ("requestheader-client-ca-file", std::fs::read_to_string(proxies)?),
+            ("requestheader-client-ca-file", keelson_formats::text::read(proxies)?),
             ("requestheader-extra-headers-prefix", list(&[identity::EXTRA])),
             ("requestheader-group-headers", list(&[identity::GROUP])),
             ("requestheader-uid-headers", list(&[identity::UID])),

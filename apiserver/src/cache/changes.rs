@@ -11,7 +11,7 @@ use super::{Cache, Event, Snapshot, entry::Slot, kind_cache::KindCache};
 pub(super) struct Changes {
     /// By the kind's number.
     of_kinds: HashMap<usize, (Arc<KindCache>, Snapshot, Vec<Event>)>,
-    /// The kinds with a change that cannot be decrypted, and so has no event.
+    /// The kinds with a change that cannot be decrypted or decoded, and so has no event.
     interrupted: Vec<usize>,
 }
 
@@ -24,13 +24,13 @@ impl Changes {
         let present = || (place.clone(), Snapshot::clone(&place.current()), Vec::new());
         let (_, snapshot, events) = self.of_kinds.entry(place.kind.index).or_insert_with(present);
         snapshot.revision = revision;
-        if stored.is_some_and(|stored| snapshot.note_undecryptable(&place.kind, key, stored, revision)) {
-            return self.interrupted.push(place.kind.index);
-        }
+        let entry = match stored.map(|stored| snapshot.read(&place.kind, key, stored, revision)) {
+            Some(None) => return self.interrupted.push(place.kind.index),
+            entry => entry.flatten().map(Arc::new),
+        };
         if !snapshot.undecryptable.is_empty() {
             snapshot.undecryptable.remove(key);
         }
-        let entry = stored.and_then(|stored| place.entry(key, stored, revision)).map(Arc::new);
         let previous = match &entry {
             Some(entry) => snapshot.slots.insert(Slot(entry.clone())),
             None => snapshot.slots.remove(key),

@@ -10,9 +10,9 @@ use serde::{
     Deserialize, Deserializer,
     de::{IgnoredAny, MapAccess, Visitor},
 };
-use serde_json::{Map, Value, value::RawValue};
+use serde_json::{Map, Value};
 
-use super::{Entry, encode::encode, entry::Foreign, outline::Outline, texts::Texts, trace};
+use super::{Entry, canonical, encode::encode, entry::Foreign, locate, outline::Outline, texts::Texts, trace};
 use crate::registry::Kind;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -28,9 +28,8 @@ pub enum Malformed {
 }
 
 #[derive(Deserialize)]
-struct Shell<'a> {
-    #[serde(borrow)]
-    metadata: &'a RawValue,
+struct Shell {
+    metadata: Metadata,
 }
 
 #[derive(Deserialize)]
@@ -95,29 +94,38 @@ pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<En
         let Value::Object(members) = object else { return Err(Malformed::NoObject) };
         return Ok(Entry { foreign, ..decode_json(kind, key, &opened(kind, members), revision)? });
     }
-    decode_json(kind, key, stored, revision)
+    match canonical::mended(kind, stored) {
+        Some(object) => decode_json(kind, key, &encode(&object), revision),
+        None => decode_json(kind, key, stored, revision),
+    }
+}
+
+/// What selectors ask for, from one pass over the text, which also checks its syntax.
+fn selectable(kind: &Kind, stored: &[u8]) -> Result<(Metadata, Texts), Malformed> {
+    if kind.selectable_fields.is_empty() {
+        return Ok((serde_json::from_slice::<Shell>(stored)?.metadata, Texts::default()));
+    }
+    let Outline(object) = serde_json::from_slice(stored)?;
+    let fields = kind.selectable_fields.iter().map(|field| field.value(kind, &object)).collect();
+    Ok((Shell::deserialize(&object)?.metadata, fields))
+}
+
+/// The place behind the brace that opens `metadata`.
+fn inside_metadata(stored: &[u8]) -> Option<usize> {
+    locate::member(stored, 0, "metadata").filter(|start| stored.get(*start) == Some(&b'{')).map(|start| start + 1)
 }
 
 fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<Entry, Malformed> {
-    let shell: Shell<'_> = serde_json::from_slice(stored)?;
-    let raw = shell.metadata.get();
-    let metadata: Metadata = serde_json::from_str(raw)?;
+    let (metadata, fields) = selectable(kind, stored)?;
     if metadata.resource_version.is_some() {
         return decode_json(kind, key, &encode(&serde_json::from_slice(stored)?), revision);
     }
     if !stored.starts_with(kind.opening.as_bytes()) {
         return decode_json(kind, key, &opened(kind, serde_json::from_slice(stored)?), revision);
     }
-    // The raw value borrows from `stored`, so its place there is where to splice, behind the brace.
-    let brace = raw.as_ptr() as usize - stored.as_ptr() as usize + 1;
+    let brace = inside_metadata(stored).ok_or(Malformed::NoObject)?;
     let (json, version_at) = splice(stored, brace, revision);
     let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
-    let fields = if kind.selectable_fields.is_empty() {
-        Texts::default()
-    } else {
-        let Outline(object) = serde_json::from_slice(stored)?;
-        kind.selectable_fields.iter().map(|field| field.value(kind, &object)).collect()
-    };
     Ok(Entry {
         key: key.into(),
         revision,
@@ -148,9 +156,7 @@ fn splice(stored: &[u8], brace: usize, revision: i64) -> (Bytes, (u32, u32)) {
 
 /// The bytes of an object that was just stored, as its writer answers them.
 pub fn with_version(stored: &Bytes, revision: i64) -> Option<Bytes> {
-    let shell: Shell<'_> = serde_json::from_slice(stored).ok()?;
-    let brace = shell.metadata.get().as_ptr() as usize - stored.as_ptr() as usize + 1;
-    Some(splice(stored, brace, revision).0)
+    Some(splice(stored, inside_metadata(stored)?, revision).0)
 }
 
 #[cfg(test)]

@@ -23,7 +23,10 @@ pub fn encode_traced(object: &Value, traceparent: Option<&str>) -> Bytes {
     let with = annotations.map(|annotations| ("annotations", annotations));
     let metadata = Edited { of: metadata, without: Some("resourceVersion"), with };
     let object = Edited { of: object, without: None, with: Some(("metadata", metadata)) };
-    serde_json::to_vec(&object).expect("a JSON value always serializes").into()
+    // Most objects fit, and so are not moved as they grow.
+    let mut json = Vec::with_capacity(4096);
+    serde_json::to_writer(&mut json, &object).expect("a JSON value always serializes");
+    json.into()
 }
 
 /// A map with one member left out, and one put in its namesake's place or at the end.

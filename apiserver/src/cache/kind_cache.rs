@@ -15,8 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch as channel;
 
 use super::{
-    Entry, Event, Snapshot,
-    decode::decode,
+    Event, Snapshot,
     head::Heads,
     listeners::{Listener, Listening},
 };
@@ -139,14 +138,6 @@ impl KindCache {
 
     pub fn current(&self) -> Arc<Snapshot> {
         self.current.load_full()
-    }
-
-    /// A stored object of the kind; `key` is the key below its prefix. One that cannot be read is left out, and told of.
-    pub fn entry(&self, key: &str, stored: &[u8], revision: i64) -> Option<Entry> {
-        let prefix = &self.kind.storage_prefix;
-        decode(&self.kind, key, stored, revision)
-            .inspect_err(|error| tracing::error!(key, %prefix, %error, "a stored object is left out"))
-            .ok()
     }
 
     /// Makes changes that follow the present ones visible, by who holds [`Cache::feed`](super::Cache), and tells all

@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering};
 use bytes::{BufMut, Bytes, BytesMut};
 use keelson_objects::status::StatusError;
 
-use super::{Cache, Entry, Selection, Snapshot, converted, decode::decode, entry::Slot, pages, token, token::Token};
+use super::{Cache, Entry, Selection, Snapshot, converted, entry::Slot, pages, token, token::Token};
 use crate::{
     query::Options,
     registry::Kind,
@@ -225,8 +225,7 @@ async fn historic(store: &Store, kind: &Kind, revision: i64) -> Result<Snapshot,
     let mut snapshot = Snapshot { revision, ..Snapshot::default() };
     pages::read(store, &kind.storage_prefix, revision, |pair| {
         let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&*kind.storage_prefix));
-        let key = key.filter(|key| !snapshot.note_undecryptable(kind, key, &pair.value, pair.mod_revision));
-        if let Some(Ok(entry)) = key.map(|key| decode(kind, key, &pair.value, pair.mod_revision)) {
+        if let Some(entry) = key.and_then(|key| snapshot.read(kind, key, &pair.value, pair.mod_revision)) {
             snapshot.slots.insert(Slot(Arc::new(entry)));
         }
     })

@@ -9,6 +9,7 @@
 //!   until the cache is there.
 //! - Snapshots that `continue` tokens refer to are kept for a while; older ones are read from the store's history.
 
+mod canonical;
 mod changes;
 pub mod converted;
 mod decode;
@@ -23,6 +24,7 @@ mod joining;
 mod kind_cache;
 mod listeners;
 mod listing;
+mod locate;
 pub(crate) mod node_view;
 mod outline;
 mod own_write;

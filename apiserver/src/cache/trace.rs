@@ -4,30 +4,17 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
+use super::locate;
 use super::{Change, Entry, WatchItem, entry::Cut};
 
 const MEMBER: &str = r#""keelson.dev/traceparent":""#;
 const MAP: &[u8] = br#","annotations":"#;
 
-#[derive(Deserialize)]
-struct Object<'a> {
-    #[serde(borrow)]
-    metadata: Metadata<'a>,
-}
-
-#[derive(Deserialize)]
-struct Metadata<'a> {
-    #[serde(borrow)]
-    annotations: Option<&'a RawValue>,
-}
-
 /// The annotation with one of its commas, or all annotations if it is the only one.
 fn place(json: &[u8]) -> Option<Range<usize>> {
-    let annotations = serde_json::from_slice::<Object<'_>>(json).ok()?.metadata.annotations?.get();
-    let base = annotations.as_ptr().addr() - json.as_ptr().addr();
+    let base = locate::member(json, locate::member(json, 0, "metadata")?, "annotations")?;
+    let annotations = str::from_utf8(&json[base..locate::end(json, base)?]).ok()?;
     let start = annotations.find(MEMBER)?;
     let value = &annotations[start + MEMBER.len()..];
     let length = value.find('"').filter(|length| !value[..*length].contains('\\'))?;

@@ -1,4 +1,5 @@
-//! Objects that are in the store and cannot be decrypted: their key is not configured, or a KMS plugin is down.
+//! Objects that are in the store and cannot be decrypted: their key is not configured, or a KMS plugin is down. The same holds
+//! for a value that is no object.
 //!
 //! Such an object is never taken for absent. A read that would include it fails, as upstream's does. The server's own decisions go
 //! on with its last known state, as upstream's informers do. When it can be decrypted again, the cache is listed anew.
@@ -7,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use keelson_objects::status::StatusError;
 
-use super::{Cache, Selection, Snapshot, entry::Slot, kind_cache::KindCache};
+use super::{Cache, Entry, Selection, Snapshot, decode, entry::Slot, kind_cache::KindCache};
 use crate::registry::Kind;
 use crate::storage::{self, Error, Store};
 
@@ -21,23 +22,35 @@ const RETRIED: usize = 32;
 pub(super) struct Undecryptable {
     revision: i64,
     reason: Arc<str>,
+    /// It can be decrypted and not decoded, which only a write changes.
+    is_damaged: bool,
 }
 
 impl Snapshot {
     /// Notes the object if its value could not be decrypted, and returns whether that is so. `key` is the key below the kind's prefix.
-    pub(super) fn note_undecryptable(&mut self, kind: &Kind, key: &str, stored: &[u8], revision: i64) -> bool {
+    fn note_undecryptable(&mut self, kind: &Kind, key: &str, stored: &[u8], revision: i64) -> bool {
         let Some(reason) = storage::undecryptable(stored) else { return false };
         tracing::error!(key, prefix = %kind.storage_prefix, reason, "a stored object cannot be decrypted");
-        self.undecryptable.insert(key.into(), Undecryptable { revision, reason: reason.into() });
+        self.undecryptable.insert(key.into(), Undecryptable { revision, reason: reason.into(), is_damaged: false });
         true
+    }
+
+    /// The object in a value of the store. None: it cannot be read, and that is noted.
+    pub(super) fn read(&mut self, kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Option<Entry> {
+        if self.note_undecryptable(kind, key, stored, revision) {
+            return None;
+        }
+        let note = |error: &decode::Malformed| {
+            tracing::error!(key, prefix = %kind.storage_prefix, %error, "a stored object cannot be read");
+            self.undecryptable
+                .insert(key.into(), Undecryptable { revision, reason: error.to_string().into(), is_damaged: true });
+        };
+        decode(kind, key, stored, revision).inspect_err(note).ok()
     }
 
     /// Takes in an object of a list of the store, from which `cached` is going to be filled.
     pub(super) fn take_listed(&mut self, cached: &KindCache, key: &str, stored: &[u8], revision: i64) {
-        let entry = match self.note_undecryptable(&cached.kind, key, stored, revision) {
-            true => cached.current().get(key),
-            false => cached.entry(key, stored, revision).map(Arc::new),
-        };
+        let entry = self.read(&cached.kind, key, stored, revision).map(Arc::new).or_else(|| cached.current().get(key));
         self.slots.extend(entry.map(Slot));
     }
 
@@ -64,13 +77,20 @@ impl Snapshot {
 
     /// Fails if the server must not start with this snapshot.
     pub(super) fn require_for_start(&self, kind: &Kind) -> Result<(), Error> {
-        first_error(kind, self.undecryptable.iter().next().filter(|_| !DISPENSABLE.contains(&&*kind.resource)))
+        let first = self.undecryptable.iter().find(|(_, object)| !object.is_damaged);
+        first_error(kind, first.filter(|_| !DISPENSABLE.contains(&&*kind.resource)))
     }
 }
 
 fn first_error(kind: &Kind, found: Option<(&String, &Undecryptable)>) -> Result<(), Error> {
-    let Some((key, Undecryptable { reason, .. })) = found else { return Ok(()) };
-    Err(storage::decryption_error(&format!("{}{key}", kind.storage_prefix), reason))
+    let Some((key, Undecryptable { reason, is_damaged, .. })) = found else { return Ok(()) };
+    let key = format!("{}{key}", kind.storage_prefix);
+    if !is_damaged {
+        return Err(storage::decryption_error(&key, reason));
+    }
+    let message =
+        format!("stored object {key:?} cannot be read: {reason}; delete that key from the store, or restore a backup");
+    Err(Error::Refused { code: tonic::Code::DataLoss, message })
 }
 
 /// Resolves when an object can be decrypted that could not before.
@@ -95,5 +115,9 @@ fn next_round(cache: &Cache, skipped: usize) -> Vec<(String, i64)> {
     let kinds = cache.places.load();
     let snapshots: Vec<_> = kinds.all().iter().map(|cached| (&cached.kind.storage_prefix, cached.current())).collect();
     let all = snapshots.iter().flat_map(|(prefix, all)| all.undecryptable.iter().map(move |one| (prefix, one)));
-    all.skip(skipped).take(RETRIED).map(|(prefix, (key, it))| (format!("{prefix}{key}"), it.revision)).collect()
+    all.filter(|(_, (_, it))| !it.is_damaged)
+        .skip(skipped)
+        .take(RETRIED)
+        .map(|(prefix, (key, it))| (format!("{prefix}{key}"), it.revision))
+        .collect()
 }

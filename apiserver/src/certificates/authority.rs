@@ -36,7 +36,7 @@ impl Authority {
     /// The key, and that one of the file's certificates which belongs to it.
     pub fn load(certificates: &Path, key: &Path) -> Result<Authority, BoxError> {
         let read = |path: &Path| {
-            std::fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+            keelson_formats::text::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
         };
         let pair = KeyPair::from_pem(&read(key)?)?;
         for block in Pem::iter_from_buffer(read(certificates)?.as_bytes()) {

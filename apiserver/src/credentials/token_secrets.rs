@@ -30,7 +30,7 @@ pub(super) async fn tend(
     let mut filled = secret.clone();
     meta::set_annotation(&mut filled, ACCOUNT_UID, meta::uid(&account));
     let data = filled.object("data");
-    let authorities = std::fs::read_to_string(&options.client_ca_file).map_err(StatusError::internal)?;
+    let authorities = keelson_formats::text::read(&options.client_ca_file).map_err(StatusError::internal)?;
     if !has_all(data.text("ca.crt"), &authorities) {
         data.put("ca.crt", STANDARD.encode(authorities));
     }

@@ -81,7 +81,7 @@ impl Strategy for RequestStrategy {
             ("extra", json!(user.extra)),
         ];
         for (field, value) in who {
-            request.object("spec").put(field, if same(&value, &Value::Null) { Value::Null } else { value });
+            request.object("spec").put(field, if crate::fields::is_empty(&value) { Value::Null } else { value });
         }
         request.object("status");
     }

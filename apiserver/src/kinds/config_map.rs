@@ -75,11 +75,7 @@ pub fn validate_immutable(new: &Value, old: &Value, fields: &[&str], errors: &mu
         errors.forbidden(&Path::root("immutable"), SET_IN_STONE);
     }
     for field in fields {
-        let equal = match (new.map(field), old.map(field)) {
-            (Some(new), Some(old)) => new == old,
-            _ => same(new.sub(field), old.sub(field)),
-        };
-        if !equal {
+        if !same(new.sub(field), old.sub(field)) {
             errors.forbidden(&Path::root(field), SET_IN_STONE);
         }
     }

@@ -64,6 +64,11 @@ fn joined<'a>(texts: impl Iterator<Item = &'a str>) -> String {
 struct DriverStrategy;
 
 impl Strategy for DriverStrategy {
+    /// Upstream counts generations from the first change on.
+    fn prepare_for_create(&self, _context: &Context<'_>, driver: &mut Value) {
+        keelson_objects::meta::metadata_mut(driver).shift_remove("generation");
+    }
+
     fn validate(&self, _context: &Context<'_>, driver: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate_spec(driver.sub("spec"), &Path::root("spec"), &mut errors);

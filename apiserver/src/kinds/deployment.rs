@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::pod::{defaults, template};
 use super::replicas;
-use crate::fields::{Fields, FieldsMut, same};
+use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, percent};
@@ -69,7 +69,7 @@ impl Strategy for DeploymentStrategy {
         let (now, before) = (deployment.sub("metadata"), old.sub("metadata"));
         let generation = before.int("generation").unwrap_or(0);
         let counted = now.int("generation").unwrap_or(0) > generation;
-        if !counted && !same(now.sub("annotations"), before.sub("annotations")) {
+        if !counted && !crate::validation::meta::unchanged(deployment, old, "annotations") {
             deployment.object("metadata").put("generation", generation + 1);
         }
     }

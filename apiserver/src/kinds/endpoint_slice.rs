@@ -82,6 +82,20 @@ impl Strategy for EndpointSliceStrategy {
         }
     }
 
+    fn prepare_for_create(&self, _context: &Context<'_>, slice: &mut Value) {
+        drop_topology(slice);
+    }
+
+    fn prepare_for_update(&self, _context: &Context<'_>, slice: &mut Value, old: &Value) {
+        if slice.items("endpoints") != old.items("endpoints") {
+            drop_topology(slice);
+        }
+        // The labels say whose endpoints they are.
+        if !meta::unchanged(slice, old, "labels") {
+            keelson_objects::meta::set_generation(slice, keelson_objects::meta::generation(old) + 1);
+        }
+    }
+
     fn validate(&self, _context: &Context<'_>, slice: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let kind = slice.text("addressType");
@@ -96,6 +110,11 @@ impl Strategy for EndpointSliceStrategy {
         errors.immutable(&Path::root("addressType"), slice.sub("addressType"), old.sub("addressType"));
         errors.into_vec()
     }
+}
+
+/// Only v1beta1 could write it.
+fn drop_topology(slice: &mut Value) {
+    slice.items_mut("endpoints").iter_mut().for_each(|endpoint| drop(endpoint.remove_field("deprecatedTopology")));
 }
 
 fn validate_endpoints(endpoints: &[Value], kind: &str, path: &Path, errors: &mut Errors) {

@@ -3,7 +3,7 @@
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use crate::fields::Fields;
+use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
 use crate::validation::{Errors, Path};
@@ -26,6 +26,17 @@ pub fn kind() -> Kind {
 struct LeaseStrategy;
 
 impl Strategy for LeaseStrategy {
+    fn prepare_for_create(&self, context: &Context<'_>, lease: &mut Value) {
+        self.prepare_for_update(context, lease, &Value::Null);
+    }
+
+    /// Coordinated leader election is off, as it is upstream by default. A Lease that has its fields keeps them.
+    fn prepare_for_update(&self, _context: &Context<'_>, lease: &mut Value, old: &Value) {
+        for field in ["strategy", "preferredHolder"].into_iter().filter(|field| !old.sub("spec").present(field)) {
+            lease.object("spec").remove_field(field);
+        }
+    }
+
     fn validate(&self, _context: &Context<'_>, lease: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (lease.sub("spec"), Path::root("spec"));

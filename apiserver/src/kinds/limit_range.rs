@@ -20,6 +20,12 @@ pub fn kind() -> Kind {
 struct RangeStrategy;
 
 impl Strategy for RangeStrategy {
+    fn prepare_for_create(&self, _context: &Context<'_>, range: &mut Value) {
+        if range.sub("metadata").text("name").is_empty() {
+            range.object("metadata").put("name", uuid::Uuid::new_v4().to_string());
+        }
+    }
+
     fn allow_create_on_update(&self) -> bool {
         true
     }
@@ -68,7 +74,10 @@ fn validate_limit(limit: &Value, path: &Path, errors: &mut Errors) {
             continue;
         }
         for (name, _) in limit.map(list).into_iter().flatten() {
-            errors.messages(&path.key(name), name, names::qualified_name(name));
+            match kind {
+                "Pod" | "Container" => super::pod::resources::container_resource_name(name, &path.key(name), errors),
+                _ => super::resource_quota::resource_name(name, &path.key(name), errors),
+            }
             resources.insert(name.as_str());
         }
     }

@@ -27,6 +27,10 @@ pub fn kind() -> Kind {
 struct PolicyStrategy;
 
 impl Strategy for PolicyStrategy {
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn validate(&self, _context: &Context<'_>, policy: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         judge(policy.sub("spec"), &mut errors);

@@ -102,7 +102,8 @@ impl Strategy for NodeStrategy {
         let spec = node.object("spec");
         let (single, first) = (spec.text("podCIDR").to_owned(), spec.strings("podCIDRs").next().map(str::to_owned));
         match first {
-            None if !single.is_empty() => spec.put("podCIDRs", json!([single])),
+            // A client that knows only the older field has the last word.
+            _ if !single.is_empty() && first.as_ref() != Some(&single) => spec.put("podCIDRs", json!([single])),
             Some(first) if single.is_empty() => spec.put("podCIDR", first),
             _ => {}
         }
@@ -178,14 +179,10 @@ fn validate_pod_ranges(spec: &Value, errors: &mut Errors) {
     let path = root.child("podCIDRs");
     let mut families = [0, 0];
     for (index, range) in spec.strings("podCIDRs").enumerate() {
-        match range.parse::<IpNet>() {
-            Ok(IpNet::V4(_)) => families[0] += 1,
-            Ok(IpNet::V6(_)) => families[1] += 1,
-            Err(_) => errors.invalid(
-                &path.index(index),
-                range,
-                "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
-            ),
+        match crate::validation::ips::cidr(range, &path.index(index), errors) {
+            Some(IpNet::V4(_)) => families[0] += 1,
+            Some(IpNet::V6(_)) => families[1] += 1,
+            None => {}
         }
     }
     if families.iter().any(|count| *count > 1) {

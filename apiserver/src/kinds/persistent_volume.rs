@@ -115,7 +115,12 @@ impl Strategy for VolumeStrategy {
         let mut errors = Errors::new();
         let (now, before, path) = (volume.sub("spec"), old.sub("spec"), Path::root("spec"));
         let mut sources = SHARED.iter().copied().chain(OWN.iter().map(|(field, _)| *field));
-        if !sources.all(|field| same(now.sub(field), before.sub(field))) {
+        // A Secret for expansion may be added.
+        let mut csi = now.sub("csi").clone();
+        if !before.sub("csi").present("controllerExpandSecretRef") {
+            csi.remove_field("controllerExpandSecretRef");
+        }
+        if !sources.all(|field| same(if field == "csi" { &csi } else { now.sub(field) }, before.sub(field))) {
             let detail = "spec.persistentvolumesource is immutable after creation";
             errors.forbidden(&path.child("persistentvolumesource"), detail);
         }
@@ -199,6 +204,12 @@ pub(super) fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     }
     for field in ["storageClassName", ATTRIBUTES].into_iter().filter(|field| !spec.text(field).is_empty()) {
         names::required(spec, field, names::dns1123_subdomain, path, errors);
+    }
+    if spec.sub(ATTRIBUTES) == "" {
+        errors.required(&path.child(ATTRIBUTES), "an empty string is disallowed");
+    }
+    if spec.present(ATTRIBUTES) && !spec.present("csi") {
+        errors.required(&path.child("csi"), "has to be specified when using volumeAttributesClassName");
     }
     storage::volume_mode(spec, path, errors);
 }

@@ -1,6 +1,7 @@
 //! PersistentVolumeClaim (core/v1), and the templates of claims that StatefulSets have.
 
 use keelson_objects::field::FieldError;
+use keelson_objects::storage::BETA_CLASS;
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, FieldsMut, same};
@@ -45,10 +46,12 @@ struct ClaimStrategy;
 impl Strategy for ClaimStrategy {
     fn prepare_for_create(&self, _context: &Context<'_>, claim: &mut Value) {
         claim.put("status", json!({ "phase": "Pending" }));
+        drop_unknown_source(claim.object("spec"), &Value::Null);
         mirror_source(claim.object("spec"));
     }
 
-    fn prepare_for_update(&self, _context: &Context<'_>, claim: &mut Value, _old: &Value) {
+    fn prepare_for_update(&self, _context: &Context<'_>, claim: &mut Value, old: &Value) {
+        drop_unknown_source(claim.object("spec"), old.sub("spec"));
         mirror_source(claim.object("spec"));
     }
 
@@ -74,7 +77,8 @@ fn mirror_source(spec: &mut Value) {
     let has_namespace = !spec.sub("dataSourceRef").text("namespace").is_empty();
     for (from, to) in [("dataSource", "dataSourceRef"), ("dataSourceRef", "dataSource")] {
         if spec.present(from) && !has_namespace {
-            let source = spec.sub(from).clone();
+            let mut source = spec.sub(from).clone();
+            source.remove_field("namespace");
             spec.put_if_absent(to, source);
         }
     }
@@ -82,8 +86,8 @@ fn mirror_source(spec: &mut Value) {
 
 /// What a template says as a claim of its own would.
 pub fn default_template(claim: &mut Value) {
-    claim.put_if_absent("apiVersion", "v1");
-    claim.put_if_absent("kind", "PersistentVolumeClaim");
+    claim.put("apiVersion", "v1");
+    claim.put("kind", "PersistentVolumeClaim");
     claim.object("spec").put_if_absent("volumeMode", "Filesystem");
     claim.object("status").put_if_absent("phase", "Pending");
 }
@@ -106,9 +110,22 @@ fn validate_change(claim: &Value, old: &Value, errors: &mut Errors) {
     const SIZE: &[&str] = &["resources", "requests", "storage"];
     let (mut now, mut before) = (claim.sub("spec").clone(), old.sub("spec").clone());
     let sizes = (quantity_of(now.at(SIZE)), quantity_of(before.at(SIZE)));
+    let [class, old_class] = [claim, old].map(|claim| keelson_objects::meta::annotation(claim, BETA_CLASS));
+    // The class may move from the annotation to its field.
+    let has_moved =
+        class.is_none() && !before.present("storageClassName") && now.sub("storageClassName").as_str() == old_class;
+    if class.unwrap_or_default() != old_class.unwrap_or_default() && !has_moved {
+        errors.invalid(
+            &Path::root("metadata").child("annotations").child(BETA_CLASS),
+            class.unwrap_or_default(),
+            "field is immutable",
+        );
+    }
     let is_free = |field: &str| match field {
         "volumeName" => before.text("volumeName").is_empty(),
-        "storageClassName" => !before.present("storageClassName"),
+        "storageClassName" => {
+            !before.present(field) && old_class.is_none_or(|class| !now.present(field) || now.text(field) == class)
+        }
         _ => old.sub("status").text("phase") == "Bound",
     };
     let free = ["volumeName", "storageClassName", "volumeAttributesClassName", "resources"];
@@ -135,7 +152,33 @@ fn validate_change(claim: &Value, old: &Value, errors: &mut Errors) {
         let (resources, detail) = (path.child("resources"), "field can not be less than status.capacity");
         errors.forbidden(&resources.child("requests").child("storage"), detail);
     }
+    let attributes = claim.at(&["spec", "volumeAttributesClassName"]);
+    let is_applied = old.sub("status").present("currentVolumeAttributesClassName");
+    if is_applied
+        && attributes != old.at(&["spec", "volumeAttributesClassName"])
+        && attributes.as_str().is_none_or(str::is_empty)
+    {
+        let to = if attributes.is_null() { "nil" } else { "empty string" };
+        let detail = format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil");
+        errors.forbidden(&path.child("volumeAttributesClassName"), detail);
+    }
     errors.immutable(&Path::root("volumeMode"), claim.at(&["spec", "volumeMode"]), old.at(&["spec", "volumeMode"]));
+}
+
+/// As upstream, a source in another namespace is dropped, and so is a `dataSource` that is neither a claim nor a snapshot. A claim that
+/// has one keeps it.
+fn drop_unknown_source(spec: &mut Value, old: &Value) {
+    if !old.present("dataSourceRef") && !spec.sub("dataSourceRef").text("namespace").is_empty() {
+        spec.remove_field("dataSourceRef");
+    }
+    let source = spec.sub("dataSource");
+    let is_known = matches!(
+        (source.text("apiGroup"), source.text("kind")),
+        ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
+    );
+    if !is_known && !spec.present("dataSourceRef") && !old.present("dataSource") && !old.present("dataSourceRef") {
+        spec.remove_field("dataSource");
+    }
 }
 
 #[cfg(test)]

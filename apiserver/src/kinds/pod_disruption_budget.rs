@@ -46,6 +46,10 @@ fn amount(amount: &Value) -> String {
 struct BudgetStrategy;
 
 impl Strategy for BudgetStrategy {
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn prepare_for_create(&self, _context: &Context<'_>, budget: &mut Value) {
         budget.put(
             "status",
@@ -70,6 +74,11 @@ impl Strategy for BudgetStrategy {
             errors.not_supported(&path.child("unhealthyPodEvictionPolicy"), policy, POLICIES);
         }
         errors.into_vec()
+    }
+
+    /// Upstream has no rule of its own for these names.
+    fn validate_name(&self, name: &str, _prefix: bool) -> Vec<String> {
+        crate::validation::names::path_segment(name)
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, budget: &Value, _old: &Value) -> Vec<FieldError> {

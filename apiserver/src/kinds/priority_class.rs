@@ -28,7 +28,6 @@ pub fn kind() -> Kind {
     Kind::new("scheduling.k8s.io", "v1", "PriorityClass", "priorityclasses")
         .cluster_scoped()
         .short_names(&["pc"])
-        .with_generation()
         .columns(vec![
             cells::name_column(),
             Column::new(
@@ -58,6 +57,11 @@ pub fn kind() -> Kind {
 struct ClassStrategy;
 
 impl Strategy for ClassStrategy {
+    /// It stays the first generation.
+    fn prepare_for_create(&self, _context: &Context<'_>, class: &mut Value) {
+        keelson_objects::meta::set_generation(class, 1);
+    }
+
     fn validate(&self, _context: &Context<'_>, class: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate(class, &mut errors);

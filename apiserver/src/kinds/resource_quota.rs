@@ -88,8 +88,14 @@ impl Strategy for QuotaStrategy {
 
     fn validate_update(&self, _context: &Context<'_>, quota: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        let scopes = |quota: &Value| quota.at(&["spec", "scopes"]).clone();
-        errors.immutable(&Path::root("spec").child("scopes"), &scopes(quota), &scopes(old));
+        let [now, before] = [quota, old].map(|quota| quota.sub("spec").strings("scopes").collect::<HashSet<_>>());
+        if now != before {
+            errors.invalid(
+                &Path::root("spec").child("scopes"),
+                quota.at(&["spec", "scopes"]).clone(),
+                "field is immutable",
+            );
+        }
         errors.into_vec()
     }
 
@@ -102,16 +108,25 @@ impl Strategy for QuotaStrategy {
     }
 }
 
+/// A resource that Kubernetes knows, or one with a domain.
+pub(super) fn resource_name(name: &str, path: &Path, errors: &mut Errors) {
+    errors.messages(path, name, names::qualified_name(name));
+    if name != "storage" && !is_known(name) {
+        errors.invalid(path, name, "must be a standard resource type or fully qualified");
+    }
+}
+
+fn is_known(name: &str) -> bool {
+    let is_huge_pages = ["hugepages-", "requests.hugepages-"].iter().any(|start| name.starts_with(start));
+    name.contains('/') || COMPUTE.contains(&name) || OBJECTS.contains(&name) || is_huge_pages
+}
+
 fn validate_amounts(holder: &Value, list: &str, path: &Path, errors: &mut Errors) {
     let path = path.child(list);
     for (name, amount) in holder.map(list).into_iter().flatten() {
         let path = path.key(name);
         errors.messages(&path, name, names::qualified_name(name));
-        let is_known = name.contains('/')
-            || COMPUTE.contains(&name.as_str())
-            || OBJECTS.contains(&name.as_str())
-            || ["hugepages-", "requests.hugepages-"].iter().any(|start| name.starts_with(start));
-        if !is_known {
+        if !is_known(name) {
             errors.invalid(&path, name.as_str(), "must be a standard resource for quota");
         }
         if let Some(amount) = quantity_of(amount) {
@@ -131,8 +146,9 @@ fn fits(scope: &str, resource: &str) -> Option<bool> {
     })
 }
 
+const CONFLICTS: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
+
 fn validate_scopes(spec: &Value, path: &Path, errors: &mut Errors) {
-    const CONFLICTS: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
     let path = path.child("scopes");
     let shown = || spec.sub("scopes").clone();
     let scopes: HashSet<&str> = spec.strings("scopes").collect();
@@ -154,6 +170,10 @@ fn validate_scopes(spec: &Value, path: &Path, errors: &mut Errors) {
 fn validate_selector(spec: &Value, path: &Path, errors: &mut Errors) {
     let selector = path.child("scopeSelector");
     let path = selector.child("matchExpressions");
+    let scopes = crate::validation::lists::texts(spec.sub("scopeSelector").items("matchExpressions"), "scopeName");
+    if CONFLICTS.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope))) {
+        errors.invalid(&path, spec.sub("scopes").clone(), "conflicting scopes");
+    }
     for requirement in spec.sub("scopeSelector").items("matchExpressions") {
         let (scope, operator) = (requirement.text("scopeName"), requirement.text("operator"));
         if fits(scope, "").is_none() {

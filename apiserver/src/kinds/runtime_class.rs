@@ -25,6 +25,14 @@ pub fn kind() -> Kind {
 struct ClassStrategy;
 
 impl Strategy for ClassStrategy {
+    fn allow_create_on_update(&self) -> bool {
+        true
+    }
+
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn warnings(&self, _context: &Context<'_>, class: &Value, _old: Option<&Value>) -> Vec<String> {
         let old = class.sub("scheduling").entries("nodeSelector").filter_map(|(key, _)| warnings::node_label(key));
         old.map(|advice| format!("scheduling.nodeSelector: {advice}")).collect()

@@ -44,7 +44,8 @@ impl Strategy for ServiceAccountStrategy {
 
 fn keep_names(account: &mut Value) {
     for secret in account.items_mut("secrets") {
-        let name = secret.text("name").to_owned();
-        *secret = serde_json::json!({ "name": name });
+        if let Some(fields) = secret.as_object_mut() {
+            fields.retain(|field, _| field == "name");
+        }
     }
 }

@@ -178,6 +178,10 @@ fn with_claims(spec: &Value) -> Value {
     let claimed: Vec<Value> = names.filter(|name| taken.insert(*name)).map(volume).collect();
     let others = spec.at(&["template", "spec"]).items("volumes").iter().filter(|one| !taken.contains(one.text("name")));
     let mut template = spec.sub("template").clone();
+    // The controller sets both for each pod.
+    for field in ["hostname", "subdomain"] {
+        template.object("spec").remove_field(field);
+    }
     template.object("spec").put("volumes", claimed.into_iter().chain(others.cloned()).collect::<Value>());
     template
 }

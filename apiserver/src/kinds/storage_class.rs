@@ -1,12 +1,12 @@
 //! StorageClass (storage.k8s.io/v1).
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::warnings;
-use crate::fields::{Fields, same};
+use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, meta, names, storage};
@@ -67,9 +67,7 @@ impl Strategy for ClassStrategy {
     fn validate_update(&self, _context: &Context<'_>, class: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for field in ["parameters", "provisioner", "reclaimPolicy"] {
-            if !same(class.sub(field), old.sub(field)) {
-                errors.forbidden(&Path::root(field), format!("updates to {field} are forbidden."));
-            }
+            errors.immutable(&Path::root(field), class.sub(field), old.sub(field));
         }
         let mode = |class: &Value| class.sub("volumeBindingMode").clone();
         errors.immutable(&Path::root("volumeBindingMode"), &mode(class), &mode(old));
@@ -80,12 +78,23 @@ impl Strategy for ClassStrategy {
 fn validate(class: &Value, errors: &mut Errors) {
     validate_provisioner(class.text("provisioner"), &Path::root("provisioner"), errors);
     validate_parameters(class, &Path::root("parameters"), errors);
-    errors.one_of(&Path::root("reclaimPolicy"), class.text("reclaimPolicy"), &["Delete", "Retain"]);
+    if !class.text("reclaimPolicy").is_empty() {
+        errors.one_of(&Path::root("reclaimPolicy"), class.text("reclaimPolicy"), &["Delete", "Retain"]);
+    }
     let modes = &["Immediate", "WaitForFirstConsumer"];
     errors.one_of(&Path::root("volumeBindingMode"), class.text("volumeBindingMode"), modes);
     let topologies = Path::root("allowedTopologies");
+    // As upstream, a term without requirements counts as a duplicate.
+    let mut seen = HashSet::from([Vec::new()]);
     for (index, term) in class.items("allowedTopologies").iter().enumerate() {
         validate_topology(term, &topologies.index(index), errors);
+        let required =
+            |requirement| (Value::text(requirement, "key"), BTreeSet::from_iter(Value::strings(requirement, "values")));
+        let mut requirements: Vec<_> = term.items("matchLabelExpressions").iter().map(required).collect();
+        requirements.sort();
+        if !seen.insert(requirements) {
+            errors.duplicate(&topologies.index(index).child("matchLabelExpressions"), "");
+        }
     }
 }
 

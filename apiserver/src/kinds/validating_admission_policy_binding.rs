@@ -22,6 +22,10 @@ pub fn kind() -> Kind {
 struct BindingStrategy;
 
 impl Strategy for BindingStrategy {
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn validate(&self, _context: &Context<'_>, binding: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (binding.sub("spec"), Path::root("spec"));

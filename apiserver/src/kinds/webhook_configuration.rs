@@ -37,6 +37,10 @@ pub fn of(kind: &'static str, resource: &'static str) -> Kind {
 struct ConfigurationStrategy;
 
 impl Strategy for ConfigurationStrategy {
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn validate(&self, _context: &Context<'_>, object: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate(object, &mut errors);

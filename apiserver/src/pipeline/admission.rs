@@ -217,20 +217,26 @@ pub trait Plugin: Send + Sync + 'static {
 #[derive(Default, Clone)]
 pub struct Chain {
     plugins: Vec<Arc<dyn Plugin>>,
+    keeps_defaults: bool,
 }
 
 impl Chain {
     pub fn new(plugins: Vec<Arc<dyn Plugin>>) -> Chain {
-        Chain { plugins }
+        Chain { plugins, keeps_defaults: false }
     }
 
-    /// True when some plugin saw the object, so that it must be defaulted again.
+    /// Of this server's own plugins. As upstream's, they add only what is complete, and default what a webhook or policy changed.
+    pub(crate) fn built_in(plugins: Vec<Arc<dyn Plugin>>) -> Chain {
+        Chain { plugins, keeps_defaults: true }
+    }
+
+    /// True when the object must be defaulted again.
     pub async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<bool, StatusError> {
         let called = self.admit_once(attributes).await?;
         if attributes.rounds.begin_second() {
             self.admit_once(attributes).await?;
         }
-        Ok(called)
+        Ok(called && !self.keeps_defaults)
     }
 
     async fn admit_once(&self, attributes: &mut Attributes<'_>) -> Result<bool, StatusError> {

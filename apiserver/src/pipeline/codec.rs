@@ -5,10 +5,13 @@ use keelson_objects::{
     meta, protobuf,
     schema::{self, FieldValidation, Limits, SchemaRef},
     status::StatusError,
+    value::equal,
 };
 use serde_json::Value;
+use std::borrow::Cow;
 
 use super::{Body, Pipeline, Request};
+use crate::fields::Fields;
 use crate::registry::{Form, Kind, Subresource};
 use crate::request::APPLY;
 
@@ -224,6 +227,31 @@ pub(super) fn default(kind: &Kind, object: &mut Value) {
         schema::default(object, schema);
     }
     kind.strategy.default(object);
+}
+
+/// The same for a write of the status, whose other members are the stored ones.
+pub(super) fn default_status(kind: &Kind, object: &mut Value) {
+    let schema = Expected::of(kind).schema().and_then(|schema| schema.property("status"));
+    let (Some(schema), Some(status)) = (schema, object.get_mut("status")) else { return default(kind, object) };
+    schema::default(status, schema);
+    kind.strategy.default(object);
+}
+
+/// Whether storing `object` would change nothing.
+pub(super) fn is_unchanged(kind: &Kind, object: &Value, old: &Value) -> bool {
+    Expected::of(kind).schema().map_or_else(|| equal(object, old), |schema| schema::identical(object, old, schema))
+}
+
+/// The stored object as an update is compared with it: with today's defaults, and spelled as `object` wherever the schema says
+/// that they are equivalent. So every rule about changes compares by the schema, without knowing it.
+pub(super) fn comparable<'o>(kind: &Kind, object: &Value, old: &'o Value) -> Cow<'o, Value> {
+    let mut names = [object, old].into_iter().filter_map(Value::as_object).flat_map(|members| members.keys());
+    let differs = names.any(|name| name != "metadata" && !equal(object.sub(name), old.sub(name)));
+    let Some(schema) = Expected::of(kind).schema().filter(|_| differs) else { return Cow::Borrowed(old) };
+    let mut old = old.clone();
+    default(kind, &mut old);
+    schema::respell(&mut old, object, schema);
+    Cow::Owned(old)
 }
 
 /// How the fields of what a subresource shows are owned, or with the empty one those of the kind itself.

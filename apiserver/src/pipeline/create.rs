@@ -88,8 +88,9 @@ impl Pipeline {
         let generated = metadata::generate_name(&mut object);
         if generated {
             // Some defaults follow from the name.
-            codec::default(kind, &mut object);
+            kind.strategy.default(&mut object);
         }
+        let has_version = meta::resource_version(&object).parse::<u64>().is_ok_and(|version| version > 0);
         metadata::fill_new(&mut object, request, &now);
         if drops_status {
             object.remove_field("status");
@@ -100,6 +101,10 @@ impl Pipeline {
         warnings.extend(kind.strategy.warnings(&context, &object, None));
         let name = meta::name(&object).to_owned();
         self.admit_final(request, Subject::created(&name, &mut object), &cluster, warnings, &now).await?;
+        // Upstream's storage refuses it, which a dry run does not reach.
+        if has_version && !request.options.dry_run {
+            return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
+        }
         self.store_new(request, &context, object, generated).await
     }
 

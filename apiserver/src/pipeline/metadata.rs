@@ -28,12 +28,10 @@ const KEPT_FIELDS: &[&str] =
 
 /// Takes away what a client does not say of a new object.
 pub(super) fn clear_new(object: &mut Value, request: &Request) -> Result<(), StatusError> {
-    if meta::resource_version(object).parse::<u64>().is_ok_and(|version| version > 0) {
-        return Err(StatusError::bad_request("resourceVersion should not be set on objects to be created"));
-    }
     fill_namespace(object, request)?;
     let metadata = meta::metadata_mut(object);
-    metadata.retain(|field, _| !SERVER_FIELDS.contains(&field.as_str()));
+    // A webhook may take the resourceVersion away. If none does, the create is refused.
+    metadata.retain(|field, _| field == "resourceVersion" || !SERVER_FIELDS.contains(&field.as_str()));
     Ok(())
 }
 
@@ -105,6 +103,7 @@ pub(super) fn keep_from_old(object: &mut Value, old: &Value) {
     let metadata = meta::metadata_mut(object);
     for field in KEPT_FIELDS {
         match old["metadata"].get(*field) {
+            Some(value) if metadata.get(*field) == Some(value) => {}
             Some(value) => drop(metadata.insert((*field).to_owned(), value.clone())),
             None => drop(metadata.shift_remove(*field)),
         }

@@ -33,6 +33,9 @@ impl Pipeline {
         let missing = || StatusError::not_found(&resource, name);
         let mut current = self.current(kind, namespace, name).await?.ok_or_else(missing)?;
         for _ in 0..ATTEMPTS {
+            // No rule reads who owns the fields, and that is half of a pod: it is moved, not copied.
+            let keeps_owners = request.subresource != "status";
+            let owners = ownership::place(&mut current.value).filter(|_| keeps_owners).map(Value::take);
             let mut object = current.value.clone();
             if let Err(error) = change(&mut object) {
                 if current.exact {
@@ -49,8 +52,11 @@ impl Pipeline {
                 current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
+            if let Some((owners, place)) = owners.zip(ownership::place(&mut object).filter(|place| place.is_null())) {
+                *place = owners;
+            }
             // Upstream's server writes a status as a client of itself, and so comes to own it.
-            if request.subresource == "status" {
+            if !keeps_owners {
                 let (owners, now) = (ownership::take(&mut object), time::now_seconds());
                 ownership::record(&self.registry, request, Some(&current.value), owners, &mut object, &now).await;
             }
@@ -67,7 +73,7 @@ impl Pipeline {
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
-                Written::Companion => {}
+                Written::Companion => current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?,
             }
         }
         Err(StatusError::stale(&resource, name))

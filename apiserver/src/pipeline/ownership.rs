@@ -4,12 +4,13 @@ use keelson_objects::{
     managed_fields::{self, Entries, Identity, Operation},
     meta,
     status::StatusError,
+    value::equal,
 };
 use serde_json::{Value, json};
 
-use super::{Request, versions::Spoken};
+use super::{Request, codec, versions::Spoken};
 use crate::{
-    registry::{Registry, Verb},
+    registry::{Kind, Registry, Verb},
     user::User,
     validation::{Errors, Path},
 };
@@ -69,6 +70,10 @@ pub(super) fn take(object: &mut Value) -> Value {
     metadata.and_then(|metadata| metadata.shift_remove("managedFields")).unwrap_or_default()
 }
 
+pub(super) fn place(object: &mut Value) -> Option<&mut Value> {
+    object.get_mut("metadata")?.get_mut("managedFields")
+}
+
 pub(super) fn put(object: &mut Value, entries: Option<Value>) {
     if let Some(entries) = entries {
         meta::metadata_mut(object).insert("managedFields".to_owned(), entries);
@@ -90,15 +95,18 @@ pub(super) async fn record(
         return put(object, Some(given).filter(|given| !given.is_null()));
     }
     let kept = live.map_or(&Value::Null, |live| &live["metadata"]["managedFields"]);
-    let counts = request.subresource.is_empty();
-    let mut entries = match counts.then(|| Entries::decode(&given)) {
-        Some(_) if managed_fields::is_reset(&given) => Entries::default(),
-        Some(Ok(entries)) if !entries.is_empty() => entries,
-        _ => Entries::decode(kept).unwrap_or_default(),
-    };
     let (none, who) = (json!({}), identity(request, Operation::Update));
     let spoken = Spoken::of(registry, request);
     let (live, new) = (spoken.shown(live.unwrap_or(&none)), spoken.shown(object));
+    let (counts, is_kept) = (request.subresource.is_empty(), equal(&given, kept));
+    let mut entries = match (counts && !is_kept).then(|| Entries::decode(&given)) {
+        Some(_) if managed_fields::is_reset(&given) => Entries::default(),
+        Some(Ok(entries)) if !entries.is_empty() => entries,
+        _ => {
+            let stored = if is_kept { given } else { kept.clone() };
+            Entries::decode_for_update(stored, &live, &new, &who.api_version).unwrap_or_default()
+        }
+    };
     match managed_fields::update(&spoken, &live, &new, &mut entries, &who, now).await {
         Ok(()) => put(object, entries.encode()),
         // What cannot be compared is refused by validation, if it is wrong at all. A conversion that fails holds up no update.
@@ -107,23 +115,18 @@ pub(super) async fn record(
 }
 
 /// An apply that changes nothing but when it was made changes nothing.
-pub(super) fn settle(object: &mut Value, old: &Value) {
-    if object.get("spec") != old.get("spec") {
-        return;
+pub(super) fn settle(kind: &Kind, object: &mut Value, old: &Value) {
+    fn untimed(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+        let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+        entries.filter_map(Value::as_object).flatten().filter(|(name, _)| *name != "time")
     }
-    let untimed = |object: &Value| {
-        let mut entries = object["metadata"]["managedFields"].clone();
-        for entry in entries.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
-            entry.shift_remove("time");
-        }
-        entries
-    };
-    if untimed(object) != untimed(old) {
+    let differs = |field| object["metadata"].get(field) != old["metadata"].get(field);
+    if differs("generation") || differs("labels") || !untimed(object).eq(untimed(old)) {
         return;
     }
     let new = take(object);
     put(object, old["metadata"].get("managedFields").cloned());
-    if object != old {
+    if !codec::is_unchanged(kind, object, old) {
         take(object);
         put(object, Some(new).filter(|new| !new.is_null()));
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keelson_objects::{
     field::{FieldError, Path},
-    patch::{self, json_patch, merge_patch, strategic_merge},
+    patch::{self, json_patch, merge_patch, strategic_merged},
     schema::{self, Limits},
     status::{Details, StatusError},
 };
@@ -71,7 +71,15 @@ impl Patch<'_> {
             StatusError::invalid("", "", "", &[FieldError::invalid(&Path::new("patch"), shown, why)])
         };
         codec::set_kind(&mut object, expected).map_err(|error| refuse(error.to_string()))?;
+        // The spec is most of an object, and was decoded when it was stored.
+        let leaves_spec =
+            expected.form.is_none() && !matches!(self.of, Type::Json) && self.document.get("spec").is_none();
+        let spec =
+            object.get_mut("spec").filter(|_| leaves_spec).map(|spec| std::mem::replace(spec, serde_json::json!({})));
         let warnings = codec::fit(&mut object, self.warnings.clone(), true, expected, mode).map_err(refuse)?;
+        if let Some(spec) = spec {
+            object["spec"] = spec;
+        }
         check_name(&object, &self.request.name)?;
         Ok((object, warnings))
     }
@@ -85,7 +93,7 @@ impl Patch<'_> {
                 Ok(())
             }
             Type::Strategic => match expected.schema() {
-                Some(schema) => strategic_merge(&mut object, &self.document, &schema),
+                Some(schema) => strategic_merged(object.take(), &self.document, &schema).map(|merged| object = merged),
                 None => Err(patch::Error::Unsupported),
             },
         };

@@ -1,7 +1,7 @@
 //! update, and the engine behind every optimistic write: read, make the wanted object, judge it, store it if the
 //! object is still what was read, otherwise begin again.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use keelson_objects::{meta, status::StatusError, time, value::equal};
@@ -115,7 +115,7 @@ impl Pipeline {
                 differs => differs,
             };
             // A verdict, and that nothing changes, holds for the object as it was seen. Webhooks are not asked twice about it.
-            if judged.is_err() || (equal(&object, &current.value) && !current.is_outdated) {
+            if judged.is_err() || (codec::is_unchanged(kind, &object, &current.value) && !current.is_outdated) {
                 let newest = match current.exact {
                     true => None,
                     false => Some(self.exact(kind, namespace, name).await?.ok_or_else(missing)?),
@@ -195,7 +195,10 @@ impl Pipeline {
             Style::Status => keep_all_but_status(object, old),
             Style::Variant(variant) => variant.prepare(&context, object, old),
         }
-        codec::default(kind, object);
+        match style {
+            Style::Status => codec::default_status(kind, object),
+            _ => codec::default(kind, object),
+        }
         ownership::record(&self.registry, request, Some(old), owners, object, now).await;
         let name = request.name.as_str();
         if let Style::Scale(paths) = style {
@@ -209,21 +212,23 @@ impl Pipeline {
         // Webhooks cannot change it either.
         metadata::fill_namespace(object, request)?;
         metadata::keep_from_old(object, old);
+        let is_status = matches!(style, Style::Status);
+        let before = &*if is_status { Cow::Borrowed(old) } else { codec::comparable(kind, object, old) };
         match style {
-            Style::Main | Style::Scale(_) => kind.strategy.prepare_for_update(&context, object, old),
-            Style::Status => kind.strategy.prepare_for_status_update(&context, object, old),
+            Style::Main | Style::Scale(_) => kind.strategy.prepare_for_update(&context, object, before),
+            Style::Status => kind.strategy.prepare_for_status_update(&context, object, before),
             Style::Variant(_) => {}
         }
-        if kind.generation && !matches!(style, Style::Status) {
-            metadata::count_generation(object, old, kind.has_status());
+        if kind.generation && !is_status {
+            metadata::count_generation(object, before, kind.has_status());
         }
         match style {
-            Style::Main | Style::Scale(_) => validation::of_update(&context, object, old)?,
-            Style::Status => validation::of_status(&context, object, old)?,
-            Style::Variant(variant) => validation::of_variant(&context, variant, object, old)?,
+            Style::Main | Style::Scale(_) => validation::of_update(&context, object, before)?,
+            Style::Status => validation::of_status(&context, object, before)?,
+            Style::Variant(variant) => validation::of_variant(&context, variant, object, before)?,
         }
         if matches!(style, Style::Main | Style::Scale(_)) {
-            warnings.extend(kind.strategy.warnings(&context, object, Some(old)));
+            warnings.extend(kind.strategy.warnings(&context, object, Some(before)));
         }
         if let Style::Scale(paths) = style {
             let (mut shown, before) = (view(object, paths), view(old, paths));
@@ -232,7 +237,7 @@ impl Pipeline {
             self.admit_final(request, Subject::updated(name, object, old), cluster, warnings, now).await?;
         }
         if request.is_apply() {
-            ownership::settle(object, old);
+            ownership::settle(kind, object, old);
         }
         Ok(())
     }
@@ -292,6 +297,7 @@ pub(super) fn check_name(object: &Value, name: &str) -> Result<(), StatusError> 
 fn keep_member(object: &mut Value, old: &Value, member: &str) {
     let Some(members) = object.as_object_mut() else { return };
     match old.get(member) {
+        Some(value) if members.get(member).is_some_and(|sent| equal(sent, value)) => {}
         Some(value) => drop(members.insert(member.to_owned(), value.clone())),
         None => drop(members.shift_remove(member)),
     }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::{
     authorization::{Rule, coverage, policy::AUTO_UPDATE},
-    fields::{Fields, same},
+    fields::{Fields, same_as},
 };
 
 /// Adds what is missing. False: nothing was, or the object is not to be touched.
@@ -24,23 +24,26 @@ pub(super) fn complete(object: &mut Value, wanted: &Value) -> bool {
         // Its rules follow from others'.
         let selectors = wanted.sub("aggregationRule").items("clusterRoleSelectors");
         let own = object.sub("aggregationRule").items("clusterRoleSelectors");
-        let selectors = united(own, selectors);
+        let selectors = united(own, selectors, |own, wanted| own == wanted);
         object["aggregationRule"]["clusterRoleSelectors"] = selectors;
     } else if wanted.present("rules") {
         let missing = coverage::missing(&Rule::of_role(object), &Rule::of_role(wanted)).unwrap_or_default();
         let missing: Vec<Value> = missing.iter().map(|rule| serde_json::json!(rule)).collect();
-        object["rules"] = united(object.items("rules"), &missing);
+        object["rules"] =
+            united(object.items("rules"), &missing, |own, wanted| same_as("rbac.v1.PolicyRule", own, wanted));
     }
     if wanted.present("roleRef") {
-        if !same(object.sub("roleRef"), wanted.sub("roleRef")) {
+        if !same_as("rbac.v1.RoleRef", object.sub("roleRef"), wanted.sub("roleRef")) {
             object["roleRef"] = wanted.sub("roleRef").clone();
         }
-        object["subjects"] = united(object.items("subjects"), wanted.items("subjects"));
+        object["subjects"] = united(object.items("subjects"), wanted.items("subjects"), |own, wanted| {
+            same_as("rbac.v1.Subject", own, wanted)
+        });
     }
-    !same(object, &before)
+    !same_as(if wanted.present("roleRef") { "rbac.v1.RoleBinding" } else { "rbac.v1.ClusterRole" }, object, &before)
 }
 
-fn united(own: &[Value], wanted: &[Value]) -> Value {
+fn united(own: &[Value], wanted: &[Value], same: fn(&Value, &Value) -> bool) -> Value {
     let missing = wanted.iter().filter(|wanted| !own.iter().any(|own| same(own, wanted)));
     own.iter().chain(missing).cloned().collect()
 }

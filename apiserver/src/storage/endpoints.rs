@@ -135,7 +135,9 @@ async fn connect(url: &str, target: &Endpoint) -> Result<Channel, tonic::transpo
 }
 
 fn client_tls(tls: &StoreTls) -> Result<ClientTlsConfig, ConfigurationError> {
-    let read = |path: &PathBuf| std::fs::read(path).map_err(|error| ConfigurationError::Read(path.clone(), error));
+    let read = |path: &PathBuf| {
+        keelson_formats::text::read_bytes(path).map_err(|error| ConfigurationError::Read(path.clone(), error))
+    };
     let mut config = ClientTlsConfig::new();
     if let Some(ca) = &tls.ca {
         config = config.ca_certificate(Certificate::from_pem(read(ca)?));

@@ -4,7 +4,7 @@ use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, is_empty};
 use crate::request::Request;
 
 /// The pod as it is now.
@@ -20,7 +20,7 @@ pub async fn admit(cluster: &Cluster, request: &Request, mut options: Value) -> 
     options["apiVersion"] = "v1".into();
     options["kind"] = request.kind.shown_at(&request.subresource).2.into();
     if let Some(members) = options.as_object_mut() {
-        members.retain(|_, value| !same(value, &Value::Null));
+        members.retain(|_, value| !is_empty(value));
     }
     cluster.admit(request, &mut options).await.map(drop)
 }

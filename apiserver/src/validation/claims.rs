@@ -34,7 +34,7 @@ pub fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     let place = path.child("dataSource").to_string();
     if !reference.text("namespace").is_empty() {
         errors.invalid(path, place, "may not be specified when dataSourceRef.namespace is specified");
-    } else if ["apiGroup", "kind", "name"].into_iter().any(|field| source.text(field) != reference.text(field)) {
+    } else if ["apiGroup", "kind", "name"].into_iter().any(|field| source.sub(field) != reference.sub(field)) {
         errors.invalid(path, place, "must match dataSourceRef");
     }
 }

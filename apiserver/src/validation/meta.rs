@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::names;
-use super::{Errors, Path, same};
+use super::{Errors, Path};
 use crate::fields::Fields;
 
 /// Keys and values of all annotations together.
@@ -74,6 +74,12 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     }
     for field in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         errors.immutable(&path.child(field), new.sub(field), old.sub(field));
+    }
+    let prefix = new.text("generateName");
+    if prefix != old.text("generateName") {
+        for part in ["/", "%"].into_iter().filter(|part| prefix.contains(part)) {
+            errors.invalid(&path.child("generateName"), prefix, format!("may not contain '{part}'"));
+        }
     }
     validate_common(new, &path, errors);
 }
@@ -182,5 +188,6 @@ fn finalizers(list: &Value, meta: &Value, path: &Path, errors: &mut Errors) {
 
 /// Whether an update leaves the map of labels or annotations as it was.
 pub fn unchanged(new: &Value, old: &Value, field: &str) -> bool {
-    same(new.sub("metadata").sub(field), old.sub("metadata").sub(field))
+    let [new, old] = [new, old].map(|object| object.sub("metadata").map(field).filter(|entries| !entries.is_empty()));
+    new == old
 }

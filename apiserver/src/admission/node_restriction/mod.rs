@@ -91,12 +91,6 @@ fn check_signing_request(object: &Value, node: &str) -> Result<(), String> {
     }
 }
 
-/// Compares labels or annotations. Unlike with other fields, an entry with an empty value differs from none.
-fn same_entries(object: &Value, old: &Value, field: &str) -> bool {
-    let [object, old] = [object, old].map(|object| object.sub("metadata").map(field).filter(|map| !map.is_empty()));
-    object == old
-}
-
 /// An object of the core group, or NotFound.
 async fn existing(
     attributes: &Attributes<'_>,

@@ -3,12 +3,13 @@
 use keelson_objects::{meta, status::StatusError};
 use serde_json::Value;
 
-use super::{existing, same_entries};
+use super::existing;
 use crate::admission::forbidden;
 use crate::fields::{Fields, same};
 use crate::kinds::pod::annotations::{MIRROR, is_mirror};
 use crate::kinds::pod::references;
 use crate::pipeline::{Attributes, Operation};
+use crate::validation::meta::unchanged;
 
 /// Types of volumes and of projected sources that need an API object, beyond the Secrets and ConfigMaps that they name.
 const VOLUMES: [(&str, &str); 4] = [
@@ -55,7 +56,7 @@ pub(super) async fn admit(attributes: &Attributes<'_>, node: &str) -> Result<(),
 /// What an update of the status changes that is not the agent's, as upstream's message spells it.
 fn others_field(pod: &Value, old: &Value) -> Option<&'static str> {
     let differs = |field| !same(pod.sub("status").sub(field), old.sub("status").sub(field));
-    if !same_entries(pod, old, "labels") {
+    if !unchanged(pod, old, "labels") {
         Some("labels through pod status")
     } else if differs("resourceClaimStatuses") {
         Some("resource claim statues")

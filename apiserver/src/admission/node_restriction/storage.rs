@@ -3,16 +3,16 @@
 use keelson_objects::{meta, storage::directories};
 use serde_json::Value;
 
-use super::same_entries;
 use crate::fields::{Fields, same};
+use crate::validation::meta::unchanged;
 
 const OF_EXPANSION: [&str; 4] = ["allocatedResourceStatuses", "allocatedResources", "capacity", "conditions"];
 
 /// All but finalizers and status.
 fn is_unchanged(object: &Value, old: &Value) -> bool {
     same(object.sub("spec"), old.sub("spec"))
-        && same_entries(object, old, "labels")
-        && same_entries(object, old, "annotations")
+        && unchanged(object, old, "labels")
+        && unchanged(object, old, "annotations")
         && meta::owner_references(object) == meta::owner_references(old)
 }
 

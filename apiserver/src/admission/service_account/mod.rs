@@ -148,20 +148,24 @@ fn mount_token(spec: &mut Value) {
             if container.items("volumeMounts").iter().any(|mount| mount.text("mountPath") == MOUNT_PATH) {
                 continue;
             }
-            let mut mounts = container.items("volumeMounts").to_vec();
+            let mut mounts = take_items(container, "volumeMounts");
             mounts.push(json!({ "name": volume, "readOnly": true, "mountPath": MOUNT_PATH }));
             container.put("volumeMounts", mounts);
             mounted = true;
         }
     }
     if mounted && is_new {
-        let mut volumes = spec.items("volumes").to_vec();
+        let mut volumes = take_items(spec, "volumes");
         volumes.push(token_volume(&volume));
         spec.put("volumes", volumes);
     }
 }
 
 /// The token, the cluster's CA and the namespace, as client libraries expect them in one folder.
+fn take_items(owner: &mut Value, field: &str) -> Vec<Value> {
+    owner.get_mut(field).and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default()
+}
+
 fn token_volume(name: &str) -> Value {
     json!({
         "name": name,

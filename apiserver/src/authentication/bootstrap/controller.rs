@@ -98,7 +98,8 @@ async fn sign(cluster: &Cluster, config_maps: &Arc<Kind>, tokens: &[Value]) -> R
 /// As kubeadm makes it: where the API is, and its CA.
 fn cluster_info(cluster: &Cluster) -> Result<Value, StatusError> {
     let settings = cluster.settings();
-    let ca = BASE64_STANDARD.encode(std::fs::read(&settings.trusted.clients).map_err(StatusError::internal)?);
+    let ca = BASE64_STANDARD
+        .encode(keelson_formats::text::read_bytes(&settings.trusted.clients).map_err(StatusError::internal)?);
     let server = format!("https://{}", SocketAddr::new(settings.advertise_address, settings.secure_port));
     let entry = json!({ "name": "", "cluster": { "server": server, "certificate-authority-data": ca } });
     let kubeconfig = json!({ "apiVersion": "v1", "kind": "Config", "clusters": [entry] });

@@ -57,7 +57,10 @@ impl<Keys> KeyFiles<Keys> {
 }
 
 fn read(paths: &[PathBuf]) -> Result<Vec<String>, Error> {
-    paths.iter().map(|path| std::fs::read_to_string(path).map_err(|error| Error::Read(path.clone(), error))).collect()
+    paths
+        .iter()
+        .map(|path| keelson_formats::text::read(path).map_err(|error| Error::Read(path.clone(), error)))
+        .collect()
 }
 
 /// The blocks of a PEM file. Text between them is ignored.

@@ -13,9 +13,7 @@ const LONGEST_WINDOW: i64 = 3600;
 pub fn default(behavior: &mut Value) {
     let double = json!({ "type": "Percent", "value": 100, "periodSeconds": 15 });
     let four = json!({ "type": "Pods", "value": 4, "periodSeconds": 15 });
-    if !behavior.present("scaleUp") && !behavior.present("scaleDown") {
-        return;
-    }
+
     let up = behavior.object("scaleUp");
     up.put_if_absent("stabilizationWindowSeconds", 0);
     up.put_if_absent("selectPolicy", "Max");

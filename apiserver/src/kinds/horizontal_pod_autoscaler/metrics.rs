@@ -49,8 +49,18 @@ fn source(field: &str, source: &Value, path: &Path, errors: &mut Errors) {
             if source.text("name").is_empty() {
                 errors.required(&path.child("name"), "must specify a resource name");
             }
-            if field == "containerResource" && source.text("container").is_empty() {
-                errors.required(&path.child("container"), "must specify a container");
+            if field == "containerResource" {
+                if !source.text("name").is_empty() {
+                    crate::kinds::pod::resources::container_resource_name(
+                        source.text("name"),
+                        &path.child("name"),
+                        errors,
+                    );
+                }
+                match source.text("container") {
+                    "" => errors.required(&path.child("container"), "must specify a container"),
+                    name => errors.messages(&path.child("container"), name, names::dns1123_label(name)),
+                }
             }
         }
         _ => identifier(source.sub("metric"), &path.child("metric"), errors),

@@ -38,7 +38,7 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         }
     }
     let mode = spec.text("completionMode");
-    if !["", "NonIndexed", "Indexed"].contains(&mode) {
+    if spec.present("completionMode") && !["NonIndexed", "Indexed"].contains(&mode) {
         errors.not_supported_in_order(&path.child("completionMode"), mode, &["NonIndexed", "Indexed"]);
     }
     if is_indexed(spec) {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::columns::has_condition;
 use super::is_indexed;
-use crate::fields::{Fields, FieldsMut, same};
+use crate::fields::{Fields, FieldsMut};
 use crate::validation::{Errors, Path};
 
 const FIXED: &[&str] =
@@ -46,10 +46,7 @@ fn adopt_what_may_change(allowed: &mut Value, template: &Value) {
     for field in ["nodeSelector", "tolerations", "schedulingGates"] {
         spec.put(field, wanted.sub(field).clone());
     }
-    let node_affinity = wanted.sub("affinity").sub("nodeAffinity").clone();
-    if !same(spec.sub("affinity").sub("nodeAffinity"), &node_affinity) {
-        spec.object("affinity").put("nodeAffinity", node_affinity);
-    }
+    crate::kinds::pod::copy_node_affinity(spec, wanted);
     for list in ["containers", "initContainers"] {
         for (container, wanted) in spec.items_mut(list).iter_mut().zip(wanted.items(list)) {
             if container.text("name") == wanted.text("name") {

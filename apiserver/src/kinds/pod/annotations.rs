@@ -7,6 +7,8 @@ use crate::validation::{Errors, Path};
 
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 pub const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+/// From before tolerations were a field.
+const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 
 /// The API's picture of a static pod: what it stands for is changed where its file lies.
 pub fn is_mirror(pod: &Value) -> bool {
@@ -21,6 +23,13 @@ pub fn validate(metadata: &Value, spec: &Value, path: &Path, errors: &mut Errors
         if key == DELETION_COST && !is_cost(value) {
             errors.invalid(&path.key(key), value, "must be a 32bit integer");
         }
+        if key == TOLERATIONS && !value.is_empty() {
+            match serde_json::from_str::<Option<Vec<Value>>>(value) {
+                Ok(all) => super::placement::validate_tolerations(&all.unwrap_or_default(), &path.child(key), errors),
+                Err(error) => errors.invalid(path, key, error.to_string()),
+            }
+        }
+        super::profile_annotations::validate(key, value, spec, path, errors);
     }
 }
 
@@ -30,6 +39,7 @@ fn is_cost(value: &str) -> bool {
 }
 
 pub fn validate_update(new: &Value, old: &Value, path: &Path, errors: &mut Errors) {
+    super::profile_annotations::validate_update(new, old, path, errors);
     let (new, old) = (new.sub("annotations").sub(MIRROR), old.sub("annotations").sub(MIRROR));
     // An empty value also marks a mirror pod.
     if new == old {

@@ -67,6 +67,15 @@ pub fn validate_init(init: &[Value], regular: &[Value], facts: &PodFacts, path: 
     }
 }
 
+/// Visits the init, regular and ephemeral containers of the spec at `path`.
+pub(super) fn each_container(spec: &Value, path: &Path, mut visit: impl FnMut(&Value, &Path)) {
+    for list in ["initContainers", "containers", "ephemeralContainers"] {
+        for (index, container) in spec.items(list).iter().enumerate() {
+            visit(container, &path.child(list).index(index));
+        }
+    }
+}
+
 pub fn is_sidecar(container: &Value) -> bool {
     container.text("restartPolicy") == "Always"
 }
@@ -181,8 +190,11 @@ fn validate_hooks_and_probes(container: &Value, facts: &PodFacts, path: &Path, e
 fn validate_restart_rules(container: &Value, path: &Path, errors: &mut Errors) {
     let policy = container.text("restartPolicy");
     let rules = container.items("restartPolicyRules");
-    if !policy.is_empty() {
-        errors.one_of(&path.child("restartPolicy"), policy, &["Always", "Never", "OnFailure"]);
+    const POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
+    if container.present("restartPolicy") {
+        if !POLICIES.contains(&policy) {
+            errors.not_supported(&path.child("restartPolicy"), policy, POLICIES);
+        }
     } else if !rules.is_empty() {
         errors.required(&path.child("restartPolicy"), "must specify restartPolicy when restart rules are used");
     }
@@ -203,13 +215,7 @@ fn validate_restart_rules(container: &Value, path: &Path, errors: &mut Errors) {
         }
         errors.one_of(&codes_path.child("operator"), codes.text("operator"), &["In", "NotIn"]);
         let values = codes.items("values");
-        if values.is_empty() {
-            errors.invalid(
-                &codes_path.child("values"),
-                codes.sub("values").clone(),
-                "at least one value must be specified",
-            );
-        } else if values.len() > CODES_LIMIT {
+        if values.len() > CODES_LIMIT {
             errors.too_many(&codes_path.child("values"), values.len(), CODES_LIMIT);
         }
     }

@@ -33,18 +33,11 @@ pub fn of_spec(spec: &mut Value) {
         of_volume(volume);
     }
     // one account under two names: the old one follows the new one
-    let account = match spec.text("serviceAccountName") {
-        "" => spec.text("serviceAccount").to_owned(),
-        name => name.to_owned(),
-    };
-    if !account.is_empty() {
-        spec.put("serviceAccountName", account.clone());
-        spec.put("serviceAccount", account);
-    }
-    for constraint in spec.items_mut("topologySpreadConstraints") {
-        if constraint.is_object() && constraint.text("whenUnsatisfiable").is_empty() {
-            constraint.put("whenUnsatisfiable", "DoNotSchedule");
-        }
+    let (name, old_name) = (spec.text("serviceAccountName"), spec.text("serviceAccount"));
+    if name != old_name {
+        let (field, account) =
+            if name.is_empty() { ("serviceAccountName", old_name) } else { ("serviceAccount", name) };
+        spec.put(field, account.to_owned());
     }
     spec.put_if_absent("restartPolicy", "Always");
     spec.put_if_absent("dnsPolicy", "ClusterFirst");
@@ -161,13 +154,11 @@ fn of_downward_items(source: &mut Value) {
 
 /// A limit without a request is also the request.
 fn requests_from_limits(container: &mut Value) {
-    let Some(limits) = container.sub("resources").map("limits").cloned() else { return };
-    let requests = container.object("resources").object("requests");
-    for (name, limit) in limits {
-        requests.put_if_absent(&name, limit);
-    }
-    if requests.as_object().is_some_and(|requests| requests.is_empty()) {
-        container.object("resources").remove_field("requests");
+    let resources = container.sub("resources");
+    let limits =
+        resources.map("limits").into_iter().flatten().filter(|(name, _)| !resources.sub("requests").present(name));
+    for (name, limit) in Vec::from_iter(limits.map(|(name, limit)| (name.clone(), limit.clone()))) {
+        container.object("resources").object("requests").put(&name, limit);
     }
 }
 
@@ -193,9 +184,27 @@ fn is_latest(image: &str) -> bool {
     };
     let last = name.rsplit('/').next().unwrap_or(name);
     match last.split_once(':') {
-        Some((_, tag)) => tag == "latest",
-        None => digest.is_none() && !image.is_empty(),
+        Some((_, tag)) => tag == "latest" && is_repository(&name[..name.len() - ":latest".len()]),
+        None => digest.is_none() && is_repository(name),
     }
+}
+
+/// What is no image's name has no tag, not even an implied one.
+fn is_repository(name: &str) -> bool {
+    const LONGEST: usize = 255;
+    let is_host =
+        |first: &str| first.contains(['.', ':']) || first == "localhost" || first.contains(char::is_uppercase);
+    let (host, path) = name.split_once('/').filter(|(first, _)| is_host(first)).unwrap_or(("docker.io", name));
+    let implied = if host == "docker.io" && !path.contains('/') { "library/" } else { "" };
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_part = |part: &str| {
+        let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|byte| byte == b'-');
+        part.starts_with(is_plain) && part.ends_with(is_plain) && part.split(is_plain).all(is_separator)
+    };
+    host.starts_with(|letter: char| letter.is_ascii_alphanumeric() || letter == '[')
+        && host.chars().all(|letter| letter.is_ascii_alphanumeric() || ".:-[]".contains(letter))
+        && implied.len() + path.len() <= LONGEST
+        && path.split('/').all(is_part)
 }
 
 #[cfg(test)]

@@ -83,9 +83,10 @@ fn validate_file_key(reference: &Value, volumes: &Volumes, path: &Path, errors: 
     } else if volumes.source(volume).is_some_and(|source| !source.present("emptyDir")) {
         errors.invalid(&path.child("volumeName"), volume, "referenced volume must be of type emptyDir");
     }
-    let file = reference.text("path");
-    if !file.is_empty() {
-        files::local_descending_path(file, &path.child("path"), errors);
+    files::local_descending_path(reference.text("path"), &path.child("path"), errors);
+    let key = reference.text("key");
+    if !key.is_empty() {
+        errors.messages(&path.child("key"), key, names::env_var_name(key));
     }
 }
 

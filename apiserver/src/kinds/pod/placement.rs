@@ -130,6 +130,12 @@ fn pod_term(term: &Value, path: &Path, errors: &mut Errors) {
         if term.strings("mismatchLabelKeys").any(|other| other == key) {
             errors.invalid(&keys.index(index), key, "exists in both matchLabelKeys and mismatchLabelKeys");
         }
+        // One expression is the key's own, resolved when the pod was made.
+        let selector = term.sub("labelSelector");
+        let expressions = selector.items("matchExpressions").iter().filter(|expression| expression.text("key") == key);
+        if expressions.count() + usize::from(selector.sub("matchLabels").present(key)) > 1 {
+            errors.invalid(&path.index(index), key, "exists in both matchLabelKeys and labelSelector");
+        }
     }
     let topology = term.text("topologyKey");
     if topology.is_empty() {

@@ -1,42 +1,20 @@
 //! A pod's quality of service, from its requests and limits. It is decided once, at creation.
 
+use keelson_objects::pod::{Demand, QosClass};
 use serde_json::Value;
 
 use crate::fields::Fields;
 use crate::validation::quantity_of;
 
-const COUNTED: [&str; 2] = ["cpu", "memory"];
-
-/// Guaranteed when every container limits cpu and memory and requests just that, BestEffort when nothing is asked for,
-/// otherwise Burstable.
+/// `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn class(spec: &Value) -> &'static str {
-    let pod_level = spec.sub("resources");
-    if asks_for_anything(pod_level) {
-        return if is_guaranteed(pod_level) { "Guaranteed" } else { "Burstable" };
-    }
-    let containers = || spec.items("containers").iter().chain(spec.items("initContainers"));
-    if !containers().any(|container| asks_for_anything(container.sub("resources"))) {
-        "BestEffort"
-    } else if containers().all(|container| is_guaranteed(container.sub("resources"))) {
-        "Guaranteed"
-    } else {
-        "Burstable"
-    }
+    let containers = spec.items("containers").iter().chain(spec.items("initContainers"));
+    QosClass::of(demands(spec), containers.map(demands)).as_str()
 }
 
-fn amount(resources: &Value, list: &str, name: &str) -> Option<keelson_objects::quantity::Quantity> {
-    quantity_of(resources.sub(list).sub(name)).filter(|amount| !amount.is_zero())
-}
-
-fn asks_for_anything(resources: &Value) -> bool {
-    COUNTED.iter().any(|name| ["requests", "limits"].iter().any(|list| amount(resources, list, name).is_some()))
-}
-
-fn is_guaranteed(resources: &Value) -> bool {
-    COUNTED.iter().all(|name| {
-        let limit = amount(resources, "limits", name);
-        limit.is_some() && amount(resources, "requests", name) == limit
-    })
+fn demands(holder: &Value) -> [Demand; 2] {
+    let amount = |list, name| quantity_of(holder.at(&["resources", list, name])).unwrap_or_default();
+    QosClass::RESOURCES.map(|name| Demand { request: amount("requests", name), limit: amount("limits", name) })
 }
 
 #[cfg(test)]

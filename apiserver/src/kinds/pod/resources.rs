@@ -67,7 +67,7 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
     }
 }
 
-fn container_resource_name(name: &str, path: &Path, errors: &mut Errors) {
+pub(in crate::kinds) fn container_resource_name(name: &str, path: &Path, errors: &mut Errors) {
     let messages = names::qualified_name(name);
     if !messages.is_empty() {
         errors.messages(path, name, messages);

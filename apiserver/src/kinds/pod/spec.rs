@@ -85,12 +85,16 @@ pub fn validate(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
         let limits = serde_json::json!({ "limits": spec.sub("overhead") });
         resources::validate(&limits, &HashSet::new(), &path.child("overhead"), errors);
     }
-    if spec.present("os") {
-        let (os, path) = (spec.sub("os").text("name"), path.child("os"));
-        if os.is_empty() {
-            errors.required(&path.child("name"), "cannot be empty");
-        } else if !["linux", "windows"].contains(&os) {
-            errors.not_supported(&path, os, &["linux", "windows"]);
+    super::os::validate(spec, path, errors);
+    for (index, volume) in spec.items("volumes").iter().enumerate() {
+        // A template may leave it to a tool that edits the pods.
+        if place == Place::Pod && volume.present("image") {
+            volumes::need(
+                volume.sub("image"),
+                &["reference"],
+                &path.child("volumes").index(index).child("image"),
+                errors,
+            );
         }
     }
 }
@@ -165,6 +169,11 @@ fn validate_host_users(spec: &Value, path: &Path, errors: &mut Errors) {
             errors.forbidden(&path.child(name), "when `hostUsers` is false");
         }
     }
+    containers::each_container(spec, path, |container, path| {
+        if !container.items("volumeDevices").is_empty() {
+            errors.forbidden(&path.child("volumeDevices"), "when `hostUsers` is false");
+        }
+    });
 }
 
 /// Of Linux.
@@ -173,7 +182,7 @@ const HOST_NAME_MAX: usize = 64;
 fn validate_names(spec: &Value, path: &Path, errors: &mut Errors) {
     for field in ["serviceAccountName", "nodeName", "priorityClassName", "runtimeClassName"] {
         let name = spec.text(field);
-        if !name.is_empty() {
+        if !name.is_empty() || (field == "runtimeClassName" && spec.present(field)) {
             errors.messages(&path.child(field), name, names::subdomain(name, false));
         }
     }

@@ -36,19 +36,14 @@ impl Strategy for PodStrategy {
     }
 
     fn prepare_for_update(&self, _context: &Context<'_>, pod: &mut Value, old: &Value) {
-        pod.put("status", old.sub("status").clone());
+        keep(pod, old, "status");
         pod_level::default_as(pod.object("spec"), old.sub("spec"));
     }
 
     fn prepare_for_status_update(&self, _context: &Context<'_>, pod: &mut Value, old: &Value) {
-        pod.put("spec", old.sub("spec").clone());
+        keep(pod, old, "spec");
         // a node agent must not change who owns the pod
-        match old.sub("metadata").sub("ownerReferences") {
-            Value::Null => {
-                pod.object("metadata").remove_field("ownerReferences");
-            }
-            owners => pod.object("metadata").put("ownerReferences", owners.clone()),
-        }
+        keep(pod.object("metadata"), old.sub("metadata"), "ownerReferences");
         let class = old.sub("status").text("qosClass").to_owned();
         let status = pod.object("status");
         if status.text("qosClass").is_empty() && !class.is_empty() {
@@ -57,7 +52,10 @@ impl Strategy for PodStrategy {
         // the single address and the first of the list are one fact in two fields
         for (single, list) in [("podIP", "podIPs"), ("hostIP", "hostIPs")] {
             let address = status.text(single).to_owned();
-            if !address.is_empty() && status.items(list).is_empty() {
+            let first = status.items(list).first().map(|first| first.text("ip").to_owned());
+            if let Some(first) = first.as_ref().filter(|_| single == "podIP" && address.is_empty()) {
+                status.put(single, first.as_str());
+            } else if !address.is_empty() && first.is_none_or(|first| single == "podIP" && first != address) {
                 status.put(list, json!([{ "ip": address }]));
             }
         }
@@ -75,6 +73,10 @@ impl Strategy for PodStrategy {
 
     fn validate_update(&self, _context: &Context<'_>, pod: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
+        let prefix = pod.sub("metadata").text("generateName");
+        if !prefix.is_empty() && prefix != old.sub("metadata").text("generateName") {
+            errors.messages(&Path::root("metadata").child("generateName"), prefix, self.validate_name(prefix, true));
+        }
         update::validate_spec(pod, old, &mut errors);
         errors.into_vec()
     }
@@ -112,6 +114,13 @@ impl Strategy for PodStrategy {
     }
 }
 
+/// Mostly it is there already.
+fn keep(object: &mut Value, old: &Value, field: &str) {
+    if !keelson_objects::value::equal(object.sub(field), old.sub(field)) {
+        object.put(field, old.sub(field).clone());
+    }
+}
+
 /// What holds for every stored pod.
 pub fn validate_pod(pod: &Value, errors: &mut Errors) {
     let metadata = Path::root("metadata");
@@ -120,6 +129,7 @@ pub fn validate_pod(pod: &Value, errors: &mut Errors) {
     let pod_spec = pod.sub("spec");
     spec::validate(pod_spec, Place::Pod, &path, errors);
 
+    super::volumes::validate_claim_names(pod, &path.child("volumes"), errors);
     if pod_spec.text("serviceAccountName").is_empty() {
         let volumes = path.child("volumes");
         for (index, volume) in pod_spec.items("volumes").iter().enumerate() {
@@ -153,4 +163,5 @@ fn validate_new(pod: &Value, errors: &mut Errors) {
     if !pod_spec.text("nodeName").is_empty() && !pod_spec.items("schedulingGates").is_empty() {
         errors.forbidden(&path.child("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
+    super::profile_annotations::validate_match(pod, &path, errors);
 }

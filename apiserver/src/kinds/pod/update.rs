@@ -29,9 +29,7 @@ pub fn validate_spec(new: &Value, old: &Value, errors: &mut Errors) {
     }
     validate_tolerations(new, old, &path.child("tolerations"), errors);
     validate_gates(new, old, &path.child("schedulingGates"), errors);
-    if let Some(difference) = other_confinement(new, old) {
-        return errors.forbidden(&path, format!("{MAY_CHANGE}\n{difference}"));
-    }
+
     if same(new, old) {
         return;
     }
@@ -59,23 +57,6 @@ pub fn validate_spec(new: &Value, old: &Value, errors: &mut Errors) {
         describe_difference(&rest, old, "spec", &mut differences);
         errors.forbidden(&path, format!("{MAY_CHANGE}\n{differences}"));
     }
-}
-
-/// In these fields `false` and `0` say something that their absence does not, such as "run as root", so [`same`] will not do.
-fn other_confinement(new: &Value, old: &Value) -> Option<String> {
-    let containers =
-        ["containers", "initContainers"].into_iter().flat_map(|list| new.items(list).iter().zip(old.items(list)));
-    let contexts =
-        containers.chain([(new, old)]).map(|(new, old)| (new.sub("securityContext"), old.sub("securityContext")));
-    let mut fields = contexts
-        .flat_map(|(new, old)| {
-            let names = [new, old].into_iter().filter_map(Value::as_object).flat_map(|fields| fields.keys());
-            names.map(|name| (name.as_str(), new.sub(name), old.sub(name)))
-        })
-        .chain([("hostUsers", new.sub("hostUsers"), old.sub("hostUsers"))]);
-    let is_scalar = |value: &Value| value.is_boolean() || value.is_number();
-    let (name, new, old) = fields.find(|(_, new, old)| (is_scalar(new) || is_scalar(old)) && new != old)?;
-    Some(format!("- {name}: {old}\n+ {name}: {new}\n"))
 }
 
 /// False when the lists cannot be compared further.
@@ -189,9 +170,18 @@ fn validate_gated_placement(new: &mut Value, old: &Value, path: &Path, errors: &
             }
         }
     }
-    if new.present("affinity") || old.present("affinity") {
-        let before = old.at(&["affinity", "nodeAffinity"]).clone();
-        new.object("affinity").put("nodeAffinity", before);
+    copy_node_affinity(new, old);
+}
+
+/// Gives a pod's spec the node affinity of another. An `affinity` that holds nothing else is then there or not, as the other's is.
+pub(in crate::kinds) fn copy_node_affinity(spec: &mut Value, from: &Value) {
+    let node_affinity = from.at(&["affinity", "nodeAffinity"]);
+    if same(spec.at(&["affinity", "nodeAffinity"]), node_affinity) {
+        return;
+    }
+    spec.object("affinity").put("nodeAffinity", node_affinity.clone());
+    if !from.present("affinity") && spec.map("affinity").is_some_and(serde_json::Map::is_empty) {
+        spec.remove_field("affinity");
     }
 }
 

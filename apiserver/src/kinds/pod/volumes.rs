@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::downward;
+use super::{downward, legacy_volumes as legacy};
 use crate::fields::Fields;
 use crate::validation::{Errors, Path, claims, files, meta, names, quantity_of};
 
@@ -50,39 +50,40 @@ pub fn validate<'a>(volumes: &'a [Value], path: &Path, errors: &mut Errors) -> V
 /// Judges one source; `name` is its field's name.
 pub type SourceRule = fn(source: &Value, volume: &Value, path: &Path, errors: &mut Errors);
 
-/// Every source that a volume can have, in upstream's order, with what must hold for it. Sources that need a storage
-/// driver are judged for their required fields.
+/// Every source that a volume can have, in upstream's order, with what must hold for it.
 pub const SOURCES: &[(&str, SourceRule)] = &[
     ("emptyDir", empty_dir),
     ("hostPath", host_path),
-    ("gitRepo", |source, _, path, errors| need(source, &["repository"], path, errors)),
-    ("gcePersistentDisk", |source, _, path, errors| need(source, &["pdName"], path, errors)),
-    ("awsElasticBlockStore", |source, _, path, errors| need(source, &["volumeID"], path, errors)),
+    ("gitRepo", legacy::git_repo),
+    ("gcePersistentDisk", legacy::gce_disk),
+    ("awsElasticBlockStore", legacy::aws_disk),
     ("secret", secret),
     ("nfs", nfs),
-    ("iscsi", iscsi),
-    ("glusterfs", |source, _, path, errors| need(source, &["endpoints", "path"], path, errors)),
-    ("flocker", |_, _, _, _| {}),
+    ("iscsi", legacy::iscsi),
+    ("glusterfs", legacy::glusterfs),
+    ("flocker", legacy::flocker),
     ("persistentVolumeClaim", |source, _, path, errors| need(source, &["claimName"], path, errors)),
     ("rbd", |source, _, path, errors| need(source, &["monitors", "image"], path, errors)),
-    ("cinder", |source, _, path, errors| need(source, &["volumeID"], path, errors)),
+    ("cinder", legacy::cinder),
     ("cephfs", |source, _, path, errors| need(source, &["monitors"], path, errors)),
-    ("quobyte", |source, _, path, errors| need(source, &["registry", "volume"], path, errors)),
+    ("quobyte", legacy::quobyte),
     ("downwardAPI", downward_api),
-    ("fc", |_, _, _, _| {}),
-    ("flexVolume", |source, _, path, errors| need(source, &["driver"], path, errors)),
+    ("fc", legacy::fibre_channel),
+    ("flexVolume", legacy::flex),
     ("configMap", config_map),
-    ("azureFile", |source, _, path, errors| need(source, &["secretName", "shareName"], path, errors)),
+    ("azureFile", legacy::azure_file),
     ("vsphereVolume", |source, _, path, errors| need(source, &["volumePath"], path, errors)),
     ("photonPersistentDisk", |source, _, path, errors| need(source, &["pdID"], path, errors)),
     ("portworxVolume", |source, _, path, errors| need(source, &["volumeID"], path, errors)),
-    ("azureDisk", |source, _, path, errors| need(source, &["diskName", "diskURI"], path, errors)),
-    ("storageos", |_, _, _, _| {}),
+    ("azureDisk", legacy::azure_disk),
+    ("storageos", legacy::storage_os),
     ("projected", projected),
     ("scaleIO", |source, _, path, errors| need(source, &["gateway", "system", "volumeName"], path, errors)),
     ("csi", csi),
     ("ephemeral", ephemeral),
-    ("image", |source, _, path, errors| need(source, &["reference"], path, errors)),
+    ("image", |source, _, path, errors| {
+        errors.one_of(&path.child("pullPolicy"), source.text("pullPolicy"), &["Always", "IfNotPresent", "Never"])
+    }),
 ];
 
 /// A volume has one of these sources.
@@ -249,10 +250,7 @@ fn projected(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
                     downward_items(part.items("items"), &path, errors);
                     written.extend(part.items("items").iter().map(|item| item.text("path")));
                 }
-                "serviceAccountToken" => {
-                    token(part, &path, errors);
-                    written.push(part.text("path"));
-                }
+                "serviceAccountToken" => token(part, &path, errors),
                 _ => file_path(part.text("path"), &path.child("path"), errors),
             }
         }
@@ -278,11 +276,7 @@ fn token(source: &Value, path: &Path, errors: &mut Errors) {
             "may not specify a duration larger than 2^32 seconds",
         );
     }
-    if source.text("path").is_empty() {
-        errors.required(&path.child("path"), "");
-    } else {
-        files::local_descending_path(source.text("path"), &path.child("path"), errors);
-    }
+    file_path(source.text("path"), &path.child("path"), errors);
 }
 
 fn csi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
@@ -290,20 +284,6 @@ fn csi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     if source.present("nodePublishSecretRef") {
         let (secret, path) = (source.sub("nodePublishSecretRef"), path.child("nodePublishSecretRef"));
         names::required(secret, "name", names::dns1123_subdomain, &path, errors);
-    }
-}
-
-fn iscsi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
-    need(source, &["targetPortal", "iqn"], path, errors);
-    let name = source.text("iqn");
-    if !name.is_empty() && !["iqn", "eui", "naa"].iter().any(|format| name.starts_with(format)) {
-        errors.invalid(&path.child("iqn"), name, "must be valid format starting with iqn, eui, or naa");
-    }
-    if let Some(unit) = source.int("lun").filter(|unit| !(0..=255).contains(unit)) {
-        errors.invalid(&path.child("lun"), unit, "must be between 0 and 255, inclusive");
-    }
-    if ["chapAuthDiscovery", "chapAuthSession"].iter().any(|field| source.flag(field) == Some(true)) {
-        need(source, &["secretRef"], path, errors);
     }
 }
 
@@ -317,5 +297,36 @@ fn ephemeral(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     let (metadata, of_metadata) = (template.sub("metadata"), path.child("metadata"));
     meta::annotations(metadata.sub("annotations"), &of_metadata.child("annotations"), errors);
     meta::labels(metadata.sub("labels"), &of_metadata.child("labels"), errors);
+    for (field, _) in template.map("metadata").into_iter().flatten() {
+        if field != "labels" && field != "annotations" {
+            errors.forbidden(&of_metadata.child(field), "cannot be set");
+        }
+    }
     claims::validate_spec(template.sub("spec"), &path.child("spec"), errors);
+}
+
+/// The claim of an ephemeral volume is named after the pod and the volume, and is that volume's alone.
+pub(super) fn validate_claim_names(pod: &Value, path: &Path, errors: &mut Errors) {
+    let (name, volumes) = (pod.sub("metadata").text("name"), pod.sub("spec").items("volumes"));
+    let mut created = std::collections::HashSet::new();
+    for (index, volume) in
+        volumes.iter().enumerate().filter(|(_, volume)| volume.present("ephemeral") && !name.is_empty())
+    {
+        let claim = format!("{name}-{}", volume.text("name"));
+        for problem in names::dns1123_subdomain(&claim) {
+            errors.invalid(
+                &path.index(index).child("name"),
+                volume.text("name"),
+                format!("PVC name {claim:?}: {problem}"),
+            );
+        }
+        created.insert(claim);
+    }
+    for (index, volume) in volumes.iter().enumerate() {
+        let claim = volume.sub("persistentVolumeClaim").text("claimName");
+        if created.contains(claim) {
+            let detail = "must not reference a PVC that gets created for an ephemeral volume";
+            errors.invalid(&path.index(index).child("persistentVolumeClaim").child("claimName"), claim, detail);
+        }
+    }
 }

@@ -88,7 +88,16 @@ pub fn drop_what_the_type_lost(service: &mut Value, old: &Value) {
                 port.remove_field("nodePort");
             }
         }
+    }
+    let is_as_before = |spec: &Value, field| spec.sub(field) == before.sub(field);
+    if is_externally_accessible(before)
+        && !is_externally_accessible(spec)
+        && is_as_before(spec, "externalTrafficPolicy")
+    {
         spec.remove_field("externalTrafficPolicy");
+    }
+    if has_cluster_ip(before) && !has_cluster_ip(spec) {
+        spec.remove_field("internalTrafficPolicy");
     }
     if needs_health_check(before) && !needs_health_check(spec) {
         spec.remove_field("healthCheckNodePort");
@@ -143,6 +152,13 @@ pub fn default_families(service: &mut Value, old: Option<&Value>, range: IpNet) 
 
 pub fn is_headless_without_selector(spec: &Value) -> bool {
     spec.text("clusterIP") == "None" && spec.map("selector").is_none_or(serde_json::Map::is_empty)
+}
+
+pub fn is_externally_accessible(spec: &Value) -> bool {
+    match spec.text("type") {
+        "ClusterIP" => !spec.items("externalIPs").is_empty(),
+        other => matches!(other, "NodePort" | "LoadBalancer"),
+    }
 }
 
 #[cfg(test)]

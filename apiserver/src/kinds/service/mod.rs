@@ -68,7 +68,7 @@ impl Strategy for ServiceStrategy {
         }
         let kind = spec.text("type").to_owned();
         let external = matches!(kind.as_str(), "NodePort" | "LoadBalancer");
-        if external && spec.text("externalTrafficPolicy").is_empty() {
+        if lifecycle::is_externally_accessible(spec) && spec.text("externalTrafficPolicy").is_empty() {
             spec.put("externalTrafficPolicy", "Cluster");
         }
         if (external || kind == "ClusterIP") && !spec.present("internalTrafficPolicy") {

@@ -40,6 +40,7 @@ pub fn validate(service: &Value, errors: &mut Errors) {
     }
     errors.one_of(&path.child("type"), kind, TYPES);
     validate_source_ranges(spec, &path, errors);
+    validate_annotations(service, errors);
     if spec.present("allocateLoadBalancerNodePorts") && kind != "LoadBalancer" {
         let detail = "may only be used when `type` is 'LoadBalancer'";
         errors.forbidden(&path.child("allocateLoadBalancerNodePorts"), detail);
@@ -53,6 +54,31 @@ pub fn validate(service: &Value, errors: &mut Errors) {
         errors.messages(&path.child("loadBalancerClass"), class, names::qualified_name(class));
     }
     validate_traffic(spec, kind, &path, errors);
+}
+
+fn validate_annotations(service: &Value, errors: &mut Errors) {
+    const MODE: &str = "service.kubernetes.io/topology-mode";
+    const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+    const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    let (annotations, spec, metadata) =
+        (service.at(&["metadata", "annotations"]), service.sub("spec"), Path::root("metadata"));
+    let path = metadata.child("annotations");
+    if annotations.present(MODE) && annotations.present(HINTS) && annotations.text(MODE) != annotations.text(HINTS) {
+        errors.invalid(
+            &path.key(MODE),
+            annotations.text(MODE),
+            format!("must match annotations[{HINTS}] when both are specified"),
+        );
+    }
+    if annotations.present(RANGES) && spec.items("loadBalancerSourceRanges").is_empty() {
+        if spec.text("type") != "LoadBalancer" {
+            errors.forbidden(&path.key(RANGES), "may only be used when `type` is 'LoadBalancer'");
+        }
+        let ranges = annotations.text(RANGES).trim();
+        for range in ranges.split(',').filter(|_| !ranges.is_empty()) {
+            ips::cidr(range.trim(), &path.key(RANGES), errors);
+        }
+    }
 }
 
 fn validate_external_name(spec: &Value, path: &Path, errors: &mut Errors) {

@@ -31,6 +31,10 @@ pub fn kind() -> Kind {
 struct PolicyStrategy;
 
 impl Strategy for PolicyStrategy {
+    fn allow_unconditional_update(&self) -> bool {
+        false
+    }
+
     fn prepare_for_create(&self, context: &Context<'_>, policy: &mut Value) {
         let status = type_checking::status(context.cluster.registry(), policy.sub("spec"), 1);
         policy.put("status", status);
