@@ -12,12 +12,15 @@ use keelson_client::Client;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_process::Process;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::csi::Csi;
+use crate::devices::Devices;
 use crate::node::pressure::Pressure;
 use crate::pods::dns::ClusterDns;
 use crate::pods::references::References;
+use crate::pods::refusals::Refusals;
 use crate::policy_gate::PolicyGate;
 use crate::probes::tally::Tally;
 use crate::runtime::Runtime;
@@ -27,6 +30,9 @@ use crate::volumes::tokens::Tokens;
 #[derive(Clone)]
 pub struct Context {
     inner: Arc<Parts>,
+    pub(crate) devices: Arc<Devices>,
+    /// Of pods that device plugins rejected, after they were admitted.
+    pub(crate) late_refusals: Arc<Mutex<Refusals>>,
 }
 
 pub struct Parts {
@@ -80,7 +86,8 @@ pub struct NodeFacts {
 
 impl Context {
     pub fn new(parts: Parts) -> Context {
-        Context { inner: Arc::new(parts) }
+        let devices = Arc::new(Devices::load(&parts.node.root_dir, &parts.node.name, parts.client.clone()));
+        Context { inner: Arc::new(parts), devices, late_refusals: Arc::default() }
     }
 
     pub fn is_shutting_down(&self) -> bool {

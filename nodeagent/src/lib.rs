@@ -2,11 +2,13 @@
 
 pub mod context;
 pub mod csi;
+mod devices;
 pub mod door;
 pub mod environment;
 pub mod events;
 pub mod eviction;
 mod fairness;
+mod huge_pages;
 pub mod images;
 pub mod kubelet_configuration;
 #[path = "../proxy/src/listeners.rs"]
@@ -15,6 +17,7 @@ mod metrics;
 pub mod network;
 pub mod node;
 mod options;
+mod plugins;
 pub mod pods;
 pub mod policy_gate;
 mod private_directory;

@@ -37,7 +37,7 @@ use crate::usage::Meter;
 use crate::volumes::directories::Directories;
 use crate::volumes::keeper;
 use crate::volumes::tokens::Tokens;
-use crate::{Options, door, kubelet_configuration, private_directory};
+use crate::{Options, door, huge_pages, kubelet_configuration, private_directory};
 
 /// Sandboxes and containers made at once: enough to keep containerd busy, few enough not to drown it.
 const PARALLEL_STARTS: usize = 10;
@@ -82,6 +82,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         .collect::<Result<Vec<_>, _>>()
         .map_err(Error::Options)?;
     let allocatable = capacity::allocatable(&machine, options.max_pods, &reserved, &thresholds);
+    let allocatable = huge_pages::in_allocatable(allocatable, huge_pages::pools());
     let facts = NodeFacts {
         name: name.clone(),
         ips: vec![options.node_ip.unwrap_or_else(addresses::default_ip)],
@@ -125,7 +126,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
             (ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned()),
         ]
         .into(),
-        capacity: capacity::capacity(&machine, options.max_pods),
+        capacity: huge_pages::in_capacity(capacity::capacity(&machine, options.max_pods), huge_pages::pools()),
         allocatable,
         info: info::read(version.node_info()),
         port: options.port,
@@ -202,6 +203,9 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         critical_grace: options.shutdown_grace_period_critical_pods,
         changed: changed.clone(),
     };
+    let pods_here = directory.clone();
+    let devices = context.devices.start(&process, Arc::new(move || pods_here.all()));
+    devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
     let drivers = supervised!("csi-registration", context.csi.run(nodes.clone(), shutdown));
     let network =
         supervised!("pod-network", watch::run(context.clone(), nodes.clone(), network.clone(), changed.clone()));

@@ -1,30 +1,10 @@
-//! What the agent says to drivers and reads of their answers: the Node service of `csi.v1`, and `pluginregistration`.
+//! What the agent says to drivers and reads of their answers: the Node service of `csi.v1`.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
 pub type Texts = BTreeMap<String, String>;
-
-#[derive(Message)]
-pub struct PluginInfo {
-    #[prost(string, tag = "1")]
-    pub kind: String,
-    #[prost(string, tag = "2")]
-    pub name: String,
-    #[prost(string, tag = "3")]
-    pub endpoint: String,
-    #[prost(string, repeated, tag = "4")]
-    pub supported_versions: Vec<String>,
-}
-
-#[derive(Message)]
-pub struct RegistrationStatus {
-    #[prost(bool, tag = "1")]
-    pub registered: bool,
-    #[prost(string, tag = "2")]
-    pub error: String,
-}
 
 #[derive(Message)]
 pub struct NodeInfo {

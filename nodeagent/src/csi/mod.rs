@@ -73,7 +73,7 @@ impl Csi {
         root: &Path,
         node: &str,
     ) -> std::io::Result<Csi> {
-        for folder in ["pods", "plugins", registration::FOLDER] {
+        for folder in ["pods", "plugins", crate::plugins::registry::FOLDER] {
             std::fs::create_dir_all(root.join(folder))?;
         }
         let uses = Record::all(root).into_iter().map(|record| (key(&record), Use { record, ..Use::default() }));

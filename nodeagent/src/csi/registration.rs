@@ -1,36 +1,32 @@
 //! Drivers make themselves known by a socket in `plugins_registry`, and are gone when it is.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
 use keelson_process::{BoxError, Shutdown};
-use prost::Message as _;
 use tokio::time::timeout;
 
 use super::Csi;
-use super::driver::{self, Driver};
-use super::messages::{PluginInfo, RegistrationStatus};
+use super::driver::Driver;
+use crate::plugins::registry::{self, FOLDER, PluginInfo, Socket, sockets};
 use crate::watch_file::DirectoryWatch;
 
-pub const FOLDER: &str = "plugins_registry";
 /// Between looks when nothing happens; also between two publications for a driver that asks for them.
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// A plugin that hangs keeps the others waiting for no longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// When it was made, which tells it from an earlier one of its name, and its path.
-type Socket = ((i64, i64), PathBuf);
-
 #[derive(Default)]
 struct Known {
     /// The newest last, so that it counts where a driver has two, as during its update.
     plugins: BTreeMap<Socket, Arc<Driver>>,
+    /// Those of device plugins and DRA drivers, which register elsewhere.
+    others: BTreeSet<Socket>,
     /// The uid of the Node for which the API has all of them.
     announced: Option<String>,
 }
@@ -74,18 +70,28 @@ impl Csi {
         let sockets = sockets(&self.root.join(FOLDER));
         let before = known.plugins.len();
         known.plugins.retain(|socket, _| sockets.contains(socket));
+        known.others.retain(|socket| sockets.contains(socket));
         let is_stale = known.plugins.len() < before || known.announced.as_ref() != Some(&node_uid);
-        let new: Vec<&Socket> = sockets.iter().filter(|socket| !known.plugins.contains_key(socket)).collect();
+        let new: Vec<Socket> =
+            sockets.difference(&known.others).filter(|socket| !known.plugins.contains_key(socket)).cloned().collect();
         let met = futures::future::join_all(new.iter().map(|(_, path)| timeout(PATIENCE, self.meet(path)))).await;
         let mut is_settled = true;
-        for (socket, driver) in new.into_iter().zip(met) {
+        for (socket, driver) in new.iter().zip(met) {
             let outcome = match driver {
-                Ok(Ok(driver)) => self.admit(known, socket, driver).await,
+                Ok(Ok(Some(driver))) => self.admit(known, socket, driver).await,
+                Ok(Ok(None)) => {
+                    known.others.insert(socket.clone());
+                    continue;
+                }
                 Ok(Err(why)) => Err(why),
                 Err(late) => Err(late.into()),
             };
             is_settled &= outcome.is_ok();
-            answer(&socket.1, outcome).await;
+            let error = outcome.err().map(|why| why.to_string());
+            if let Some(error) = &error {
+                tracing::warn!(socket = %socket.1.display(), error, "cannot register a plugin");
+            }
+            registry::notify(&socket.1, error).await;
         }
         self.drivers.send_replace(known.plugins.values().map(|driver| (driver.name.clone(), driver.clone())).collect());
         let told = async {
@@ -101,18 +107,18 @@ impl Csi {
         is_settled && told.is_ok()
     }
 
-    async fn meet(&self, socket: &Path) -> Result<Driver, BoxError> {
-        let info: PluginInfo = driver::ask(socket, "/pluginregistration.Registration/GetInfo").await?;
-        if info.kind != "CSIPlugin" {
-            return Err(format!("no handler registered for plugin type: {}", info.kind).into());
+    async fn meet(&self, socket: &Path) -> Result<Option<Driver>, BoxError> {
+        let info = PluginInfo::of(socket).await?;
+        match info.kind.as_str() {
+            registry::CSI_PLUGIN => {}
+            registry::DEVICE_PLUGIN | registry::DRA_PLUGIN => return Ok(None),
+            other => return Err(format!("no handler registered for plugin type: {other}").into()),
         }
         let versions = &info.supported_versions;
         if !versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
             return Err(format!("none of the versions {versions:?} is supported: this node speaks CSI 1").into());
         }
-        let endpoint = info.endpoint.trim_start_matches("unix://");
-        let endpoint = if endpoint.is_empty() { socket } else { Path::new(endpoint) };
-        Ok(Driver::meet(&self.root, &info.name, endpoint).await?)
+        Ok(Some(Driver::meet(&self.root, &info.name, info.named_endpoint(socket)).await?))
     }
 
     /// A driver counts once the API server has taken what it says of itself.
@@ -128,26 +134,4 @@ impl Csi {
 
 fn by_name(known: &Known) -> BTreeMap<&str, &Driver> {
     known.plugins.values().map(|driver| (driver.name.as_str(), driver.as_ref())).collect()
-}
-
-async fn answer(socket: &Path, outcome: Result<(), BoxError>) {
-    let error = outcome.err().map(|why| why.to_string());
-    if let Some(error) = &error {
-        tracing::warn!(socket = %socket.display(), error, "cannot register a plugin");
-    }
-    let status = RegistrationStatus { registered: error.is_none(), error: error.unwrap_or_default() };
-    let call =
-        driver::call(socket, "/pluginregistration.Registration/NotifyRegistrationStatus", status.encode_to_vec());
-    // A registrar that hears of a failure ends without an answer.
-    let _ = timeout(Duration::from_secs(2), call).await;
-}
-
-fn sockets(folder: &Path) -> BTreeSet<Socket> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
-    let socket = |entry: std::fs::DirEntry| {
-        let file = entry.metadata().ok().filter(|file| file.file_type().is_socket())?;
-        Some(((file.mtime(), file.mtime_nsec()), entry.path()))
-    };
-    shown.filter_map(socket).collect()
 }

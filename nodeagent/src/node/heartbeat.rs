@@ -70,6 +70,7 @@ impl Heartbeat {
             let beat = tokio::select! {
                 _ = ticks.tick() => true,
                 () = self.changed.notified() => false,
+                () = self.context.devices.capacity_changed() => false,
                 () = self.context.process.shutdown.begun() => return Ok(()),
             };
             let gone = self.is_gone(&mut known, beat);
@@ -149,6 +150,7 @@ impl Heartbeat {
     async fn report(&self, known: &mut Known, reported_at: Option<Instant>) -> Result<bool, keelson_client::Error> {
         let before = known.status.conditions.clone().unwrap_or_default();
         let mut wanted = self.status(&before).await;
+        self.context.devices.show_capacity(&known.status, &mut wanted);
         keep_others_resources(&known.status, &mut wanted);
         let now = wanted.conditions.clone().unwrap_or_default();
         let aged = reported_at.is_none_or(|at| at.elapsed() >= REPORT_EVERY);

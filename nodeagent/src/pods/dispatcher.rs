@@ -1,7 +1,7 @@
 //! Hands each pod's news to its actor: makes actors for new pods, lets go of those that are done.
 
+mod devices;
 mod files;
-mod refusals;
 mod resize;
 
 use std::collections::HashMap;
@@ -24,7 +24,7 @@ use super::link::Link;
 use super::mail::Mail;
 use super::memory::{NODE_SHUTDOWN, PREEMPTING, PodVerdict};
 use super::static_pods::Files;
-use super::{cgroups, mirrors, state_file};
+use super::{cgroups, mirrors, refusals, state_file};
 use crate::context::Context;
 use crate::events::{PodEvents, Reason};
 use crate::runtime;
@@ -143,6 +143,7 @@ impl Dispatcher {
                     is_synced = true;
                     changes = pods.subscribe();
                     self.take_up(&pods).await?;
+                    self.release_orphaned_devices();
                 }
                 change = changes.next(), if is_synced => {
                     let Some(change) = change else { return Ok(()) };
@@ -161,6 +162,9 @@ impl Dispatcher {
                 },
                 due = context.csi.due() => for uid in due {
                     self.send(&uid, Mail::SourcesChanged).await;
+                },
+                affected = context.devices.affected_pods() => for uid in affected {
+                    self.send(&uid, Mail::Wake).await;
                 },
                 Some(uid) = done.recv() => self.let_go(&uid).await,
                 () = context.process.shutdown.begun() => return Ok(()),
@@ -290,6 +294,9 @@ impl Dispatcher {
             return Some(self.refuse(pod, &refusal));
         }
         let others = self.let_in();
+        if let Some(refusal) = self.lacking_devices(pod, &others) {
+            return Some(self.refuse(pod, &refusal));
+        }
         let facts = &self.context.node;
         let host = |node| Host {
             node,
@@ -297,14 +304,15 @@ impl Dispatcher {
             apparmor: self.apparmor,
             sysctls: &facts.unsafe_sysctls,
         };
-        let known = self.nodes.get("", &facts.name);
+        let known = self.nodes.get("", &facts.name).map(|node| self.without_devices(node));
         let mut refusal = admission::refusal(pod, host(known.as_deref()), &others)?;
         let newest;
         if admission::refusal(pod, host(None), &others).is_none() {
             // The Node alone speaks against the pod, and the scheduler may have seen a newer one.
             let nodes = self.context.client.all::<Node>();
-            newest = tokio::time::timeout(NODE_PATIENCE, nodes.get(&facts.name)).await.ok().and_then(Result::ok);
-            refusal = admission::refusal(pod, host(newest.as_ref()), &others)?;
+            let fetched = tokio::time::timeout(NODE_PATIENCE, nodes.get(&facts.name)).await.ok().and_then(Result::ok);
+            newest = fetched.map(|node| self.without_devices(Arc::new(node)));
+            refusal = admission::refusal(pod, host(newest.as_deref()), &others)?;
         }
         let Some(victims) = admission::victims(pod, host(known.as_deref()), &others) else {
             return Some(self.refuse(pod, &refusal));

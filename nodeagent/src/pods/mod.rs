@@ -27,6 +27,7 @@ pub mod observation;
 pub mod plan;
 pub mod qos;
 pub mod references;
+pub(crate) mod refusals;
 mod resizing;
 mod restart_all;
 pub mod security;

@@ -25,7 +25,7 @@ impl Cgroups {
         Ok(Self::from_mountinfo(&text))
     }
 
-    fn from_mountinfo(text: &str) -> Self {
+    pub(super) fn from_mountinfo(text: &str) -> Self {
         let mut cgroups = Cgroups { hierarchies: Vec::new(), unified: None };
         for line in text.lines() {
             // id parent device root mount-point options [tags] - type source super-options
@@ -106,6 +106,25 @@ impl Cgroups {
             write(&path.join(file), &value)?;
         }
         Ok(())
+    }
+
+    /// Whether huge pages can be limited. A hybrid host has the controller where runc does not use it.
+    pub fn has_hugetlb(&self) -> bool {
+        let in_unified = || self.read("", "cgroup.controllers").is_some_and(|all| all.contains("hugetlb"));
+        if self.is_unified() { in_unified() } else { self.hierarchy("hugetlb").is_some() }
+    }
+
+    /// Limits what a group uses and what it reserves of the pages of one size, such as `2MB`. The OCI runtime has put the group
+    /// under the controller when it made the sandbox; one that does not, and a kernel that counts no reservations, are passed over.
+    pub fn limit_huge_pages(&self, group: &str, size: &str, bytes: i64) -> Result<(), Error> {
+        let (root, limit) = match self.is_unified() {
+            true => (self.unified.as_deref(), "max"),
+            false => (self.hierarchy("hugetlb"), "limit_in_bytes"),
+        };
+        let Some(root) = root else { return Ok(()) };
+        let files = [format!("hugetlb.{size}.{limit}"), format!("hugetlb.{size}.rsvd.{limit}")];
+        let paths = files.iter().map(|file| root.join(group.trim_start_matches('/')).join(file));
+        paths.filter(|path| path.exists()).try_for_each(|path| write(&path, &bytes.to_string()))
     }
 
     /// With all groups below; those that still hold a process stay and are an error.

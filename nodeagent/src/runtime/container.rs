@@ -20,7 +20,7 @@ use super::stop::stop_signal;
 use super::table::Row;
 use super::user_namespace::{self, Shifted};
 use super::{
-    Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Runtime, Sandbox, blocking,
+    Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Extras, Runtime, Sandbox, blocking,
     declared_volumes, logs, oci, random_id,
 };
 use crate::untrusted;
@@ -44,11 +44,25 @@ struct Draft {
 impl Runtime {
     /// Its root file system and its place in containerd; nothing runs yet.
     pub async fn create_container(&self, sandbox: &Sandbox, spec: &ContainerSpec) -> Result<Container, Error> {
-        let (runtime, sandbox, spec) = (self.clone(), sandbox.clone(), spec.clone());
-        super::to_the_end(async move { runtime.make_container(&sandbox, &spec).await }).await
+        self.create_container_with(sandbox, spec, Extras::default()).await
     }
 
-    async fn make_container(&self, sandbox: &Sandbox, spec: &ContainerSpec) -> Result<Container, Error> {
+    pub(crate) async fn create_container_with(
+        &self,
+        sandbox: &Sandbox,
+        spec: &ContainerSpec,
+        extras: Extras,
+    ) -> Result<Container, Error> {
+        let (runtime, sandbox, spec) = (self.clone(), sandbox.clone(), spec.clone());
+        super::to_the_end(async move { runtime.make_container(&sandbox, &spec, extras).await }).await
+    }
+
+    async fn make_container(
+        &self,
+        sandbox: &Sandbox,
+        spec: &ContainerSpec,
+        extras: Extras,
+    ) -> Result<Container, Error> {
         let inner = &self.inner;
         let containerd = &inner.containerd;
         // The caller's copy may be of before a restart of the agent.
@@ -84,7 +98,9 @@ impl Runtime {
                 volumes_home: volumes_home.clone(),
             };
             let runtime = self.clone();
-            let mut oci = blocking(move || runtime.oci_spec(draft)).await?;
+            let pod_cgroup = sandbox.cgroup_parent.clone();
+            let mut oci =
+                blocking(move || extras.apply(runtime.oci_spec(draft)?, &runtime.inner.cgroups, &pod_cgroup)).await?;
             let handler = Handler::of_record(&sandbox.runtime);
             oci::annotations::of_pod(&mut oci, &sandbox.pod, &handler.passed(&sandbox.annotations));
             oci::annotations::of_container(&mut oci, &spec.name, &spec.image);

@@ -8,6 +8,7 @@
 //!
 //! It decides nothing about pods: no pull policy, no restart policy, no order of containers.
 
+pub(crate) mod cdi;
 mod cgroup;
 mod container;
 mod containerd;
@@ -16,6 +17,7 @@ mod declared_volumes;
 pub(crate) mod error;
 mod events;
 mod exec;
+mod extras;
 mod files;
 mod follow;
 mod gvisor;
@@ -44,6 +46,7 @@ pub use crate::registries::RegistryAuth;
 pub use counts::{Count, Counts};
 pub use error::Error;
 pub use exec::Resizer;
+pub(crate) use extras::{Extras, HugePageLimit};
 pub use options::{Options, Registries};
 pub use request::*;
 pub(crate) use sandbox::PodDetails;

@@ -19,6 +19,12 @@ const SET_GROUP: u32 = 0o2000;
 /// As in `/tmp`, and in any tmpfs that says nothing else, only its owner may remove a file.
 const STICKY: u32 = 0o1000;
 
+/// In huge pages of `page_size` bytes. The pod's cgroup limits how many.
+pub(super) fn set_up_huge(path: &Path, page_size: i64, fs_group: Option<u32>) -> Result<(), Failure> {
+    let group = fs_group.map(|group| format!(",gid={group}")).unwrap_or_default();
+    tmpfs::ensure_mount(path, "hugetlbfs", &format!("pagesize={page_size},mode={MODE:o}{group}"))
+}
+
 pub fn set_up(path: &Path, source: &EmptyDirVolumeSource, fs_group: Option<u32>) -> Result<(), Failure> {
     let mode = if fs_group.is_some() { MODE | SET_GROUP } else { MODE };
     if source.medium.as_deref() == Some("Memory") {

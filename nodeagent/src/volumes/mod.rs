@@ -112,6 +112,10 @@ pub fn set_up(pod_directory: &Path, pod: &Pod, volume: &Volume, files: Option<pa
             .map_err(|reason| Error::Refused { volume: volume.name.clone(), reason });
     }
     if let Some(source) = &volume.empty_dir {
+        let page_size = crate::huge_pages::of_medium(source.medium.as_deref().unwrap_or_default(), pod);
+        if let Some(page_size) = page_size.map_err(|reason| Error::Refused { volume: volume.name.clone(), reason })? {
+            return empty_dir::set_up_huge(&path, page_size, fs_group(pod)).map_err(|failure| failure.of(&volume.name));
+        }
         return empty_dir::set_up(&path, source, fs_group(pod)).map_err(|failure| failure.of(&volume.name));
     }
     if let Some(source) = &volume.nfs {

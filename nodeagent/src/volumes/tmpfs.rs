@@ -29,12 +29,16 @@ impl Options {
 
 /// Mounts a tmpfs at `path` unless something is mounted there already.
 pub fn ensure(path: &Path, options: Options) -> Result<(), Failure> {
+    ensure_mount(path, "tmpfs", &options.text())
+}
+
+pub(super) fn ensure_mount(path: &Path, kind: &str, options: &str) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(Failure::at("make", path))?;
     if is_mount_point(path).map_err(Failure::at("look at", path))? {
         return Ok(());
     }
-    mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.text().as_str()))
-        .map_err(|errno| Failure::at("mount a tmpfs at", path)(errno.into()))
+    mount(Some(kind), path, Some(kind), MsFlags::empty(), Some(options))
+        .map_err(|errno| Failure::at("mount a file system in memory at", path)(errno.into()))
 }
 
 pub fn is_mount_point(path: &Path) -> io::Result<bool> {

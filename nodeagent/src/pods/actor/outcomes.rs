@@ -8,7 +8,7 @@ use super::super::mail::{Done, Failure};
 use super::super::memory::{ImageState, Operation, PreviousInstance, Verdict};
 use super::super::observation::{Container, Sandbox};
 use super::super::plan::Resized;
-use super::super::restart_all;
+use super::super::{admission, restart_all};
 use super::PodRole;
 use crate::events::Reason;
 use crate::runtime;
@@ -198,11 +198,21 @@ impl PodRole {
             Operation::StopContainer(name) => {
                 self.memory.stopping.remove(name);
             }
+            Operation::CreateSandbox if !failure.retry => self.refuse_late(failure.reason.as_ref(), now),
             Operation::Resize => self.memory.resize_failure = Some(failure.message),
             _ => {}
         }
         let policy = if operation == Operation::MountVolumes { backoff::VOLUMES } else { backoff::SYNC };
         self.memory.retry_later(operation, now, policy);
+    }
+
+    /// A pod that a device plugin rejects ends as one that was not admitted.
+    fn refuse_late(&mut self, refusal: Option<&Reason>, now: Timestamp) {
+        let Some(refusal) = refusal else { return };
+        let mut owners = self.pod.metadata.owner_references.iter().flatten();
+        let owner = owners.find(|owner| owner.controller == Some(true));
+        self.factory.silent_until = owner.map(|owner| self.context().late_refusals.lock().add(&owner.uid, now));
+        self.condemn_pod(admission::verdict(refusal));
     }
 
     fn fail_image(&mut self, name: &str, failure: Failure, now: Timestamp) {

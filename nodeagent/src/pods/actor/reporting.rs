@@ -62,6 +62,13 @@ impl PodRole {
             crate::metrics::POD_START.observe(&[], now.duration_since(seen).as_secs_f64());
         }
         self.wanted = status;
+        let devices = &self.factory.context.devices;
+        devices.show_health(spec::uid(&self.pod), &mut self.wanted);
+        // The devices of a pod that the API shows as ended are allocated to others, so their drivers must have them back first.
+        let has_ended = matches!(self.wanted.phase.as_deref(), Some("Succeeded" | "Failed"));
+        if has_ended && devices.has_claims(spec::uid(&self.pod)) {
+            return;
+        }
         let silent = self.memory.gone_from_api || self.memory.deleted || self.wanted == self.reported;
         let waiting = self.memory.retries.get(&Operation::ReportStatus).is_some_and(|backoff| backoff.until() > now);
         let held = self.factory.silent_until.is_some_and(|until| until > now) && !spec::is_deleted(&self.pod);

@@ -22,7 +22,7 @@ impl Dispatcher {
         }
         let others: Vec<Arc<Pod>> = self.let_in().into_iter().filter(|other| spec::uid(other) != uid).collect();
         let facts = &self.context.node;
-        let node = self.nodes.get("", &facts.name);
+        let node = self.nodes.get("", &facts.name).map(|node| self.without_devices(node));
         let host = Host {
             node: node.as_deref(),
             allocatable: &facts.allocatable,

@@ -14,6 +14,7 @@ use super::super::observation::spec_hash;
 use super::super::security;
 use super::super::{cgroups, dns, hooks};
 use super::{Job, blocking};
+use crate::devices::Given;
 use crate::environment::variables::{self, Sources};
 use crate::environment::{Budget, ConfigError, expansion, services};
 use crate::fairness::throttled;
@@ -85,10 +86,12 @@ impl Job {
             // Or a container that starts right after the agent would not be told where the API server is.
             self.context.services.synced().await;
         }
+        let (given, extras) = self.devices_of(container).await.map_err(config_error)?;
         let (job, described) = (self.clone(), container.clone());
-        let spec = blocking(move || job.describe(&described, attempt)).await?.map_err(|error| config_error(error.0))?;
+        let spec =
+            blocking(move || job.describe(&described, attempt, given)).await?.map_err(|error| config_error(error.0))?;
         let spec = ContainerSpec { processes_of: self.target(&container.name).await?, ..spec };
-        let made = self.context.runtime.create_container(sandbox, &spec).await;
+        let made = self.context.runtime.create_container_with(sandbox, &spec, extras).await;
         made.map_err(|error| match error {
             runtime::Error::RunAsNonRoot | runtime::Error::RunAsUserRoot | runtime::Error::RunAsNonNumericUser(_) => {
                 let pod = spec::long_name(&self.pod);
@@ -99,12 +102,13 @@ impl Job {
     }
 
     /// Reads the pod's env files and prepares its subPaths. Blocks.
-    fn describe(&self, container: &Container, attempt: u32) -> Result<ContainerSpec, ConfigError> {
-        let environment = self.environment(container, &self.pod_ips())?;
+    fn describe(&self, container: &Container, attempt: u32, given: Given) -> Result<ContainerSpec, ConfigError> {
+        let environment = given.environment_under(self.environment(container, &self.pod_ips())?);
         let mut mounts = mounts::resolve(&self.directory, &self.pod, container, &environment)?;
         sub_paths::pin(&self.directory, container, &mut mounts)
             .map_err(|error| ConfigError(format!("failed to prepare a subPath: {error}")))?;
-        let devices = mounts::devices(&self.directory, &self.pod, container)?;
+        let mut devices = mounts::devices(&self.directory, &self.pod, container)?;
+        given.add_files(&mut mounts, &mut devices).map_err(ConfigError)?;
         Ok(ContainerSpec { devices, ..self.container_spec(container, attempt, environment, mounts)? })
     }
 

@@ -36,6 +36,7 @@ impl Job {
             self.remove_sandbox(sandbox.id).await?;
         }
         self.release_volumes().await?;
+        self.release_devices().await?;
         let logs = runtime.pod_log_directory(&super::identity(&self.pod));
         let directory = self.directory.clone();
         let remove = move |()| {

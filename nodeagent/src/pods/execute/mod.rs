@@ -1,6 +1,7 @@
 //! Carries out what the planner decided. Every operation is idempotent: it can be given up half way and begun again.
 
 mod containers;
+mod devices;
 mod ending;
 mod image_volumes;
 mod resize;

@@ -30,6 +30,7 @@ impl Job {
                 _ => {}
             }
         }
+        self.provide_devices().await?;
         let handler = self.runtime_handler().await.map_err(|error| self.no_sandbox(error))?;
         let spec = SandboxSpec { handler, ..self.sandbox_spec(attempt) };
         self.check_host_ports(&spec).await.map_err(|error| self.no_sandbox(error))?;
@@ -91,6 +92,7 @@ impl Job {
         }
         // A pod that has ended may stay for long, and its volumes and its room are wanted elsewhere.
         self.release_volumes().await?;
+        self.release_devices().await?;
         if !spec::is_deleted(&self.pod) {
             self.free_room().await?;
         }

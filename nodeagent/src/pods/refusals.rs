@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::super::backoff::{Backoff, Policy};
+use super::backoff::{Backoff, Policy};
 
 const POLICY: Policy = Policy { initial: SignedDuration::from_secs(1), maximum: SignedDuration::from_secs(300) };
 

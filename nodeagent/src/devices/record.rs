@@ -1,0 +1,140 @@
+//! What outlives the agent: the devices of each pod, in its directory, and the resources that plugins had registered.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Write as _};
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::messages::ContainerResponse;
+
+/// The names have the version of their format.
+const POD_FILE: &str = "devices.v1.json";
+const RESOURCES_FILE: &str = "device-resources.v1.json";
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    pub assignments: Vec<Assignment>,
+    pub claims: Vec<Claim>,
+}
+
+/// The devices of one plugin that one container has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Assignment {
+    pub container: String,
+    pub resource: String,
+    /// IDs, each with its NUMA nodes.
+    pub devices: BTreeMap<String, Vec<i64>>,
+    pub pre_start_required: bool,
+    pub response: ContainerResponse,
+}
+
+/// A ResourceClaim that drivers have prepared, or are about to.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Claim {
+    /// Its name in the pod's `spec.resourceClaims`.
+    pub entry: String,
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+    /// Each driver with the devices that it has prepared.
+    pub drivers: BTreeMap<String, Vec<PreparedDevice>>,
+}
+
+/// As a driver's response to NodePrepareResources has it.
+#[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PreparedDevice {
+    /// Empty if it is for all requests of the claim.
+    #[prost(string, repeated, tag = "1")]
+    pub requests: Vec<String>,
+    #[prost(string, tag = "2")]
+    pub pool: String,
+    #[prost(string, tag = "3")]
+    pub device: String,
+    #[prost(string, repeated, tag = "4")]
+    pub cdi_devices: Vec<String>,
+    #[prost(string, optional, tag = "5")]
+    pub share_id: Option<String>,
+}
+
+impl Record {
+    pub fn is_empty(&self) -> bool {
+        self.assignments.is_empty() && self.claims.is_empty()
+    }
+
+    pub fn assignments_of<'a>(&'a self, container: &'a str) -> impl Iterator<Item = &'a Assignment> {
+        self.assignments.iter().filter(move |assignment| assignment.container == container)
+    }
+
+    /// By the pod's uid.
+    pub fn load_all(root: &Path) -> BTreeMap<String, Record> {
+        let pods = std::fs::read_dir(root.join("pods")).into_iter().flatten().flatten();
+        pods.filter_map(|pod| Some((pod.file_name().into_string().ok()?, read(&pod.path().join(POD_FILE))?))).collect()
+    }
+
+    /// Blocks until it is on disk: a driver must hear of the end of a claim also after a power failure.
+    pub fn save(&self, root: &Path, pod_uid: &str) -> io::Result<()> {
+        let directory = root.join("pods").join(pod_uid);
+        if self.is_empty() {
+            return crate::untrusted::remove_tree(&directory.join(POD_FILE));
+        }
+        let fresh = directory.join(POD_FILE).with_extension("new");
+        let mut file = std::fs::File::create(&fresh)?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        file.sync_all()?;
+        std::fs::rename(fresh, directory.join(POD_FILE))?;
+        std::fs::File::open(directory)?.sync_all()
+    }
+}
+
+/// Each resource with the number of its healthy devices.
+pub fn load_resources(root: &Path) -> BTreeMap<String, i64> {
+    read(&root.join(RESOURCES_FILE)).unwrap_or_default()
+}
+
+pub fn save_resources(root: &Path, resources: BTreeMap<String, i64>) -> io::Result<()> {
+    let fresh = root.join(RESOURCES_FILE).with_extension("new");
+    std::fs::write(&fresh, serde_json::to_vec(&resources)?)?;
+    std::fs::rename(fresh, root.join(RESOURCES_FILE))
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    match std::fs::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+        Ok(content) => Some(content),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "cannot read a file of allocated devices");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Later releases must read this.
+    const STORED: &str = r#"{"assignments":[{"container":"a","resource":"example.com/gpu","devices":{"0":[1]},
+        "preStartRequired":true,"response":{"envs":{"A":"b"},"mounts":[{"containerPath":"/a","hostPath":"/b","readOnly":true}],
+        "devices":[{"containerPath":"/dev/a","hostPath":"/dev/b","permissions":"rw"}],"annotations":{"a":"b"},
+        "cdiDevices":[{"name":"example.com/gpu=0"}]}}],
+        "claims":[{"entry":"e","namespace":"n","name":"c","uid":"u","drivers":{"example.com":[{"requests":["r"],"pool":"p",
+        "device":"d","cdiDevices":["example.com/gpu=1"],"shareId":null}]}}]}"#;
+
+    #[test]
+    fn the_first_format_is_read_and_written() {
+        let root = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir_all(root.path().join("pods/pod")).expect("made");
+        let record: Record = serde_json::from_str(STORED).expect("a record");
+        record.save(root.path(), "pod").expect("saved");
+        let loaded = serde_json::json!(Record::load_all(root.path())["pod"]);
+        assert_eq!(loaded, serde_json::from_str::<serde_json::Value>(STORED).expect("JSON"));
+        Record::default().save(root.path(), "pod").expect("removed");
+        assert!(Record::load_all(root.path()).is_empty());
+    }
+}

@@ -1,0 +1,57 @@
+//! Devices and huge pages: the pod gets its devices before its sandbox, and gives them back when that has stopped.
+
+use k8s_openapi::api::core::v1::Container;
+
+use super::super::admission;
+use super::super::mail::Failure;
+use super::Job;
+use crate::devices::{AllocationError, Given};
+use crate::runtime::{Extras, HugePageLimit};
+use crate::{huge_pages, spec};
+
+impl Job {
+    pub(super) async fn provide_devices(&self) -> Result<(), Failure> {
+        let devices = &self.context.devices;
+        match devices.allocate(&self.pod).await {
+            Ok(()) => {}
+            Err(AllocationError::Rejected(cause)) if self.sandbox.is_none() => {
+                let refusal = crate::devices::refusal(&cause);
+                self.events.pod_warning(&refusal.reason, &refusal.message);
+                return Err(Failure { retry: false, ..Failure::because(&refusal.reason, refusal.message) });
+            }
+            Err(error) => {
+                return Err(self.warn("FailedAllocateDevices", format!("Failed to allocate devices: {error}")));
+            }
+        }
+        devices.prepare(&self.pod).await.map_err(|error| {
+            let message = format!("Failed to prepare dynamic resources: prepare dynamic resources: {error}");
+            self.warn("FailedPrepareDynamicResources", message)
+        })
+    }
+
+    pub(super) async fn release_devices(&self) -> Result<(), Failure> {
+        self.context.devices.release(spec::uid(&self.pod)).await.map_err(|error| {
+            self.warn("FailedUnprepareDynamicResources", format!("Failed to unprepare dynamic resources: {error}"))
+        })
+    }
+
+    /// What a container that is about to be created gets.
+    pub(super) async fn devices_of(&self, container: &Container) -> Result<(Given, Extras), String> {
+        let (given, extras) = self.context.devices.before_start(spec::uid(&self.pod), container).await?;
+        // A container without a limit of its own gets the pod's, or no pages at all.
+        let limit = |pool: &huge_pages::Pool| HugePageLimit {
+            page_size: pool.cgroup_size(),
+            of_container: huge_pages::limit(container.resources.as_ref(), *pool)
+                .or_else(|| huge_pages::limit(spec::spec(&self.pod).resources.as_ref(), *pool))
+                .unwrap_or(0),
+            of_pod: admission::requested(&self.pod, &pool.resource()),
+        };
+        let huge_pages = huge_pages::pools().iter().filter(|pool| pool.pages > 0).map(limit).collect();
+        Ok((given, Extras { huge_pages, ..extras }))
+    }
+
+    fn warn(&self, reason: &str, message: String) -> Failure {
+        self.events.pod_warning(reason, &message);
+        Failure::new(message)
+    }
+}
