@@ -32,10 +32,10 @@ struct Options {
     /// Seconds that each closed loop runs
     #[arg(long, default_value_t = 6)]
     secs: u64,
-    /// Only rows whose group (api, watch, list, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
+    /// Only rows whose group (api, watch, list, writes, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
-    /// (`upstream`: the groups watch, api and list on the `kube-apiserver` and `etcd` of the PATH)
+    /// (`upstream`: the groups watch, api, list and writes on the `kube-apiserver` and `etcd` of the PATH)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
     #[arg(long)]

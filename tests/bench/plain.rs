@@ -11,6 +11,7 @@ use crate::connection::Server;
 
 /// An answer's head ends before this many bytes.
 const MAX_HEAD: usize = 16 << 10;
+pub const JSON: &str = "application/json";
 pub const END_OF_HEAD: &[u8] = b"\r\n\r\n";
 
 pub struct PlainConnection {
@@ -18,18 +19,25 @@ pub struct PlainConnection {
     request: Vec<u8>,
     /// What has come since the last request.
     answer: Vec<u8>,
+    pub content_type: &'static str,
 }
 
 impl PlainConnection {
     pub async fn open(server: &Server) -> Result<Self> {
-        Ok(Self { stream: server.stream().await?, request: Vec::new(), answer: Vec::with_capacity(MAX_HEAD) })
+        Ok(Self {
+            stream: server.stream().await?,
+            request: Vec::new(),
+            answer: Vec::with_capacity(MAX_HEAD),
+            content_type: JSON,
+        })
     }
 
     /// Sends a request and reads the whole answer; an answer that is no success is an error.
     pub async fn call(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<()> {
         let head = self.open_answer(method, path, body).await?;
-        let length = content_length(&self.answer[..head]).ok_or("the answer does not tell its length")?;
-        while self.answer.len() < head + length {
+        let length = content_length(&self.answer[..head]);
+        // Upstream sends what is larger than 2 KiB in chunks. JSON has no line breaks that could be taken for their end.
+        while length.map_or(!self.answer.ends_with(b"\r\n0\r\n\r\n"), |length| self.answer.len() < head + length) {
             self.read().await?;
         }
         succeeded(&self.answer).map_err(|error| format!("{path}: {error}").into())
@@ -38,7 +46,7 @@ impl PlainConnection {
     /// Sends a request and reads the answer's head: how long it is. A part of the body may have come with it.
     async fn open_answer(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<usize> {
         self.request.clear();
-        self.request.extend_from_slice(head(method, path, body.len()).as_bytes());
+        self.request.extend_from_slice(typed_head(method, path, self.content_type, body.len()).as_bytes());
         self.request.extend_from_slice(body);
         self.stream.write_all(&self.request).await?;
         self.stream.flush().await?;
@@ -73,9 +81,13 @@ pub fn succeeded(answer: &[u8]) -> Result<()> {
 
 /// A request as it begins.
 pub fn head(method: &Method, path: &str, length: usize) -> String {
+    typed_head(method, path, JSON, length)
+}
+
+fn typed_head(method: &Method, path: &str, content_type: &str, length: usize) -> String {
     format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nAccept: application/json\r\n\
-         Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n"
+         Content-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n"
     )
 }
 

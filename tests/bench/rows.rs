@@ -12,6 +12,7 @@ pub mod sharing;
 mod start;
 mod upgrade;
 mod upstream;
+mod writes;
 
 use keelson_tests::harness::{Cluster, Registry, Result, busybox};
 use nix::sys::signal::Signal;
@@ -54,6 +55,9 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     // While the cluster beside it has nothing to do.
     if only.iter().any(|name| name == "upstream") {
         upstream::measure(cluster, seconds, &mut table).await?;
+    }
+    if wanted("writes") {
+        writes::standalone(&mut table).await?;
     }
     // Before the rows whose pods are still being deleted for a minute after them.
     if wanted("watch") {

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use keelson_tests::harness::{Background, Cluster, Result};
 
-use super::api;
+use super::{api, writes};
 use crate::connection::Server;
 use crate::memory::resident;
 use crate::table::Table;
@@ -44,6 +44,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, table: &mut Table) -> Resu
     let kilobytes = resident(store.pid().try_into()?)? + resident(api_server.pid().try_into()?)?;
     table.add("after the load", format!("{} MB with {created} ConfigMaps", kilobytes / 1024));
     api::list(&server, table).await?;
+    writes::measure(&server, table).await?;
     table.about = "";
     Ok(())
 }

@@ -1,0 +1,109 @@
+//! What a cluster writes most: a pod is created, bound and reported on, and a Deployment is applied. No controller watches.
+
+use std::time::Instant;
+
+use http::Method;
+use keelson_tests::harness::{Failure, Result};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use super::api::namespace;
+use crate::connection::Server;
+use crate::load::{Load, percentile};
+use crate::plain::{JSON, PlainConnection};
+use crate::standalone::Standalone;
+use crate::table::Table;
+
+const CLIENTS: usize = 64;
+/// A pod is bound only once, so these rows count requests instead of seconds.
+const REQUESTS: usize = 6400;
+const PODS: &str = "/api/v1/namespaces/bench-writes/pods";
+
+/// The method, path and body of the request with this number.
+type Request = fn(usize) -> (Method, String, Value);
+
+/// On an API server and a store of their own, as upstream's rows are.
+pub async fn standalone(table: &mut Table) -> Result<()> {
+    let server = Standalone::start(|_| Ok(Vec::new())).await?;
+    measure(&server.as_user("admin", "system:masters")?, table).await
+}
+
+pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
+    namespace(server, "bench-writes").await?;
+    let rows: [(&str, &str, Request); 4] = [
+        ("create a pod", JSON, create),
+        ("bind a pod", JSON, bind),
+        ("patch a pod's status", "application/strategic-merge-patch+json", report),
+        ("server-side apply of a Deployment", "application/apply-patch+yaml", apply),
+    ];
+    for (what, content_type, request) in rows {
+        table.add(format!("{what}, {CLIENTS} clients"), run(server, content_type, request).await?.text());
+    }
+    Ok(())
+}
+
+fn pod_spec() -> Value {
+    json!({ "containers": [{ "name": "web", "image": "registry.k8s.io/pause:3.10", "ports": [{ "containerPort": 80 }],
+        "env": [{ "name": "MODE", "value": "bench" }], "resources": { "requests": { "cpu": "10m", "memory": "16Mi" } } }] })
+}
+
+fn create(number: usize) -> (Method, String, Value) {
+    let metadata = json!({ "name": format!("p{number}"), "labels": { "app": "bench" } });
+    (
+        Method::POST,
+        PODS.to_owned(),
+        json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod_spec() }),
+    )
+}
+
+fn bind(number: usize) -> (Method, String, Value) {
+    let binding = json!({ "apiVersion": "v1", "kind": "Binding", "metadata": { "name": format!("p{number}") }, "target": { "name": "node" } });
+    (Method::POST, format!("{PODS}/p{number}/binding"), binding)
+}
+
+fn report(number: usize) -> (Method, String, Value) {
+    const TIME: &str = "2026-01-01T00:00:00Z";
+    let conditions = ["Initialized", "ContainersReady", "Ready"]
+        .map(|name| json!({ "type": name, "status": "True", "lastTransitionTime": TIME }));
+    let container = json!({ "name": "web", "ready": true, "restartCount": 0, "image": "registry.k8s.io/pause:3.10", "imageID": "id",
+        "state": { "running": { "startedAt": TIME } } });
+    let status = json!({ "phase": "Running", "podIP": "10.244.0.2", "conditions": conditions, "containerStatuses": [container] });
+    (Method::PATCH, format!("{PODS}/p{number}/status?fieldManager=kubelet"), json!({ "status": status }))
+}
+
+/// Each client has a Deployment, of which it changes a label.
+fn apply(number: usize) -> (Method, String, Value) {
+    let (name, labels) = (format!("d{}", number % CLIENTS), json!({ "app": "bench" }));
+    let deployment = json!({ "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": name, "labels": { "round": number.to_string() } },
+        "spec": { "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod_spec() } } });
+    (Method::PATCH, format!("/apis/apps/v1/namespaces/bench-writes/deployments/{name}?fieldManager=bench"), deployment)
+}
+
+async fn run(server: &Server, content_type: &'static str, request: Request) -> Result<Load> {
+    // The client shares the CPUs with the server, so it makes its connections and bodies beforehand.
+    let mut prepared = Vec::new();
+    for client in 0..CLIENTS {
+        let mut connection = PlainConnection::open(server).await?;
+        connection.content_type = content_type;
+        let requests = (client..REQUESTS)
+            .step_by(CLIENTS)
+            .map(request)
+            .map(|(method, path, body)| (method, path, body.to_string()));
+        prepared.push((connection, Vec::from_iter(requests)));
+    }
+    let (start, mut clients) = (Instant::now(), JoinSet::new());
+    for (mut connection, requests) in prepared {
+        clients.spawn(async move {
+            let mut times = Vec::new();
+            for (method, path, body) in requests {
+                let begin = Instant::now();
+                connection.call(&method, &path, body.as_bytes()).await?;
+                times.push(begin.elapsed());
+            }
+            Ok::<_, Failure>(times)
+        });
+    }
+    let mut times = clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
+    let per_second = REQUESTS as f64 / start.elapsed().as_secs_f64();
+    Ok(Load { requests: REQUESTS as u64, per_second, p50: percentile(&mut times, 50), p99: percentile(&mut times, 99) })
+}
