@@ -25,6 +25,9 @@ use crate::{meta, pods, slices, storage};
 pub const ORPHANS: &str = "orphans";
 /// The index of EndpointSlices by the Service that they belong to, as a key.
 pub const SERVICE: &str = "service";
+/// The indexes of pods by the keys of their ResourceClaims, and of the templates for these.
+pub const RESOURCE_CLAIM: &str = "resourceClaim";
+pub const RESOURCE_CLAIM_TEMPLATE: &str = "resourceClaimTemplate";
 
 /// A kind of which all controllers share one informer.
 pub trait Shared: Object {
@@ -41,6 +44,16 @@ pub fn claimable<K: Object>() -> InformerOptions<K> {
 
 fn node(pod: &Pod) -> Vec<String> {
     Some(pods::node_name(pod)).into_iter().filter(|node| !node.is_empty()).map(str::to_owned).collect()
+}
+
+fn resource_claims(pod: &Pod) -> Vec<String> {
+    let key = |name: &str| meta::join_key(meta::namespace(&pod.metadata), name);
+    pod.claim_references().filter_map(|(_, reference)| reference.name().map(key)).collect()
+}
+
+fn resource_claim_templates(pod: &Pod) -> Vec<String> {
+    let names = pod.claim_entries().iter().filter_map(|entry| entry.resource_claim_template_name.as_deref());
+    names.map(|name| meta::join_key(meta::namespace(&pod.metadata), name)).collect()
 }
 
 fn orphans<K: Object>(object: &K) -> Vec<String> {
@@ -70,7 +83,12 @@ impl Shared for ReplicationController {
 
 impl Shared for Pod {
     fn options() -> InformerOptions<Self> {
-        claimable().index(index::NODE, node).index(storage::CLAIM, storage::claims_of_pod).transform(Pod::trim)
+        claimable()
+            .index(index::NODE, node)
+            .index(storage::CLAIM, storage::claims_of_pod)
+            .index(RESOURCE_CLAIM, resource_claims)
+            .index(RESOURCE_CLAIM_TEMPLATE, resource_claim_templates)
+            .transform(Pod::trim)
     }
 }
 

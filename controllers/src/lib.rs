@@ -46,6 +46,7 @@ mod pods;
 mod registry;
 mod replicaset;
 mod replicationcontroller;
+mod resourceclaim;
 mod restart;
 mod revisions;
 mod rootca;

@@ -11,8 +11,8 @@ use crate::options::Options;
 use crate::{
     attachdetach, configrollout, cronjob, daemonset, deployment, disruption, endpoints, endpointslice,
     endpointslicemirroring, ephemeralvolume, garbage, horizontalpodautoscaler, job, localvolume, namespace, nodeipam,
-    nodelifecycle, persistentvolume, podgc, replicaset, replicationcontroller, rootca, serviceaccount, servicelb,
-    statefulset, storageprotection, ttlafterfinished,
+    nodelifecycle, persistentvolume, podgc, replicaset, replicationcontroller, resourceclaim, rootca, serviceaccount,
+    servicelb, statefulset, storageprotection, ttlafterfinished,
 };
 
 const ENTRIES: &[Entry] = &[
@@ -43,6 +43,7 @@ const ENTRIES: &[Entry] = &[
     localvolume::ENTRY,
     attachdetach::ENTRY,
     ephemeralvolume::ENTRY,
+    resourceclaim::ENTRY,
     storageprotection::CLAIMS,
     storageprotection::VOLUMES,
 ];

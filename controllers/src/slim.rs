@@ -6,9 +6,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ContainerPort, NodeAffinity, PodIP, Toleration, Volume};
+use k8s_openapi::api::core::v1::{
+    ContainerPort, NodeAffinity, PodIP, PodResourceClaim, PodResourceClaimStatus, Toleration, Volume,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
+use keelson_client::resource_claims::Reference;
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -39,6 +42,7 @@ pub struct PodSpec {
     pub resources: Resources,
     /// In the cache, only those with a claim behind them.
     pub volumes: Option<Vec<Volume>>,
+    pub resource_claims: Option<Box<[PodResourceClaim]>>,
 }
 
 impl PodSpec {
@@ -101,6 +105,7 @@ pub struct PodStatus {
     pub conditions: Option<Vec<PodCondition>>,
     pub container_statuses: Option<Vec<ContainerStatus>>,
     pub init_container_statuses: Option<Vec<ContainerStatus>>,
+    pub resource_claim_statuses: Option<Box<[PodResourceClaimStatus]>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -134,6 +139,17 @@ pub struct ContainerStateTerminated {
 }
 
 impl Pod {
+    /// Its `spec.resourceClaims`.
+    pub fn claim_entries(&self) -> &[PodResourceClaim] {
+        self.spec.as_ref().and_then(|spec| spec.resource_claims.as_deref()).unwrap_or_default()
+    }
+
+    /// The same, each with the ResourceClaim that it stands for.
+    pub fn claim_references(&self) -> impl Iterator<Item = (&PodResourceClaim, Reference)> {
+        let statuses = self.status.as_ref().and_then(|status| status.resource_claim_statuses.as_deref());
+        self.claim_entries().iter().map(move |entry| (entry, Reference::of(entry, statuses.unwrap_or_default())))
+    }
+
     /// Makes it fit for the cache. A list that was read has room for four.
     pub fn trim(&mut self) {
         fit(&mut self.metadata.owner_references);

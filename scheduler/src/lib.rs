@@ -9,6 +9,7 @@
 pub mod cluster;
 pub mod configuration;
 pub mod decide;
+mod devices;
 pub mod extenders;
 pub mod filters;
 pub mod hints;

@@ -2,6 +2,7 @@
 //!
 //! All of it runs beside the decisions, with a bound on what is under way at once.
 
+mod claims;
 mod words;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use crate::filters::volumes::Plan;
 use crate::metrics::Counts;
 use crate::preempt::{Candidate, Offer};
 use crate::reservations::Written;
+pub(crate) use claims::ClaimWrites;
 use words::{limited, status_patch};
 
 /// Requests that are under way at once; one connection carries them all.

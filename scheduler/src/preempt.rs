@@ -166,6 +166,7 @@ impl<'a> Search<'a> {
         if lower.is_empty() {
             return Ok(None);
         }
+        filters::claimed_devices(cluster, &self.prepared, node)?;
         let mut trial = Trial::new(pod, node);
         for other in &lower {
             trial.remove(other);

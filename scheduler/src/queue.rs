@@ -279,10 +279,11 @@ fn active_key(waiting: &Waiting) -> ActiveKey {
     (Reverse(waiting.pod.priority), waiting.number, waiting.pod.key.clone())
 }
 
-/// Whether an update of an unscheduled pod can make it fit: its status and annotations cannot.
+/// Whether an update of an unscheduled pod can make it fit: its conditions and annotations cannot.
 fn decides_otherwise(old: &PodInfo, new: &PodInfo) -> bool {
     old.labels() != new.labels()
         || old.requests != new.requests
+        || old.resource_claims() != new.resource_claims()
         || old.spec().tolerations != new.spec().tolerations
         || old.spec().node_selector != new.spec().node_selector
         || old.spec().affinity != new.spec().affinity

@@ -19,7 +19,7 @@ use crate::extenders::Extender;
 use crate::metrics::Counts;
 use crate::outcome::Outcomes;
 use crate::profile::{Profile, Profiles};
-use crate::service::{Caches, FLUSH, Mail, Scheduler, Turns};
+use crate::service::{Caches, DeviceCaches, FLUSH, Mail, Scheduler, Turns};
 
 /// Why the scheduler ended.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +54,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         driver_nodes: Informer::start(&client, InformerOptions::default(), &shutdown),
         capacities: Informer::start(&client, InformerOptions::default(), &shutdown),
         budgets: Informer::start(&client, InformerOptions::default(), &shutdown),
+        devices: DeviceCaches::start(&client, &shutdown),
     };
     if !caches.synced().await {
         return Ok(());
@@ -88,7 +89,8 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
 
 /// Waits until the caches show all that earlier leaders have bound, or the same room would be given twice.
 async fn catch_up(caches: &Caches) {
-    for cache in [caches.pods.freshness(), caches.claims.freshness(), caches.volumes.freshness()] {
+    let devices = caches.devices.claims.freshness();
+    for cache in [caches.pods.freshness(), caches.claims.freshness(), caches.volumes.freshness(), devices] {
         while let Err(error) = cache.catch_up().await {
             tracing::warn!(%error, "cannot bring the caches up to date, trying again");
             tokio::time::sleep(std::time::Duration::from_millis(500)).await;
@@ -133,6 +135,9 @@ async fn schedule(
     tokio::spawn(feed(caches.budgets.subscribe(), inbox.clone(), shutdown.clone(), Mail::Budgets));
     tokio::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Volumes));
     tokio::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Mail::Claims));
+    tokio::spawn(feed(caches.devices.classes.subscribe(), inbox.clone(), shutdown.clone(), Mail::DeviceClasses));
+    tokio::spawn(feed(caches.devices.slices.subscribe(), inbox.clone(), shutdown.clone(), Mail::ResourceSlices));
+    tokio::spawn(feed(caches.devices.claims.subscribe(), inbox.clone(), shutdown.clone(), Mail::ResourceClaims));
     tokio::spawn(feed(caches.pods.subscribe(), inbox.clone(), shutdown.clone(), Mail::Pods));
     supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)).await;
 }

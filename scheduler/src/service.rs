@@ -4,6 +4,7 @@
 //! failed: the next one starts from the caches.
 
 mod consulting;
+mod devices;
 mod placing;
 mod storage;
 
@@ -24,11 +25,12 @@ use crate::cluster::{Budget, ClusterState, NodeChange, Pod, PodInfo};
 use crate::extenders::Extender;
 use crate::hints::Changes;
 use crate::metrics::Counts;
-use crate::outcome::Outcomes;
+use crate::outcome::{ClaimWrites, Outcomes};
 use crate::profile::Profiles;
 use crate::queue::Queue;
 use crate::reservations::{Reservations, Written};
 use consulting::{Answer, Line};
+pub(crate) use devices::DeviceCaches;
 
 /// Decisions in one go, before other mail gets its turn.
 const BATCH: usize = 64;
@@ -51,6 +53,15 @@ pub(crate) enum Mail {
     DriverNodes(Vec<ObjectKey>),
     Capacities(Vec<ObjectKey>),
     Budgets(Vec<ObjectKey>),
+    DeviceClasses(Vec<ObjectKey>),
+    ResourceSlices(Vec<ObjectKey>),
+    ResourceClaims(Vec<ObjectKey>),
+    /// A pod's ResourceClaims were written, or could not be.
+    Allocated {
+        pod: Arc<PodInfo>,
+        attempts: u32,
+        writes: ClaimWrites,
+    },
     /// Volumes were asked for, or could not be.
     Asked {
         pod: Arc<PodInfo>,
@@ -82,6 +93,7 @@ pub(crate) struct Caches {
     pub driver_nodes: Informer<CSINode>,
     pub capacities: Informer<CSIStorageCapacity>,
     pub budgets: Informer<PodDisruptionBudget>,
+    pub devices: DeviceCaches,
 }
 
 impl Caches {
@@ -89,7 +101,7 @@ impl Caches {
     pub async fn synced(&self) -> bool {
         let cluster = self.pods.synced().await && self.nodes.synced().await && self.namespaces.synced().await;
         let storage = self.claims.synced().await && self.volumes.synced().await && self.classes.synced().await;
-        let drivers = self.drivers.synced().await && self.driver_nodes.synced().await;
+        let drivers = self.drivers.synced().await && self.driver_nodes.synced().await && self.devices.synced().await;
         cluster && storage && drivers && self.capacities.synced().await && self.budgets.synced().await
     }
 }
@@ -113,6 +125,7 @@ pub(crate) struct Scheduler {
     queue: Queue,
     line: Line,
     reservations: Reservations,
+    allocating: devices::Allocating,
     start: usize,
 }
 
@@ -136,16 +149,18 @@ impl Scheduler {
             queue: Queue::default(),
             line: Line::default(),
             reservations: Reservations::default(),
+            allocating: devices::Allocating::default(),
             start: 0,
         }
     }
 
     /// Starts from what the caches hold.
     fn load(&mut self) {
-        self.cluster = ClusterState::default();
+        let devices = std::mem::take(&mut self.cluster).devices;
         self.queue = Queue::default();
         self.line = Line::default();
         self.reservations = Reservations::default();
+        self.load_devices(devices);
         let mut changes = Changes::default();
         for (key, _) in self.caches.classes.store().iter() {
             self.take_class(key, &mut changes);
@@ -319,6 +334,10 @@ impl Role for Scheduler {
             Mail::DriverNodes(keys) => keys.iter().for_each(|key| self.take_driver_node(key, &mut changes)),
             Mail::Capacities(keys) => keys.iter().for_each(|key| self.take_capacity(key, &mut changes)),
             Mail::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
+            Mail::DeviceClasses(keys) => self.take_device_classes(&keys),
+            Mail::ResourceSlices(keys) => self.take_slices(&keys),
+            Mail::ResourceClaims(keys) => self.take_resource_claims(&keys),
+            Mail::Allocated { pod, attempts, writes } => self.allocated(pod, attempts, writes, &mut changes),
             Mail::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
             Mail::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),
             Mail::Answered { pod, attempts, answer } => self.answered(&pod, attempts, answer, &mut changes),
@@ -326,6 +345,7 @@ impl Role for Scheduler {
             Mail::Reload => self.load(),
             Mail::Flush => {
                 self.queue.flush(Instant::now());
+                self.end_doubts();
                 self.reservations.all().iter().for_each(|pod| self.look_at_volumes(pod, &mut changes));
             }
         }

@@ -85,7 +85,7 @@ impl Modes {
         let chain = self.chain.load();
         for mode in chain.iter() {
             let outcome: Outcome = match (mode, &self.node, &self.rbac) {
-                (Mode::Node, Some(node), _) => node.authorize(&attributes, info.label_selector).into(),
+                (Mode::Node, Some(node), _) => node.authorize(&attributes, info).into(),
                 (Mode::Rbac, _, Some(rbac)) => rbac.authorize(&attributes).into(),
                 (Mode::Node | Mode::Rbac, ..) => continue,
                 (Mode::Abac(policies), ..) => policies.authorize(&attributes).into(),

@@ -1,4 +1,4 @@
-//! DeviceClass (resource.k8s.io/v1). Like the other kinds of its group it is only stored: no device is allocated.
+//! DeviceClass (resource.k8s.io/v1): which devices the requests that name it can get, and how these are configured.
 
 use keelson_objects::field::FieldError;
 use serde_json::Value;

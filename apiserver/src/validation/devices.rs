@@ -1,6 +1,6 @@
 //! Rules that the kinds of resource.k8s.io share: how devices are selected, configured and asked for.
 
-use keelson_cel::{Environment, Type};
+use keelson_cel::device::Selector;
 use serde_json::Value;
 
 use super::{Errors, Path, lists, names};
@@ -18,16 +18,8 @@ pub fn selector(selector: &Value, path: &Path, errors: &mut Errors) {
     if text.len() > LONGEST {
         return errors.too_long(&path, LONGEST);
     }
-    // Only selectors of devices have this macro, and the compiler here lacks it.
-    if text.contains("cel.bind") {
-        return;
-    }
-    match Environment::new().variable("device", Type::Dyn).compile(text) {
-        Ok(program) if matches!(program.result(), Type::Bool | Type::Dyn) => {}
-        Ok(program) => {
-            errors.invalid(&path, text, format!("must evaluate to bool or the unknown type, not {}", program.result()))
-        }
-        Err(issues) => errors.invalid(&path, text, format!("compilation failed: {issues}")),
+    if let Err(why) = Selector::compile(text) {
+        errors.invalid(&path, text, why);
     }
 }
 

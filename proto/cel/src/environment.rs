@@ -15,6 +15,7 @@ pub struct Environment {
     variables: Vec<Variable>,
     places: HashMap<Arc<str>, u32>,
     patches: bool,
+    pub(crate) has_bind: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -48,6 +49,11 @@ impl Environment {
     pub fn with_patches(mut self) -> Self {
         self.patches = true;
         self
+    }
+
+    /// Expressions may use the macro `cel.bind(name, value, result)`.
+    pub(crate) fn with_bind(self) -> Self {
+        Self { has_bind: true, ..self }
     }
 
     fn add(mut self, name: &str, variable: Variable) -> Self {

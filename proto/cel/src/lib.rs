@@ -30,6 +30,7 @@
 mod authorizer;
 mod check;
 mod cost;
+pub mod device;
 mod environment;
 mod error;
 mod issues;

@@ -11,28 +11,41 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use keelson_client::resource_claims::Reference;
 use keelson_client::{Cached, ObjectKey, Resource, key_of};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::Resources;
+use super::claim_fields::ReadPod;
 use super::labels::{self, Labels};
 use super::resources::pod_requests;
 
 #[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "ReadPod")]
 pub struct Pod {
-    #[serde(default, deserialize_with = "keelson_client::slim_metadata")]
     pub metadata: ObjectMeta,
-    #[serde(default)]
     pub spec: PodSpec,
-    #[serde(default)]
     pub status: PodStatus,
+    /// Its `spec.resourceClaims`, until it has its node.
+    pub(super) resource_claims: Box<[Reference]>,
     /// Of a bound pod in the cache, in the place of its containers' resources: what [`Pod::requests`] answers.
-    #[serde(skip)]
     summed: Option<[Resources; 2]>,
     /// In the scheduler's cache, in the place of those in `metadata`: what [`Pod::labels`] answers.
-    #[serde(skip)]
     shared_labels: Option<Arc<Labels>>,
+}
+
+impl From<ReadPod> for Pod {
+    fn from(read: ReadPod) -> Pod {
+        let resource_claims = read.resource_claims();
+        Pod {
+            metadata: read.metadata,
+            spec: read.spec.rest,
+            status: read.status.rest,
+            resource_claims,
+            ..Pod::default()
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

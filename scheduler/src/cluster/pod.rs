@@ -138,6 +138,11 @@ impl PodInfo {
         &self.pod.spec
     }
 
+    /// Its `spec.resourceClaims`, until it has its node.
+    pub(crate) fn resource_claims(&self) -> &[keelson_client::resource_claims::Reference] {
+        &self.pod.resource_claims
+    }
+
     /// The required one.
     pub fn node_affinity(&self) -> Option<&NodeSelector> {
         self.spec()

@@ -41,6 +41,7 @@ pub struct ClusterState {
     /// Pods for which room is being made on a node.
     nominated: HashMap<ObjectKey, String>,
     pub storage: Storage,
+    pub(crate) devices: super::Devices,
     budgets: BTreeMap<ObjectKey, Budget>,
     /// The pods on nodes that use a claim.
     claim_users: HashMap<ObjectKey, BTreeSet<ObjectKey>>,

@@ -1,5 +1,6 @@
 //! Filters: whether a pod can run on a node, and why not, in upstream's plugins and words.
 
+pub(crate) mod devices;
 mod fit;
 mod node_affinity;
 mod node_name;
@@ -37,12 +38,13 @@ pub struct Prepared {
     volumes: Result<volumes::Prepared, Rejection>,
     spread: topology_spread::Prepared,
     affinity: pod_affinity::Prepared,
+    devices: devices::Prepared,
 }
 
 impl Prepared {
     /// What the pod lacks wherever it is.
     pub fn obstacle(&self) -> Option<&Rejection> {
-        self.volumes.as_ref().err()
+        self.volumes.as_ref().err().or(self.devices.as_ref().err())
     }
 
     /// Counts a pod of the node by so many more, where other pods are counted.
@@ -72,6 +74,7 @@ pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Prepared {
         volumes: volumes::prepare(cluster, pod),
         spread: topology_spread::prepare(cluster, pod),
         affinity: pod_affinity::prepare(cluster, pod),
+        devices: devices::prepare(cluster, pod),
     }
 }
 
@@ -87,7 +90,12 @@ pub(crate) fn judge(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, 
     if !pod.claims.is_empty() {
         storage(cluster, prepared, pod, node).map_err(Cow::Owned)?;
     }
-    company(prepared, pod, node)
+    company(prepared, pod, node)?;
+    claimed_devices(cluster, prepared, node)
+}
+
+pub(crate) fn claimed_devices(cluster: &ClusterState, prepared: &Prepared, node: &NodeInfo) -> Verdict {
+    devices::filter(&prepared.devices, cluster, node).map_err(Cow::Owned)
 }
 
 fn storage(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {

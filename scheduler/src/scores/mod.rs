@@ -10,9 +10,12 @@ mod spread;
 mod taints;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
+use crate::devices::Demand;
 use crate::profile::Profile;
 
 pub const MAX: i64 = 100;
+/// Upstream's weight of DynamicResources.
+const DEVICES_WEIGHT: i64 = 2;
 
 /// The weighted sums, in the order of `nodes`.
 pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<i64> {
@@ -48,6 +51,9 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
         && let Some(scores) = spread::scores(cluster, pod, nodes)
     {
         add(weights.spread, scores);
+    }
+    if let Some(demand) = Demand::of(cluster, pod).ok().flatten().filter(Demand::has_alternatives) {
+        add(DEVICES_WEIGHT, share_of_highest(each(&|node| demand.score(cluster, node)), false));
     }
     sums
 }

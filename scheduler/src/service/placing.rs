@@ -64,6 +64,10 @@ impl Scheduler {
     }
 
     pub(super) fn place(&mut self, pod: Arc<PodInfo>, attempts: u32, node: String, span: Span, changes: &mut Changes) {
+        if let Err(why) = self.allocate(&pod, attempts, &node) {
+            self.outcomes.extenders_failed(pod.clone(), why);
+            return self.queue.failed(pod, attempts, Instant::now());
+        }
         self.counts.attempt("scheduled");
         span.record("node", node.as_str());
         if let Some(began) = self.queue.began(&pod.key) {
@@ -73,7 +77,7 @@ impl Scheduler {
         let plan = volumes::plan(&self.cluster, &pod, &node);
         changes.nodes.extend(self.cluster.assume(pod.clone(), &node));
         match plan.is_empty() {
-            true => self.bind(pod, node, attempts, span),
+            true => self.bind_when_allocated(pod, node, attempts, span),
             false => self.reserve(pod, node, attempts, span, plan),
         }
     }
@@ -95,6 +99,9 @@ impl Scheduler {
     pub(super) fn leave(&mut self, pod: Arc<PodInfo>, Failure { plugins, message, room }: Failure) {
         self.counts.failed(&pod, "unschedulable", self.queue.began(&pod.key));
         self.queue.unschedulable(&pod.key, plugins, Instant::now());
+        if crate::devices::is_about_to_get_claims(&self.cluster, &pod) {
+            return;
+        }
         if self.cluster.node_count() == 0 {
             return self.outcomes.unschedulable(pod, message, None);
         }
@@ -111,7 +118,7 @@ impl Scheduler {
                 self.outcomes.evict(pod, candidate);
             }
             Err(why) => {
-                let message = format!("{message} no new claims to deallocate, preemption: {why}");
+                let message = format!("{message} {}, preemption: {why}", self.deallocate_for(&pod));
                 self.outcomes.unschedulable(pod, message, None);
             }
         }

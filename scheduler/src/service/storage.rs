@@ -69,7 +69,7 @@ impl Scheduler {
                 self.outcomes.volumes_failed(&reservation.pod, &why);
                 self.unbound(&reservation.pod, reservation.attempts, changes);
             }
-            _ => self.bind(reservation.pod, reservation.node, reservation.attempts, reservation.span),
+            _ => self.bind_when_allocated(reservation.pod, reservation.node, reservation.attempts, reservation.span),
         }
     }
 

@@ -18,6 +18,7 @@ use crate::{
     cache::{Cache, Entry},
     kinds::pod::annotations::is_mirror,
     registry::{Kind, Registry},
+    request_info::RequestInfo,
 };
 use uses::Use;
 
@@ -46,13 +47,13 @@ impl NodeAuthorizer {
         Some(NodeAuthorizer { cache, pods, volumes, attachments, rules: with_discovery(role.rules()) })
     }
 
-    /// `label_selector` is that of a list or a watch.
-    pub fn authorize(&self, asked: &Attributes<'_>, label_selector: &str) -> Decision {
+    /// `info` has the selectors of a list or a watch.
+    pub fn authorize(&self, asked: &Attributes<'_>, info: &RequestInfo<'_>) -> Decision {
         let Some(node) = asked.user.node() else { return Decision::Denied(String::new()) };
-        self.permit(asked, label_selector, node).map_or_else(Decision::Denied, |()| Decision::Allowed)
+        self.permit(asked, info, node).map_or_else(Decision::Denied, |()| Decision::Allowed)
     }
 
-    fn permit(&self, asked: &Attributes<'_>, label_selector: &str, node: &str) -> Permission {
+    fn permit(&self, asked: &Attributes<'_>, info: &RequestInfo<'_>, node: &str) -> Permission {
         // It would own every pod that is not scheduled yet.
         if node.is_empty() {
             return Err(format!("unknown node for user {:?}", asked.user.name));
@@ -67,9 +68,13 @@ impl NodeAuthorizer {
             ("", "configmaps") => self.permit_read(asked, node, Use::ConfigMap),
             ("", "persistentvolumeclaims") if asked.subresource == "status" => self.permit_claim_status(asked, node),
             ("", "persistentvolumeclaims") => self.permit_read(asked, node, Use::Claim),
-            ("", "persistentvolumes") => self.permit_volume(asked, label_selector, node),
+            ("", "persistentvolumes") => self.permit_volume(asked, info.label_selector, node),
             ("", "serviceaccounts") => self.permit_account(asked, node),
             ("coordination.k8s.io", "leases") => permit_lease(asked, node),
+            ("resource.k8s.io", "resourceclaims") if asked.verb == "get" => {
+                self.permit_read(asked, node, Use::ResourceClaim)
+            }
+            ("resource.k8s.io", "resourceslices") => permit_slices(asked, info.field_selector, node),
             ("storage.k8s.io", "csinodes") => storage::permit_csi_node(asked, node),
             ("storage.k8s.io", "volumeattachments") => self.permit_attachment(asked, node),
             _ if self.rules.iter().any(|rule| rule.allows(asked)) => Ok(()),
@@ -133,6 +138,16 @@ fn is_used_by(pod: &Entry, used: Use, name: &str) -> bool {
     };
     // The claim of an ephemeral volume is called after pod and volume.
     (used == Use::Claim || mentions()) && pod.value().is_ok_and(by_name)
+}
+
+/// Drivers publish ResourceSlices with their own identity. The agent removes those of its node whose driver has gone.
+fn permit_slices(asked: &Attributes<'_>, field_selector: &str, node: &str) -> Permission {
+    let selector = keelson_objects::selector::field::parse(field_selector).ok();
+    let is_own = selector.is_some_and(|selector| selector.required(NODE_NAME) == Some(node));
+    match asked.verb {
+        "list" | "watch" | "deletecollection" if is_own && asked.subresource.is_empty() => Ok(()),
+        _ => Err("can only list/watch/deletecollection resourceslices with nodeName field selector".to_owned()),
+    }
 }
 
 fn permit_lease(asked: &Attributes<'_>, node: &str) -> Permission {

@@ -11,6 +11,7 @@ pub(super) enum Use {
     Secret,
     ConfigMap,
     Claim,
+    ResourceClaim,
     ServiceAccount,
 }
 
@@ -22,6 +23,11 @@ impl Use {
             Use::ConfigMap => references::config_maps(spec).iter().any(|reference| reference.name == name),
             Use::Claim => {
                 spec.items("volumes").iter().any(|volume| references::claim(pod, volume).is_some_and(|own| own == name))
+            }
+            Use::ResourceClaim => {
+                let mut entries =
+                    spec.items("resourceClaims").iter().chain(pod.sub("status").items("resourceClaimStatuses"));
+                entries.any(|entry| entry.text("resourceClaimName") == name)
             }
             Use::ServiceAccount => spec.text("serviceAccountName") == name,
         }

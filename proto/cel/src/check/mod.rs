@@ -55,7 +55,7 @@ impl Checked {
 /// # Errors
 /// Everything that is wrong with it.
 pub(crate) fn check(environment: &Environment, text: &str) -> Result<Checked, Issues> {
-    let Parsing { root, places } = parse(text)?;
+    let Parsing { root, places } = parse(text, environment.has_bind)?;
     let mut checker = Checker {
         environment,
         places: &places,

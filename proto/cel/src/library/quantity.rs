@@ -83,7 +83,7 @@ const SUFFIX: Error = Error::text("unable to parse quantity's suffix");
 pub struct Quantity(i128);
 
 impl Quantity {
-    fn parse(text: &str) -> Result<Self, Error> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         match text.parse::<quantity::Quantity>() {
             Ok(amount) => Ok(Self(amount.nano_value())),
             Err(quantity::Error::Format) => Err(SHAPE),

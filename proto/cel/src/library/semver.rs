@@ -50,7 +50,7 @@ pub struct Semver {
 }
 
 impl Semver {
-    fn parse(text: &str) -> Result<Self, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         if text.is_empty() {
             return Err("Version string empty");
         }

@@ -35,7 +35,7 @@ pub(super) fn field<'a>(within: &Value<'a>, name: &str) -> Found<'a> {
 /// What stands at an index or a key, if anything does.
 pub(super) fn element<'a>(within: &Value<'a>, at: &Value<'a>) -> Found<'a> {
     match within {
-        Value::Map(map) => map.get(at),
+        Value::Map(map) => Ok(map.get(at)?.or_else(|| map.for_missing_key())),
         Value::List(list) => {
             let index = match at {
                 Value::Int(index) => usize::try_from(*index).ok(),

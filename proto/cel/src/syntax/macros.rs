@@ -67,6 +67,13 @@ pub(super) fn expand(
             let (variable, transform) = (next(), next());
             make.optional(function, target, &variable, transform)
         }
+        ("bind", 3) if make.parser.has_bind && matches!(&target.kind, Kind::Ident(name) if &**name == "cel") => {
+            let (variable, value, result) = (next(), next(), next());
+            match variable.kind {
+                Kind::Ident(name) => make.bind(name, value, result),
+                _ => make.broken(variable.id, "cel.bind() variable names must be simple identifiers"),
+            }
+        }
         ("sortBy", 2) => {
             let (variable, key) = (next(), next());
             make.sort_by(target, variable, key)

@@ -34,9 +34,22 @@ impl Key {
 
 /// A map that an expression made, in the order in which it was made.
 #[derive(Clone, Debug, Default)]
-pub struct Entries<'a>(IndexMap<Key, (Value<'a>, Value<'a>)>);
+pub struct Entries<'a>(IndexMap<Key, (Value<'a>, Value<'a>)>, Missing);
+
+/// What an index gives where there is no such key.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum Missing {
+    #[default]
+    Nothing,
+    EmptyMap,
+}
 
 impl<'a> Entries<'a> {
+    /// An index with a key that it does not have gives an empty map.
+    pub(crate) fn of_maps() -> Self {
+        Self(IndexMap::new(), Missing::EmptyMap)
+    }
+
     pub fn get(&self, key: &Value<'_>) -> Option<&Value<'a>> {
         Some(&self.0.get(&Key::of(key)?)?.1)
     }
@@ -63,6 +76,12 @@ impl<'a> Entries<'a> {
 }
 
 impl<'a> Map<'a> {
+    /// See [`Entries::of_maps`].
+    pub(crate) fn for_missing_key(&self) -> Option<Value<'a>> {
+        matches!(self, Self::Made(entries) if entries.1 == Missing::EmptyMap)
+            .then(|| Value::Map(Self::Made(Default::default())))
+    }
+
     pub fn len(&self) -> usize {
         match self {
             Self::Json(entries, _) | Self::Object(entries, _) => entries.len(),

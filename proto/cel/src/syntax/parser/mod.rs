@@ -31,7 +31,7 @@ pub(crate) struct Parsing {
 ///
 /// # Errors
 /// What is wrong with its text, in upstream's words.
-pub(crate) fn parse(text: &str) -> Result<Parsing, Issues> {
+pub(crate) fn parse(text: &str, has_bind: bool) -> Result<Parsing, Issues> {
     let mut issues = Issues::new(text);
     let length = if text.len() > LONGEST { text.chars().count() } else { 0 };
     if length > LONGEST {
@@ -39,7 +39,7 @@ pub(crate) fn parse(text: &str) -> Result<Parsing, Issues> {
         return Err(issues);
     }
     let tokens = tokens(text, &mut issues);
-    let mut parser = Parser { text, tokens, at: 0, issues, places: vec![0], within: [0; 4] };
+    let mut parser = Parser { text, tokens, at: 0, issues, places: vec![0], within: [0; 4], has_bind };
     let root = parser.expression().and_then(|root| {
         parser.end()?;
         Ok(root)
@@ -68,6 +68,8 @@ pub(super) struct Parser<'t> {
     pub issues: Issues,
     places: Vec<u32>,
     within: [u16; 4],
+    /// `cel.bind` is a macro.
+    pub has_bind: bool,
 }
 
 impl Parser<'_> {
