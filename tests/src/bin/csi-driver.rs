@@ -1,24 +1,23 @@
 //! A CSI driver and its registrar for the end-to-end tests, to run in a pod. Volumes are directories below `/disks`; a raw one is
 //! a device full of zeros. It prints each call with the texts in it, and refuses calls that come out of order.
 
+mod plugin_protocol;
+
 use std::fs;
 use std::path::Path;
 
-use bytes::Bytes;
-use http::{HeaderMap, Request, Response};
-use http_body_util::{BodyExt as _, Full};
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use nix::mount::{MsFlags, mount, umount};
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
-use prost::encoding::decode_varint;
+use plugin_protocol::{Result, field, put, response};
 use tokio::net::UnixListener;
 
 const ENDPOINT: &str = "/var/lib/kubelet/plugins/disks.sock";
 const REGISTRATION: &str = "/var/lib/kubelet/plugins_registry/disks.keelson.test-reg.sock";
-
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -47,13 +46,9 @@ async fn serve(request: Request<Incoming>) -> Result<Response<tonic::body::Body>
             return Ok(tonic::Status::failed_precondition(error.to_string()).into_http());
         }
     };
-    let frame = [&[0][..], &u32::try_from(answer.len())?.to_be_bytes(), &answer].concat();
-    let trailers = HeaderMap::from_iter([(tonic::Status::GRPC_STATUS, 0.into())]);
-    let body = Full::new(Bytes::from(frame)).with_trailers(std::future::ready(Some(Ok(trailers))));
-    Ok(Response::builder().header("content-type", "application/grpc").body(tonic::body::Body::new(body))?)
+    response(&answer)
 }
 
-/// Fields go by their numbers in the specification, so that nothing is shared with the agent's messages.
 fn answer(method: &str, request: &[u8]) -> Result<Vec<u8>> {
     let text = |number| String::from_utf8_lossy(field(request, number).unwrap_or_default()).into_owned();
     let disk = format!("/disks/{}", text(1));
@@ -95,22 +90,4 @@ fn bind(source: &str, target: &str) -> Result<()> {
         mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     }
     Ok(())
-}
-
-fn put(number: u32, content: impl AsRef<[u8]>) -> Vec<u8> {
-    let mut encoded = Vec::new();
-    prost::encoding::bytes::encode(number, &content.as_ref().to_vec(), &mut encoded);
-    encoded
-}
-
-/// A text or a message in a message.
-fn field(mut message: &[u8], number: u64) -> Option<&[u8]> {
-    loop {
-        let (key, value) = (decode_varint(&mut message).ok()?, decode_varint(&mut message).ok()?);
-        let (content, rest) = message.split_at_checked(if key & 7 == 2 { value as usize } else { 0 })?;
-        if key >> 3 == number {
-            return Some(content);
-        }
-        message = rest;
-    }
 }

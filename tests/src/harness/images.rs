@@ -111,6 +111,15 @@ pub fn csi_driver() -> Result<Image> {
     Image::new(root.finish()?, json!({ "Cmd": ["/csi-driver"] }))
 }
 
+/// The tests' device plugins and DRA driver, beside a busybox.
+pub fn device_driver() -> Result<Image> {
+    let mut root = Root::new();
+    root.busybox()?;
+    root.program(&program("device-driver")?, "device-driver")?;
+    root.skeleton()?;
+    Image::new(root.finish()?, json!({ "Cmd": ["/device-driver"] }))
+}
+
 /// Debian's redis, server and client, beside a busybox.
 pub fn redis() -> Result<Image> {
     let mut root = Root::new();

@@ -29,7 +29,7 @@ pub use cluster::{Cluster, Network, Shape};
 pub use collector::Collector;
 pub use command::{Output, program, run};
 pub use fleet::{Fleet, Machine, WIRE};
-pub use images::{Image, busybox, csi_driver, digest, nginx, peer, redis};
+pub use images::{Image, busybox, csi_driver, device_driver, digest, nginx, peer, redis};
 pub use installed::Installed;
 pub use json_server::JsonServer;
 pub use kubectl::Kubectl;

@@ -2,6 +2,7 @@
 
 mod basics;
 mod confinement;
+mod devices;
 mod drivers;
 mod endings;
 mod extended;
@@ -34,6 +35,7 @@ pub fn scenarios() -> Vec<Scenario<World>> {
     all.extend(monitoring::SCENARIOS);
     all.extend(habits::SCENARIOS);
     all.extend(drivers::SCENARIOS);
+    all.extend(devices::SCENARIOS);
     all.extend(from_files::SCENARIOS);
     all.extend(extended::SCENARIOS);
     all.extend(pressure::SCENARIOS);
