@@ -48,7 +48,7 @@ pub(crate) fn read_yaml<T: DeserializeOwned>(path: &Path) -> Result<T, Error> {
 
 pub(crate) fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     let limits = Limits { bytes: SIZE_LIMIT, ..Limits::default() };
-    let mut value: Value = yaml::from_slice(text.as_bytes(), &limits).map_err(|error| error.to_string())?;
+    let mut value: Value = yaml::from_slice_strict(text.as_bytes(), &limits).map_err(|error| error.to_string())?;
     if value.is_null() {
         return Err("the file is empty".to_owned());
     }

@@ -87,11 +87,12 @@ impl Strategy for EndpointSliceStrategy {
     }
 
     fn prepare_for_update(&self, _context: &Context<'_>, slice: &mut Value, old: &Value) {
-        if slice.items("endpoints") != old.items("endpoints") {
+        let has_other_endpoints = slice.items("endpoints") != old.items("endpoints");
+        if has_other_endpoints {
             drop_topology(slice);
         }
         // The labels say whose endpoints they are.
-        if !meta::unchanged(slice, old, "labels") {
+        if has_other_endpoints || !meta::unchanged(slice, old, "labels") {
             keelson_objects::meta::set_generation(slice, keelson_objects::meta::generation(old) + 1);
         }
     }

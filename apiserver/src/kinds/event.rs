@@ -96,6 +96,11 @@ fn source(event: &Value) -> String {
 struct EventStrategy;
 
 impl Strategy for EventStrategy {
+    /// Events are named after their objects, whose names may be any of these. Only events.k8s.io is stricter.
+    fn validate_name(&self, name: &str, _prefix: bool) -> Vec<String> {
+        keelson_objects::names::path_segment(name)
+    }
+
     fn validate(&self, _context: &Context<'_>, event: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate(event, &mut errors);

@@ -77,6 +77,14 @@ const FIXED: &[&str] = &[
 impl Strategy for EventStrategy {
     fn validate(&self, _context: &Context<'_>, event: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
+        let name = event.sub("metadata").text("name");
+        if !name.is_empty() {
+            errors.messages(
+                &Path::root("metadata").child("name"),
+                name,
+                keelson_objects::names::dns1123_subdomain(name),
+            );
+        }
         validate_series(event, &mut errors);
         if !event.present("eventTime") {
             errors.required(&Path::root("eventTime"), "");

@@ -4,7 +4,7 @@ use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::persistent_volume;
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, FieldsMut, same};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, names};
@@ -37,6 +37,10 @@ pub fn kind() -> Kind {
 struct AttachmentStrategy;
 
 impl Strategy for AttachmentStrategy {
+    fn prepare_for_create(&self, _context: &Context<'_>, attachment: &mut Value) {
+        attachment.object("status").put("attached", false);
+    }
+
     fn validate(&self, _context: &Context<'_>, attachment: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (attachment.sub("spec"), Path::root("spec"));

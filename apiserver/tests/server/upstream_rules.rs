@@ -19,6 +19,7 @@ async fn pod_templates_are_judged_as_upstream_judges_them() {
     let token = json!({"serviceAccountToken": {"path": "t"}});
     let table = [
         (json!({"runtimeClassName": ""}), "runtimeClassName"),
+        (json!({"overhead": {"cpu": "1", "hugepages-2Mi": "3Mi"}}), "overhead.limits[hugepages-2Mi]"),
         (
             json!({"topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "a"}]}),
             "topologySpreadConstraints[0].whenUnsatisfiable",

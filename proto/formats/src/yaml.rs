@@ -31,26 +31,36 @@ pub fn parse_yaml(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
     Ok(Parsed { value, duplicates })
 }
 
-/// Reads a configuration file into its type. A key that is given twice is an error, and a field without a value counts as
-/// absent. Where the type has a string, a number or `yes` is taken as it is spelled: `cpu: 0.50`, `args: [sleep, 60]`.
+/// Reads a file into its type. A field without a value counts as absent, and of a key that is given twice the last value counts.
+/// Where the type has a string, a number or `yes` is taken as it is spelled: `cpu: 0.50`, `args: [sleep, 60]`.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8], limits: &Limits) -> Result<T, ParseError> {
-    let (value, spelled) = both_ways(bytes, limits)?;
-    T::deserialize(typed::Spelled { value: &value, spelled: &spelled })
-        .map_err(|error| ParseError::Syntax(error.to_string()))
+    into_type(bytes, limits, &mut Vec::new())
+}
+
+/// The same, but a key that is given twice is an error.
+pub fn from_slice_strict<T: DeserializeOwned>(bytes: &[u8], limits: &Limits) -> Result<T, ParseError> {
+    let mut duplicates = Vec::new();
+    let read = into_type(bytes, limits, &mut duplicates);
+    duplicates.first().map_or(read, |duplicate| Err(syntax(duplicate)))
+}
+
+fn into_type<T: DeserializeOwned>(
+    bytes: &[u8],
+    limits: &Limits,
+    duplicates: &mut Vec<String>,
+) -> Result<T, ParseError> {
+    let (value, spelled) = both_ways(bytes, limits, duplicates)?;
+    let read = T::deserialize(typed::Spelled { value: &value, spelled: &spelled });
+    read.map_err(|error| ParseError::Syntax(error.to_string()))
 }
 
 /// The document, and the same with every scalar as a string.
-fn both_ways(bytes: &[u8], limits: &Limits) -> Result<(Value, Value), ParseError> {
+fn both_ways(bytes: &[u8], limits: &Limits, duplicates: &mut Vec<String>) -> Result<(Value, Value), ParseError> {
     let (nodes, Some(root)) = read(bytes, limits)? else { return Ok((Value::Null, Value::Null)) };
-    let mut duplicates = Vec::new();
-    let mut expand = |as_spelled| {
-        Expansion { nodes: &nodes, as_spelled, overrides_are_duplicates: false, duplicates: &mut duplicates }.node(root)
-    };
-    let both = (expand(false)?, expand(true)?);
-    match duplicates.into_iter().next() {
-        Some(duplicate) => Err(syntax(duplicate)),
-        None => Ok(both),
-    }
+    let mut expansion = Expansion { nodes: &nodes, as_spelled: false, overrides_are_duplicates: false, duplicates };
+    let value = expansion.node(root)?;
+    expansion.as_spelled = true;
+    Ok((value, expansion.node(root)?))
 }
 
 /// All nodes, and the root unless the document is empty.
@@ -350,7 +360,7 @@ mod tests {
             args: Vec<String>,
             more: Vec<File>,
         }
-        let read = |text: &str| from_slice::<File>(text.as_bytes(), &Limits::default());
+        let read = |text: &str| from_slice_strict::<File>(text.as_bytes(), &Limits::default());
         let args = ["sleep", "0.50", "yes", "0440"].map(str::to_owned).to_vec();
         let file = read("\u{feff}mode: 0440\r\non_top: yes\r\nargs: [sleep, 0.50, yes, 0440]\r\nmore:\r\n---\r\n");
         assert_eq!(file, Ok(File { mode: 0o440, on_top: Some(true), args, more: Vec::new() }));
@@ -358,6 +368,7 @@ mod tests {
         assert!(
             read("mode: 1\nmode: 2").unwrap_err().to_string().ends_with(r#"line 2: key "mode" already set in map"#)
         );
+        assert_eq!(from_slice::<File>(b"mode: 1\nmode: 2", &Limits::default()).unwrap().mode, 2);
         assert!(read("mode: x").is_err() && read("args: [[]]").is_err());
     }
 

@@ -66,7 +66,7 @@ fn named_file(arguments: &[OsString]) -> Option<PathBuf> {
 fn flags_of(path: &Path, command: &clap::Command) -> Result<Vec<OsString>, Error> {
     let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
     let form = |reason: String| Error::Form { path: path.to_owned(), reason };
-    let value: Value = yaml::from_slice(&text, &Limits::default()).map_err(|error| form(error.to_string()))?;
+    let value: Value = yaml::from_slice_strict(&text, &Limits::default()).map_err(|error| form(error.to_string()))?;
     let mapping = match value {
         Value::Null => return Ok(Vec::new()),
         Value::Object(mapping) => mapping,

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use keelson_objects::quantity::Quantity;
 use serde_json::Value;
 
 use crate::fields::Fields;
@@ -30,6 +31,7 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
         name_rule(name, &path, errors);
         if let Some(amount) = quantity_of(amount) {
             resource_quantity(name, &amount, &path, errors);
+            whole_pages(name, &amount, &path, errors);
         }
         huge_pages |= is_huge_pages(name);
         computes |= name == "cpu" || name == "memory";
@@ -39,6 +41,7 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
         name_rule(name, &path, errors);
         let Some(request) = quantity_of(amount) else { continue };
         resource_quantity(name, &request, &path, errors);
+        whole_pages(name, &request, &path, errors);
         match limits.and_then(|limits| limits.get(name)).and_then(quantity_of) {
             Some(limit) if request != limit && !may_overcommit(name) => {
                 errors.invalid(
@@ -64,6 +67,15 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
     }
     if huge_pages && !computes {
         errors.forbidden(path, "HugePages require cpu or memory");
+    }
+}
+
+/// `hugepages-2Mi` comes in pages of that size.
+fn whole_pages(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors) {
+    let Some(size) = name.strip_prefix("hugepages-") else { return };
+    let size = size.parse::<Quantity>().ok().filter(|size| size.is_integer() && size.value() > 0);
+    if size.is_none_or(|size| amount.value() % size.value() != 0) {
+        errors.invalid(path, amount.to_string(), format!("{amount} is not positive integer multiple of {name}"));
     }
 }
 

@@ -176,9 +176,6 @@ fn validate_gated_placement(new: &mut Value, old: &Value, path: &Path, errors: &
 /// Gives a pod's spec the node affinity of another. An `affinity` that holds nothing else is then there or not, as the other's is.
 pub(in crate::kinds) fn copy_node_affinity(spec: &mut Value, from: &Value) {
     let node_affinity = from.at(&["affinity", "nodeAffinity"]);
-    if same(spec.at(&["affinity", "nodeAffinity"]), node_affinity) {
-        return;
-    }
     spec.object("affinity").put("nodeAffinity", node_affinity.clone());
     if !from.present("affinity") && spec.map("affinity").is_some_and(serde_json::Map::is_empty) {
         spec.remove_field("affinity");
