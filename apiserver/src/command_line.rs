@@ -31,6 +31,8 @@ pub struct CommandLine {
     virtual_ip: Option<std::net::IpAddr>,
     #[command(flatten)]
     monitoring: crate::monitoring::Flags,
+    #[command(flatten)]
+    history: crate::history::Flags,
 }
 
 impl CommandLine {
@@ -45,6 +47,7 @@ impl CommandLine {
             gate: self.gate.load()?,
             virtual_ip: self.virtual_ip,
             relays: self.monitoring.relays(),
+            history: self.history.load()?,
         };
         security.gate.explain = Explain::new(self.options.telemetry.trace_dir.as_deref());
         Ok(server::serve(self.options, security, process, listening).await?)

@@ -14,7 +14,7 @@ use keelson_objects::{status::StatusError, virtual_ips::API_ANNOTATION};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use crate::{bootstrap::request, pipeline::Pipeline, registry::Verb};
+use crate::{bootstrap::request, cluster::Cluster, pipeline::Pipeline, registry::Verb};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const LIFETIME: Duration = Duration::from_secs(9);
@@ -73,7 +73,11 @@ pub async fn leave(pipeline: &Arc<Pipeline>) {
 
 /// Those that the `kubernetes` Service lists.
 pub(crate) fn servers(pipeline: &Arc<Pipeline>) -> Vec<SocketAddr> {
-    let slice = pipeline.cluster().cached(SLICES.0, SLICES.1, SLICES.2, "kubernetes");
+    published(&pipeline.cluster())
+}
+
+pub(crate) fn published(cluster: &Cluster) -> Vec<SocketAddr> {
+    let slice = cluster.cached(SLICES.0, SLICES.1, SLICES.2, "kubernetes");
     let slice = slice.and_then(|slice| slice.value().ok()).unwrap_or_default();
     let listed = slice["metadata"]["annotations"][SERVERS].as_str().unwrap_or_default();
     listed.split(',').filter_map(|server| server.parse().ok()).collect()

@@ -70,6 +70,7 @@ pub(crate) struct Security {
     pub gate: gate::Config,
     pub virtual_ip: Option<std::net::IpAddr>,
     pub relays: Vec<monitoring::Relay>,
+    pub history: Option<crate::history::Config>,
 }
 
 /// Serves until the process is asked to stop, with the defaults for all flags that [`Options`] does not have.
@@ -139,7 +140,10 @@ pub(crate) async fn serve(
     };
     definitions_check.set_ok();
 
-    let gate = Gate::new(pipeline.clone(), security.gate);
+    let history = security.history.map(|config| crate::history::History::new(config, &cluster, &process.metrics));
+    let mut gate = security.gate;
+    gate.history = history.clone();
+    let gate = Gate::new(pipeline.clone(), gate);
     let files = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
     let tls = files.server_config(ClientAuth::Optional)?;
     let workers = match options.workers {
@@ -172,6 +176,8 @@ pub(crate) async fn serve(
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
         Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),
         Box::pin(supervised!("quota-usage", quota::recount::keep(&cluster))),
+        Box::pin(supervised!("history", crate::history::record(history.as_ref(), &cluster))),
+        Box::pin(supervised!("history-backfill", crate::history::backfill(history.as_ref(), &cluster))),
     ];
     tokio::select! {
         () = FuturesUnordered::from_iter(actors).collect::<()>() => {}
@@ -180,6 +186,7 @@ pub(crate) async fn serve(
     tokio::join!(virtual_ip.hand_over(), crate::fellows::leave(&pipeline));
     handle.stop(true).await;
     gate.finish().await;
+    crate::history::finish(history.as_ref(), &cluster).await;
     Ok(())
 }
 

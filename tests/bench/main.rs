@@ -38,6 +38,7 @@ struct Options {
     /// (`upstream`: the groups watch, api, list and writes on the `kube-apiserver` and `etcd` of the PATH)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
+    /// (`history`, likewise: what it costs a write and the disk, and its queries)
     #[arg(long)]
     only: Vec<String>,
     /// Nodes that the groups `placing` and `full` play; each of these runs only if named, and alone
@@ -51,9 +52,12 @@ struct Options {
 fn main() -> Result<()> {
     let options = Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if options.only == ["sharing"] {
+    if options.only == ["sharing"] || options.only == ["history"] {
         let mut table = table::Table::default();
-        runtime.block_on(rows::sharing::measure(options.secs, &mut table))?;
+        match options.only[0].as_str() {
+            "history" => runtime.block_on(rows::history::measure(options.secs, &mut table))?,
+            _ => runtime.block_on(rows::sharing::measure(options.secs, &mut table))?,
+        }
         println!("\n{}", table.render());
         return Ok(());
     }

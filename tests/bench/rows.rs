@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod custom;
+pub mod history;
 mod network;
 mod pods;
 mod scale;

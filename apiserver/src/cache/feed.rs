@@ -139,6 +139,7 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
             return End::Broken(error);
         }
     };
+    cache.tap.resume(after);
     let mut progress = tokio::time::interval(PROGRESS_EVERY);
     loop {
         let response = tokio::select! {
@@ -163,6 +164,7 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
                     check.set_ok();
                 }
                 store.decrypt_events(&mut response).await;
+                cache.tap.push(&response);
                 apply(cache, response);
             }
             Ok(None) => return End::Broken(Error::Lost("the stream ended".to_owned())),
@@ -171,9 +173,9 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
     }
 }
 
-type WatchCall = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
+pub(super) type WatchCall = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
-async fn open(channel: Channel, start_revision: i64) -> Result<WatchCall, Error> {
+pub(super) async fn open(channel: Channel, start_revision: i64) -> Result<WatchCall, Error> {
     let (requests, stream) = mpsc::channel(2);
     let create = WatchCreateRequest {
         key: Bytes::from_static(ROOT.as_bytes()),

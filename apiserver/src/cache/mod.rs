@@ -33,6 +33,7 @@ mod places;
 mod read_index;
 mod selection;
 mod snapshot;
+pub(crate) mod tap;
 mod texts;
 mod token;
 mod trace;
@@ -87,6 +88,7 @@ pub struct Cache {
     compacted: AtomicI64,
     own_writes: OwnWrites,
     read_index: ReadIndex,
+    tap: tap::Tap,
     /// Places for watches.
     watches: Arc<Semaphore>,
     metrics: Metrics,
@@ -134,6 +136,7 @@ impl Cache {
             compacted: AtomicI64::new(0),
             own_writes: OwnWrites::default(),
             read_index,
+            tap: tap::Tap::default(),
             watches,
             metrics,
         })

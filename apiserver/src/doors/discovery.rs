@@ -69,7 +69,11 @@ impl Discovery {
 
     /// None: the path is no discovery document.
     pub fn respond(&self, request: &HttpRequest) -> Option<HttpResponse> {
-        let path = match request.path() {
+        self.respond_to(request.path(), request)
+    }
+
+    pub fn respond_to(&self, path: &str, request: &HttpRequest) -> Option<HttpResponse> {
+        let path = match path {
             "/" => "/",
             path => path.trim_end_matches('/'),
         };

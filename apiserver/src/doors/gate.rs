@@ -15,6 +15,7 @@ use crate::audit::{self, Audit, Origin, Record};
 use crate::config_file::Error;
 use crate::explain::Explain;
 use crate::flow_control::{FlowControl, Held, Schema, Seats, Tenants};
+use crate::history::History;
 use crate::metrics::requests::{self, Measurement};
 use crate::pipeline::Pipeline;
 use crate::registry::Verb;
@@ -48,11 +49,18 @@ pub(crate) struct Config {
     has_flow_control: bool,
     audit: Option<Audit>,
     pub explain: Explain,
+    pub history: Option<Arc<History>>,
 }
 
 impl Default for Config {
     fn default() -> Config {
-        Config { request_timeout: DEFAULT_TIMEOUT, has_flow_control: true, audit: None, explain: Explain::default() }
+        Config {
+            request_timeout: DEFAULT_TIMEOUT,
+            has_flow_control: true,
+            audit: None,
+            explain: Explain::default(),
+            history: None,
+        }
     }
 }
 
@@ -75,6 +83,7 @@ pub(crate) struct Gate {
     pub(super) pipeline: Arc<Pipeline>,
     pub(super) tenants: Arc<Tenants>,
     pub(super) explain: Explain,
+    pub(super) history: Option<Arc<History>>,
     /// The metrics that have upstream's names, without the prefix of the process's own.
     pub(super) metrics: Registry,
     /// The server's own, whose threads are not a listener's workers.
@@ -112,7 +121,7 @@ impl Passage {
 
 impl Gate {
     pub fn new(pipeline: Arc<Pipeline>, config: Config) -> Arc<Gate> {
-        let Config { request_timeout, has_flow_control, audit, explain } = config;
+        let Config { request_timeout, has_flow_control, audit, explain, history } = config;
         let mut metrics = Registry::default();
         audit.iter().for_each(|audit| audit.register_metrics(&mut metrics));
         let flow_control =
@@ -122,6 +131,7 @@ impl Gate {
             pipeline,
             tenants,
             explain,
+            history,
             metrics,
             runtime: Handle::current(),
             audit,

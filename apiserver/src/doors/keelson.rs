@@ -23,11 +23,13 @@ pub(super) async fn respond(
     let parameters = Parameters::parse(http.query_string());
     match (http.method(), http.path().strip_prefix(PREFIX).unwrap_or_default()) {
         (&Method::GET, "trace") => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
+        (_, route) if route.starts_with("history") => super::history::respond(gate, &caller, http, &parameters).await,
+        (&Method::GET, "servers") => json(&crate::control_plane::describe(&caller).await?),
         _ => Ok(not_found()),
     }
 }
 
-fn json(value: &impl serde::Serialize) -> Result<HttpResponse, StatusError> {
+pub(super) fn json(value: &impl serde::Serialize) -> Result<HttpResponse, StatusError> {
     let body = serde_json::to_vec(value).map_err(StatusError::internal)?;
     Ok(HttpResponse::Ok().content_type("application/json").body(body))
 }

@@ -16,6 +16,7 @@ use super::{
     gate::{Gate, Load, Passage},
     impersonation, keelson, origin,
     pages::{Pages, not_found},
+    past,
     path::{self, ResourcePath},
     query::{self, Query},
     respond::{self, Form},
@@ -60,6 +61,8 @@ struct Route<'a> {
     query: Query,
     /// The extension API server that serves the path.
     remote: Option<Arc<Remote>>,
+    /// The moment that is asked about, if it is not the present. The request is authorized as one about the present.
+    moment: Option<&'a str>,
 }
 
 /// What a request comes to have on its way, and its response needs whether it fails or not.
@@ -139,7 +142,8 @@ impl<'a> Route<'a> {
     fn of(http: &'a HttpRequest, door: &Door) -> Route<'a> {
         let remote = aggregated::group_version(http.path())
             .and_then(|(group, version)| door.remotes.find(&door.gate.pipeline.cluster(), group, version));
-        let path = path::parse(http.path());
+        let (moment, path) = past::split(http.path());
+        let path = path::parse(path);
         let query = match &path {
             Some(path) if path.subresource == PROXY => Query::default(),
             Some(_) if remote.is_none() => query::parse(http.query_string()),
@@ -151,7 +155,7 @@ impl<'a> Route<'a> {
             (None, &Method::GET) => "get".into(),
             (None, method) => method.as_str().to_ascii_lowercase().into(),
         };
-        Route { http, path, verb, query, remote }
+        Route { http, path, verb, query, remote, moment }
     }
 
     fn info(&self) -> RequestInfo<'_> {
@@ -216,6 +220,12 @@ async fn serve(
 ) -> Result<HttpResponse, StatusError> {
     let http = route.http;
     let response = match (&route.remote, &route.path) {
+        _ if route.moment.is_some() => {
+            exchange.problem.take().map_or(Ok(()), Err)?;
+            let (path, verb, options) = (route.path.as_ref(), &*route.verb, &route.query.options);
+            let read = past::Read { http, path, verb, options, form: exchange.form };
+            Box::pin(past::respond(&door.gate, user, read, &mut exchange.payload)).await?
+        }
         (Some(_), _) if !path::is_unambiguous(http.path()) => return Ok(not_found()),
         (Some(remote), _) => {
             let payload = exchange.payload.take().ok_or_else(|| StatusError::internal("the body was taken"))?;

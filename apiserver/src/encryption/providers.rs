@@ -65,6 +65,10 @@ impl Provider {
 }
 
 impl Providers {
+    pub fn encrypts(&self) -> bool {
+        !matches!(*self.0[0], Provider::Identity)
+    }
+
     /// Waits for nobody: a KMS plugin is called ahead of the writes.
     pub fn encrypt(&self, key: &[u8], plain: &Bytes) -> Result<Bytes, String> {
         let mut stored = Vec::new();

@@ -5,6 +5,7 @@
 
 pub mod admission;
 mod apply;
+mod author;
 mod authorize;
 mod codec;
 mod collection;

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{Pipeline, Request, trace};
+use super::{Pipeline, Request, author, trace};
 use crate::{
     cache::{self, Entry, converted},
     registry::Kind,
-    storage::{Companion, Outcome, Stored, Write},
+    storage::{Companion, Outcome, Stored, Write, author::Author},
 };
 
 /// How often the Lease of a guard may turn out to be renewed meanwhile.
@@ -89,9 +89,10 @@ impl Pipeline {
             _ => 0,
         };
         let mut write = Write { key, expected, value: stored, guard, companions, lease };
+        let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
         let own_write = self.cache.own_write();
         for _ in 0..GUARD_ATTEMPTS {
-            match self.transact(request, &write).await? {
+            match self.transact(request, &write, author.as_ref()).await? {
                 Outcome::Committed { revision, is_certain } => {
                     if is_certain && write.companions.is_empty() {
                         own_write.committed(kind, namespace, name, write.value.as_ref(), revision);
@@ -122,13 +123,18 @@ impl Pipeline {
         Err(StatusError::server_timeout(&kind.as_group_resource(), request.verb.name(), 1))
     }
 
-    async fn transact(&self, request: &Request, write: &Write) -> Result<Outcome, StatusError> {
+    async fn transact(
+        &self,
+        request: &Request,
+        write: &Write,
+        author: Option<&Author>,
+    ) -> Result<Outcome, StatusError> {
         if !request.kind.traced {
-            return Ok(self.store.commit(write).await?);
+            return Ok(self.store.commit_by(write, author).await?);
         }
         let span =
             tracing::info_span!(target: keelson_process::telemetry::TRACE, "store transaction", key = %write.key);
-        Ok(tracing::Instrument::instrument(self.store.commit(write), span).await?)
+        Ok(tracing::Instrument::instrument(self.store.commit_by(write, author), span).await?)
     }
 }
 

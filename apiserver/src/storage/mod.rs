@@ -9,6 +9,7 @@
 //! - Several endpoints are tried in turn, and one that hangs is left (`lookout`); a call
 //!   fails only when none has answered within its deadline.
 
+pub(crate) mod author;
 pub mod compaction;
 mod companion;
 mod encrypted;
@@ -16,6 +17,7 @@ mod endpoints;
 mod error;
 mod leases;
 mod lookout;
+pub(crate) mod members;
 mod per_thread;
 mod pump;
 mod transaction;
@@ -114,6 +116,11 @@ impl Store {
         &self.endpoints
     }
 
+    /// Whether the key's values are encrypted at rest.
+    pub(crate) fn encrypts(&self, key: &[u8]) -> bool {
+        self.encryption.rules().is_some_and(|rules| rules.providers(key).is_some_and(|it| it.encrypts()))
+    }
+
     /// One attempt; the answer or why there is none.
     async fn call(&self, request: call::Request) -> Result<answer::Response, Error> {
         let (reply, answer) = oneshot::channel();
@@ -204,6 +211,11 @@ impl Store {
 
     /// Commits the write, or says what stood in its way. `Err` means that the outcome is unknown or the store is away.
     pub async fn commit(&self, write: &Write) -> Result<Outcome, Error> {
+        self.commit_by(write, None).await
+    }
+
+    /// The same, and tells the history who made the write.
+    pub(crate) async fn commit_by(&self, write: &Write, mut author: Option<&author::Author>) -> Result<Outcome, Error> {
         let mut request = write.to_request();
         let rules = self.encryption.rules();
         if let Some(rules) = &rules {
@@ -213,7 +225,7 @@ impl Store {
         let mut pause = Duration::from_millis(10);
         let attempts = async {
             loop {
-                match self.call(call::Request::Txn(request.clone())).await {
+                match self.call(call::Request::Txn(author::stamped(request.clone(), author))).await {
                     Ok(answer::Response::Txn(mut response)) => {
                         if let Some(rules) = &rules {
                             encrypted::decrypt_transaction(rules, &mut response).await;
@@ -221,6 +233,12 @@ impl Store {
                         return write.outcome(response, doubtful);
                     }
                     Ok(_) => return Err(Error::Protocol("the response to a transaction is of another type")),
+                    // A full store takes no put, and it is deletes that make room.
+                    Err(Error::Refused { code: tonic::Code::ResourceExhausted, .. })
+                        if write.value.is_none() && author.is_some() =>
+                    {
+                        author = None
+                    }
                     Err(error) if error.is_transient() => {
                         tracing::debug!(%error, key = write.key, "transaction is tried again");
                         doubtful |= error.may_have_committed();

@@ -16,6 +16,7 @@ mod error;
 mod files;
 mod firewall;
 mod health;
+mod history;
 mod images;
 mod join;
 mod keys;
@@ -23,6 +24,7 @@ mod kubeconfig;
 mod layout;
 mod logs;
 mod lookout;
+mod loopback;
 mod machine;
 mod manifests;
 mod metrics_ports;
@@ -49,6 +51,7 @@ mod status;
 mod store;
 mod supervisor;
 mod trace;
+mod ui;
 mod up;
 mod upgrade;
 
@@ -164,6 +167,16 @@ enum Action {
         /// KIND/NAME, such as deployment/test-nginx
         object: String,
     },
+    /// Show who changed an object and how, also after it was deleted; or all that people and tools have changed lately
+    History(history::Options),
+    /// Run a command such as kubectl, k9s or helm against the cluster as it was, read-only
+    At(history::AtOptions),
+    /// Create a deleted object again from the history; a namespace with what was in it
+    Undelete(history::UndeleteOptions),
+    /// Set an object back to one of its earlier revisions
+    Revert(history::RevertOptions),
+    /// Open a read-only web page on localhost: nodes, workloads, causes, traces, history and logs
+    Ui(ui::Options),
     /// Show when certificates expire, renew or revoke them, or rotate the CA
     Certs {
         #[command(flatten)]
@@ -289,6 +302,11 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Doctor { place } => doctor::doctor(&layout(place)?, &up::binaries(None)?),
         Action::Check { place, options } => check::check(&layout(place)?, &options).await,
         Action::Trace { remote, object } => trace::trace(&remote, &object).await,
+        Action::History(options) => history::history(&options).await,
+        Action::At(options) => history::at(&options).await,
+        Action::Undelete(options) => history::undelete(&options).await,
+        Action::Revert(options) => history::revert(&options).await,
+        Action::Ui(options) => ui::ui(&options).await,
         Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
         Action::Certs { place, action } => certs::act(&layout(place)?, action).await,
         Action::Keys { place, action } => keys::act(&layout(place)?, action).await,

@@ -264,6 +264,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .set("relay-metrics", crate::metrics_ports::relays(cluster))
         .optional("service-node-port-range", cluster.networking.node_ports.as_ref())
         .optional("cluster-dns", cluster.networking.has(Part::Dns).then(|| cluster.dns_address()))
+        .path("history-dir", layout.state().join("history"))
         .traces("apiserver");
     let flags = cluster.virtual_ip.iter().fold(flags, |flags, address| flags.set("virtual-ip", address));
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };

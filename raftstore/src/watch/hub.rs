@@ -156,7 +156,8 @@ impl Hub {
     /// know only of what is alone: after a moment of silence, with no other transaction under way. A second API server at this
     /// store, which is here only while its own is gone, hears of it as late.
     fn is_known(&self, before: Option<Instant>, changes: &[Arc<Change>]) -> bool {
-        let is_alone = matches!(changes, [change] if change.events.len() == 1);
+        // The API server puts the author of a write beside its object.
+        let is_alone = matches!(changes, [change] if change.events.len() <= 2);
         is_alone && self.knowing.load(Ordering::Relaxed) == 1 && before.is_none_or(|before| before.elapsed() >= LATER)
     }
 

@@ -8,6 +8,7 @@ mod between_nodes;
 mod configuration;
 mod conformance;
 mod faults;
+mod history;
 mod host_ports;
 mod in_cluster;
 mod joining;
@@ -56,6 +57,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(policies::SCENARIOS);
     on_the_cluster.extend(admission_policies::SCENARIOS);
     on_the_cluster.extend(conformance::SCENARIOS);
+    on_the_cluster.extend(history::SCENARIOS);
     on_the_cluster.extend(operator::SCENARIOS);
     on_the_cluster.extend(bad_input::SCENARIOS);
     on_the_cluster.extend(sharing::scenarios());
@@ -83,5 +85,5 @@ pub fn all() -> Vec<Scenario<World>> {
 
 /// Those that `deploy/test` leaves out.
 pub fn long() -> Vec<Scenario<World>> {
-    Vec::from(servers::LONG)
+    servers::LONG.into_iter().chain(history::LONG).collect()
 }

@@ -98,7 +98,8 @@ fn turned_on_and_rotated_on_two_servers() -> Result<()> {
     })?;
     assert_eq!(api_servers()?, before, "no API server was restarted");
     let state = second.keelson("keys", &[])?;
-    assert!(state.contains(&format!("  {} Secret(s): k8s:enc:secretbox:v1:", written + 1)), "{state}");
+    // Beside those that were written: `kept`, and the keys of the history.
+    assert!(state.contains(&format!("  {} Secret(s): k8s:enc:secretbox:v1:", written + 2)), "{state}");
 
     assert!(accepts(&first, &old_token)? && accepts(&second, &old_token)?);
     assert_refused(second.keelson("keys", &["retire"]), "--now");

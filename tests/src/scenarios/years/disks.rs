@@ -12,11 +12,13 @@ pub fn full_and_free_again() -> Result<()> {
     machine.shell(&format!("mkdir -p {disk}; mount -t tmpfs -o size=1g none {disk}"))?;
     machine.up()?;
     let write = || call(&machine, "POST", MAPS, Some(json!({ "metadata": { "generateName": "note-" } })));
+    let spare = write()?["metadata"]["name"].take();
     machine.shell(&format!("mount -o remount,size=64m {disk}"))?;
     eventually("writes are refused", || match write() {
         Err(error) if error.to_string().contains("space exceeded") => Ok(()),
         other => Err(format!("{other:?}").into()),
     })?;
+    call(&machine, "DELETE", &format!("{MAPS}/{}", spare.as_str().unwrap_or_default()), None)?;
     machine.shell(&format!("mount -o remount,size=1g {disk}"))?;
     eventually("writes go on", write).map(drop)
 }

@@ -1,0 +1,286 @@
+//! The directory of segments, the block that is being filled, and the bounds on both.
+
+use std::fs::{DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::block::{Draft, Head, Record};
+use super::segment::{Block, Body, EXTENSION, NewSegment, Segment, UNFINISHED};
+use super::timeline::Summary;
+use super::{Keys, View};
+
+/// Each is an open file.
+const MOST_SEGMENTS: usize = 256;
+/// A query holds the records of one segment in memory.
+const SEGMENT_RECORDS: u64 = 200_000;
+
+#[derive(Clone, Copy)]
+pub struct Bounds {
+    pub age: i64,
+    pub bytes: u64,
+}
+
+/// How far the history is complete.
+#[derive(Clone, Copy)]
+pub struct Position {
+    pub store: u64,
+    pub through: i64,
+    pub until: i64,
+}
+
+pub struct Archive {
+    pub directory: PathBuf,
+    pub bounds: Bounds,
+    /// Held while files change. It has the lock that keeps other processes out of the directory.
+    writing: Mutex<Option<File>>,
+    /// Never held across I/O.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By their start times. Changes are appended to the last.
+    segments: Vec<Arc<Segment>>,
+    draft: Draft,
+    keys: Arc<Keys>,
+}
+
+impl Archive {
+    pub fn new(directory: PathBuf, bounds: Bounds) -> Archive {
+        Archive { directory, bounds, writing: Mutex::default(), state: Mutex::default() }
+    }
+
+    /// Forgets what was not written, and reads what is on disk.
+    pub fn open(&self) -> io::Result<()> {
+        let mut lock = self.writing.lock();
+        *lock = None;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let directory = File::open(&self.directory)?;
+        directory.try_lock().map_err(|_| io::Error::other("another API server uses the directory"))?;
+        *lock = Some(directory);
+        with_extension(&self.directory, UNFINISHED)?.iter().try_for_each(std::fs::remove_file)?;
+        let mut segments = Vec::new();
+        for path in with_extension(&self.directory, EXTENSION)? {
+            match Segment::open(&path, false) {
+                Ok(Some(segment)) => segments.push(Arc::new(segment)),
+                Ok(None) => {
+                    tracing::warn!(path = %path.display(), "removing a damaged file of the history");
+                    std::fs::remove_file(&path)?;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    tracing::warn!(path = %path.display(), "a later release wrote this file of the history; it is left alone");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        segments.sort_by_key(|segment| segment.start.time);
+        if let Some(last) = segments.last_mut() {
+            *last = Arc::new(Segment::open(&last.path, true)?.ok_or(io::ErrorKind::InvalidData)?);
+            last.file.set_len(last.bytes)?;
+        }
+        let mut state = self.state.lock();
+        state.draft = segments.last().map_or_else(Draft::default, |last| following(last.end()));
+        state.segments = segments;
+        Ok(())
+    }
+
+    /// Writes what there is, and gives up the directory.
+    pub fn close(&self) -> io::Result<()> {
+        let mut lock = self.writing.lock();
+        let Some(_directory) = lock.take() else { return Ok(()) };
+        self.write_draft().and_then(|()| self.sync())
+    }
+
+    pub fn keys(&self) -> Arc<Keys> {
+        self.state.lock().keys.clone()
+    }
+
+    pub fn set_keys(&self, keys: Keys) {
+        self.state.lock().keys = Arc::new(keys);
+    }
+
+    /// None: there is no segment yet.
+    pub fn position(&self) -> Option<Position> {
+        let state = self.state.lock();
+        let Head { through, until, .. } = state.draft.head;
+        state.segments.last().map(|last| Position { store: last.start.store, through, until })
+    }
+
+    /// What the files cover, without what is not written yet.
+    pub fn summaries(&self) -> Vec<Summary> {
+        self.state.lock().segments.iter().map(|segment| segment.summary()).collect()
+    }
+
+    /// Adds the records of the revisions up to `through`. Returns whether it is time to [`flush`](Self::flush).
+    pub fn append<'a>(&self, records: impl IntoIterator<Item = (Record, &'a [u8])>, through: i64, until: i64) -> bool {
+        let draft = &mut self.state.lock().draft;
+        records.into_iter().for_each(|(record, value)| draft.push(record, value));
+        (draft.head.through, draft.head.until) = (through, until.max(draft.head.until));
+        draft.is_full()
+    }
+
+    pub fn has_unwritten(&self) -> bool {
+        self.state.lock().draft.head.records > 0
+    }
+
+    /// Writes the draft as a block. After an error, nothing is written until the archive is opened again.
+    pub fn flush(&self) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        self.write_draft()
+    }
+
+    fn write_draft(&self) -> io::Result<()> {
+        let (draft, keys, file, offset) = {
+            let State { segments, draft, keys } = &mut *self.state.lock();
+            let Some(last) = segments.last_mut() else { return Ok(()) };
+            if last.blocks.last().is_some_and(|block| matches!(block.body, Body::Unwritten(_))) {
+                return Err(io::Error::other("an earlier block could not be written"));
+            }
+            if (draft.head.through, draft.head.until) == (last.end().through, last.end().until) {
+                return Ok(());
+            }
+            let draft = Arc::new(std::mem::replace(draft, following(&draft.head)));
+            Arc::make_mut(last).blocks.push(Block { head: draft.head, body: Body::Unwritten(draft.clone()) });
+            (draft, keys.clone(), last.file.clone(), last.bytes)
+        };
+        let (head, bytes) = draft.encode(&keys)?;
+        file.write_all_at(&bytes, offset)?;
+        let mut state = self.state.lock();
+        let last = Arc::make_mut(state.segments.last_mut().expect("segments change only under the writer's lock"));
+        last.bytes += bytes.len() as u64;
+        last.blocks.pop();
+        last.blocks.push(Block { head, body: Body::Stored(last.bytes - head.body_bytes()) });
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let last = self.state.lock().segments.last().cloned();
+        last.map_or(Ok(()), |last| last.file.sync_data())
+    }
+
+    /// Changes go into this segment from now on.
+    pub fn begin(&self, segment: NewSegment) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        self.write_draft().and_then(|()| self.sync())?;
+        let segment = segment.finish()?;
+        let mut state = self.state.lock();
+        state.draft = following(segment.end());
+        state.segments.push(Arc::new(segment));
+        Ok(())
+    }
+
+    /// Adds a copy of another server's segment, which must begin before the newest one.
+    pub fn adopt(&self, copy: NewSegment) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let segment = Arc::new(copy.finish()?);
+        let segments = &mut self.state.lock().segments;
+        segments.retain(|known| known.path != segment.path);
+        segments.insert(segments.partition_point(|known| known.start.time <= segment.start.time), segment);
+        Ok(())
+    }
+
+    /// The written part of the segment that starts at this time, for another server.
+    pub fn file(&self, start_time: i64) -> Option<(Arc<File>, u64)> {
+        let state = self.state.lock();
+        let segment = state.segments.iter().find(|segment| segment.start.time == start_time)?;
+        Some((segment.file.clone(), segment.bytes))
+    }
+
+    /// Erases the values of some records from the files. `is_erased` is also told the revision of the segment's snapshot.
+    pub fn erase(&self, is_erased: impl Fn(i64, &Record) -> bool) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        self.write_draft()?;
+        let (segments, keys) = (self.state.lock().segments.clone(), self.keys());
+        for (index, segment) in segments.iter().enumerate() {
+            if let Some(rewritten) = segment.erase(&keys, |record| is_erased(segment.start.revision, record))? {
+                self.state.lock().segments[index] = Arc::new(rewritten);
+            }
+        }
+        Ok(())
+    }
+
+    /// The space that the history may take. The store shares the disk, and is more important.
+    pub fn room(&self) -> io::Result<u64> {
+        let disk = nix::sys::statvfs::statvfs(&self.directory)?;
+        let free = (disk.blocks_available() as u64).saturating_mul(disk.fragment_size() as u64);
+        Ok(self.bounds.bytes.min(free.saturating_add(self.bytes()) / 4))
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.state.lock().segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    /// Removes the oldest segments until the rest is within the bounds, with `reserved` bytes to spare. The newest stays.
+    pub fn trim(&self, now: i64, reserved: u64) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let room = self.room()?;
+        loop {
+            let is_too_large = self.bytes() + reserved > room;
+            let oldest = match &self.state.lock().segments[..] {
+                all @ [oldest, next, ..] => {
+                    // It knows the cluster until the next one begins, unless there is a gap.
+                    let is_joined = next.start.follows <= oldest.end().through;
+                    let ends = oldest.end().until.max(if is_joined { next.start.time } else { 0 });
+                    let is_over = is_too_large || ends < now - self.bounds.age || all.len() > MOST_SEGMENTS;
+                    is_over.then(|| oldest.path.clone())
+                }
+                _ => None,
+            };
+            let Some(oldest) = oldest else { return Ok(()) };
+            match std::fs::remove_file(oldest) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => self.state.lock().segments.remove(0),
+            };
+        }
+    }
+
+    /// Whether a new segment should begin. A snapshot reads the whole store, so the changes have to outweigh it first, unless they
+    /// would outstay the bounds.
+    pub fn is_due(&self, now: i64, room: u64) -> bool {
+        let Some(last) = self.state.lock().segments.last().cloned() else { return false };
+        let size = |blocks: &[Block]| {
+            let heads = blocks.iter().map(|block| &block.head);
+            heads.fold((0, 0), |(bytes, records), head| (bytes + head.body_bytes(), records + u64::from(head.records)))
+        };
+        let (snapshot, changes) = last.blocks.split_at(last.snapshot_blocks);
+        let ((snapshot_bytes, objects), (bytes, records)) = (size(snapshot), size(changes));
+        bytes >= (2 * snapshot_bytes).clamp(room / 16, room / 4)
+            || records >= SEGMENT_RECORDS.max(2 * objects)
+            || (records > 0 && now - last.start.time >= self.bounds.age / 7)
+    }
+
+    /// With `present`, the history is known to be complete until that time.
+    pub fn view(&self, present: Option<i64>) -> View {
+        let state = self.state.lock();
+        let mut segments = state.segments.clone();
+        if let Some(last) = segments.last_mut() {
+            let head = Head { until: state.draft.head.until.max(present.unwrap_or(0)), ..state.draft.head };
+            Arc::make_mut(last).blocks.push(Block { head, body: Body::Unwritten(Arc::new(state.draft.clone())) });
+        }
+        View::new(segments, state.keys.clone())
+    }
+}
+
+/// An empty draft behind a block.
+fn following(head: &Head) -> Draft {
+    Draft { head: Head { through: head.through, until: head.until, ..Head::default() }, ..Draft::default() }
+}
+
+fn with_extension(directory: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
+    let paths: Vec<PathBuf> =
+        std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+    Ok(paths.into_iter().filter(|path| path.extension().is_some_and(|own| own == extension)).collect())
+}
+
+/// Removes the history's files, and nothing else in the directory.
+pub fn remove_all(directory: &Path) -> io::Result<()> {
+    if !directory.exists() {
+        return Ok(());
+    }
+    let files = [with_extension(directory, EXTENSION)?, with_extension(directory, UNFINISHED)?];
+    files.iter().flatten().try_for_each(std::fs::remove_file)
+}

@@ -1,0 +1,33 @@
+//! The history on disk. Everything here blocks, and knows neither kinds nor users.
+//!
+//! The [`Archive`] is a directory of segments. A segment begins with a snapshot of the store and goes on with changes, so it needs no
+//! other one: the oldest is dropped whole, and any can be copied to another server. Both parts are a row of blocks. A block has a
+//! compressed index of [`Record`]s, and their values, which are compressed and then encrypted. Queries scan indexes, and open only
+//! the values that they need. The [`timeline`] says how segments join, and a [`View`] is all of it at one instant.
+//!
+//! Times are microseconds since the epoch.
+
+mod archive;
+mod block;
+mod cipher;
+mod segment;
+pub(super) mod timeline;
+mod view;
+
+#[cfg(test)]
+mod tests;
+
+pub(super) use archive::{Archive, Bounds, Position, remove_all};
+pub(super) use block::{Action, Draft, Record};
+pub(super) use cipher::Keys;
+pub(super) use segment::{Found, NewSegment, Start};
+pub(super) use view::{Moment, Step, View, When};
+
+pub(super) fn now() -> i64 {
+    jiff::Timestamp::now().as_microsecond()
+}
+
+/// RFC 3339, with microseconds.
+pub(super) fn time_text(time: i64) -> String {
+    format!("{:.6}", jiff::Timestamp::from_microsecond(time).unwrap_or_default())
+}

@@ -1,0 +1,262 @@
+//! One file of the history: [`MAGIC`], the blocks of a snapshot, and blocks of changes.
+//!
+//! A file gets its name only when its snapshot is whole and synced. Blocks of changes are appended without a sync, which would hold
+//! up the store on the same disk: whatever a crash tears off is cut away, and recorded again from the store.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use super::block::Start;
+use super::block::{self, Draft, Head, Record};
+use super::timeline::Summary;
+use super::{Action, Keys};
+
+/// Its last byte is the version of the format.
+const MAGIC: &[u8; 16] = b"keelson history\x01";
+pub(super) const EXTENSION: &str = "history";
+pub(super) const UNFINISHED: &str = "unfinished";
+
+#[derive(Clone)]
+pub(super) struct Block {
+    pub head: Head,
+    pub body: Body,
+}
+
+#[derive(Clone)]
+pub(super) enum Body {
+    /// Where the index begins.
+    Stored(u64),
+    Unwritten(Arc<Draft>),
+}
+
+/// A file that is replaced or removed stays readable for whoever has it.
+#[derive(Clone)]
+pub struct Segment {
+    pub(super) path: PathBuf,
+    pub(super) file: Arc<File>,
+    pub(super) bytes: u64,
+    pub(super) start: Start,
+    /// How many of the blocks are the snapshot's. At least one.
+    pub(super) snapshot_blocks: usize,
+    pub(super) blocks: Vec<Block>,
+}
+
+/// A record, and where its value is.
+#[derive(Clone)]
+pub struct Found {
+    pub record: Record,
+    pub(super) segment: Arc<Segment>,
+    pub(super) block: usize,
+    pub(super) offset: usize,
+}
+
+impl Found {
+    pub fn is_deleted(&self) -> bool {
+        self.record.action() == Action::Deleted
+    }
+
+    /// It says what was there when a segment began, and not what somebody did.
+    pub fn is_from_snapshot(&self) -> bool {
+        self.block < self.segment.snapshot_blocks
+    }
+}
+
+impl Segment {
+    /// Reads the heads, up to the first that is torn. `is_thorough` also checks the bodies of changes. None: it has no whole snapshot.
+    pub(super) fn open(path: &Path, is_thorough: bool) -> io::Result<Option<Segment>> {
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        let length = file.metadata()?.len();
+        let read = |offset: u64, most: usize| {
+            let mut bytes = vec![0; most.min((length - offset) as usize)];
+            file.read_exact_at(&mut bytes, offset).map(|()| bytes)
+        };
+        match read(0, MAGIC.len())? {
+            magic if magic == MAGIC => {}
+            magic if magic.starts_with(&MAGIC[..MAGIC.len() - 1]) => return Err(io::ErrorKind::Unsupported.into()),
+            _ => return Ok(None),
+        }
+        let (mut bytes, mut blocks, mut snapshot) = (MAGIC.len() as u64, Vec::new(), None);
+        while let Some((head, head_bytes)) = Head::read(&read(bytes, Head::MOST_BYTES)?) {
+            let offset = bytes + head_bytes as u64;
+            if offset + head.body_bytes() > length {
+                break;
+            }
+            if is_thorough && snapshot.is_some() {
+                let body = read(offset, head.body_bytes() as usize)?;
+                let (index, values) = body.split_at(head.index_bytes as usize);
+                if [index, values].map(crc32fast::hash) != [head.index_sum, head.value_sum] {
+                    break;
+                }
+            }
+            blocks.push(Block { head, body: Body::Stored(offset) });
+            bytes = offset + head.body_bytes();
+            snapshot = snapshot.or(head.start.map(|start| (start, blocks.len())));
+        }
+        let (path, file) = (path.to_owned(), Arc::new(file));
+        Ok(snapshot.map(|(start, snapshot_blocks)| Segment { path, file, bytes, start, snapshot_blocks, blocks }))
+    }
+
+    pub(super) fn end(&self) -> &Head {
+        &self.blocks.last().expect("a segment has a snapshot").head
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        Summary { start: self.start, through: self.end().through, until: self.end().until, bytes: self.bytes }
+    }
+
+    pub(super) fn changes(&self) -> Range<usize> {
+        self.snapshot_blocks..self.blocks.len()
+    }
+
+    fn read(&self, offset: u64, length: u32, sum: u32) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length as usize];
+        self.file.read_exact_at(&mut bytes, offset)?;
+        if crc32fast::hash(&bytes) != sum {
+            let advice = "delete it and restart the API server, which then copies it from another server";
+            return Err(io::Error::other(format!("{} is damaged: {advice}", self.path.display())));
+        }
+        Ok(bytes)
+    }
+
+    fn index(&self, block: usize) -> io::Result<Bytes> {
+        match &self.blocks[block] {
+            Block { head, body: Body::Stored(at) } => {
+                block::decompress(&self.read(*at, head.index_bytes, head.index_sum)?)
+            }
+            Block { body: Body::Unwritten(draft), .. } => Ok(draft.index.clone().into()),
+        }
+    }
+
+    /// Empty if their key is lost.
+    pub(super) fn values(&self, block: usize, keys: &Keys) -> io::Result<Bytes> {
+        match &self.blocks[block] {
+            Block { head, body: Body::Stored(at) } => {
+                let stored = self.read(at + u64::from(head.index_bytes), head.value_bytes, head.value_sum)?;
+                keys.decrypt(&stored).map_or(Ok(Bytes::new()), |compressed| block::decompress(&compressed))
+            }
+            Block { body: Body::Unwritten(draft), .. } => Ok(draft.values.clone().into()),
+        }
+    }
+
+    /// The wanted records of these blocks, in their order.
+    pub(super) fn scan(
+        self: &Arc<Segment>,
+        blocks: Range<usize>,
+        is_wanted: impl Fn(&Record) -> bool,
+        mut each: impl FnMut(Found),
+    ) -> io::Result<()> {
+        for block in blocks.filter(|block| self.blocks[*block].head.records > 0) {
+            block::each_record(self.index(block)?, |mut record, offset| {
+                if is_wanted(&record) {
+                    // One record must not keep its whole index in memory.
+                    record.key = Bytes::copy_from_slice(&record.key);
+                    record.author = Bytes::copy_from_slice(&record.author);
+                    each(Found { record, segment: self.clone(), block, offset });
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the file by one without the values of some records. None: it has no such value.
+    pub(super) fn erase(
+        self: &Arc<Segment>,
+        keys: &Keys,
+        is_erased: impl Fn(&Record) -> bool,
+    ) -> io::Result<Option<Segment>> {
+        let mut affected = std::collections::HashSet::new();
+        let has_value = |record: &Record| record.length > 0 && is_erased(record);
+        self.scan(0..self.blocks.len(), has_value, |found| _ = affected.insert(found.block))?;
+        if affected.is_empty() {
+            return Ok(None);
+        }
+        let mut copy = NewSegment::create(self.path.parent().unwrap_or(Path::new("")))?;
+        let mut begins = MAGIC.len() as u64;
+        for (number, Block { head, body }) in self.blocks.iter().enumerate() {
+            let Body::Stored(offset) = body else { return Err(io::Error::other("a block was not written")) };
+            let ends = offset + head.body_bytes();
+            if affected.contains(&number) {
+                let (mut draft, values) = (Draft::default(), self.values(number, keys)?);
+                draft.head = Head { records: 0, ..*head };
+                block::each_record(self.index(number)?, |record, at| {
+                    let value = values.get(at..at + record.length as usize).filter(|_| !is_erased(&record));
+                    draft.push(record, value.unwrap_or_default());
+                })?;
+                copy.append(&draft, keys)?;
+            } else {
+                let mut stored = vec![0; (ends - begins) as usize];
+                self.file.read_exact_at(&mut stored, begins)?;
+                copy.write(&stored)?;
+            }
+            begins = ends;
+        }
+        copy.finish().map(Some)
+    }
+}
+
+/// A file that is no part of the history yet. It is removed unless it is finished.
+pub struct NewSegment {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+}
+
+impl NewSegment {
+    /// For the bytes of a whole file.
+    pub fn empty(directory: &Path) -> io::Result<NewSegment> {
+        let path = directory.join(format!("{:016x}.{UNFINISHED}", rand::random::<u64>()));
+        Ok(NewSegment {
+            file: OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?,
+            path,
+            bytes: 0,
+        })
+    }
+
+    pub fn create(directory: &Path) -> io::Result<NewSegment> {
+        let mut segment = NewSegment::empty(directory)?;
+        segment.write(MAGIC).map(|()| segment)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, self.bytes)?;
+        self.bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    pub fn append(&mut self, draft: &Draft, keys: &Keys) -> io::Result<()> {
+        self.write(&draft.encode(keys)?.1)
+    }
+
+    /// Appends the last block of the snapshot.
+    pub fn end_snapshot(&mut self, mut draft: Draft, start: Start, keys: &Keys) -> io::Result<()> {
+        draft.head = Head { through: start.revision, until: start.time, start: Some(start), ..draft.head };
+        self.append(&draft, keys)
+    }
+
+    /// Gives it its name, in the place of any earlier copy.
+    pub(super) fn finish(self) -> io::Result<Segment> {
+        self.file.sync_data()?;
+        let segment = Segment::open(&self.path, false)?.ok_or(io::ErrorKind::InvalidData)?;
+        let path = self.path.with_file_name(format!("{}-{}.{EXTENSION}", segment.start.time, segment.start.revision));
+        std::fs::rename(&self.path, &path)?;
+        File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()?;
+        Ok(Segment { path, ..segment })
+    }
+}
+
+impl Drop for NewSegment {
+    fn drop(&mut self) {
+        // A finished one is not there any more, and the next start removes what stays.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}

@@ -1,0 +1,185 @@
+//! The files against a model, under seeded random changes, crashes and damage.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+
+type State = BTreeMap<Vec<u8>, (i64, Vec<u8>)>;
+
+/// A store whose clock reads its revision.
+struct Model {
+    /// By revision.
+    states: Vec<State>,
+    changes: Vec<(Record, Vec<u8>)>,
+}
+
+impl Model {
+    fn random(random: &mut StdRng, revisions: i64) -> Model {
+        let mut model = Model { states: vec![State::new()], changes: Vec::new() };
+        for revision in 1..=revisions {
+            let (mut state, key) =
+                (model.states[revision as usize - 1].clone(), format!("/{}", random.random_range(0..8)));
+            let (action, value) = match state.remove(key.as_bytes()) {
+                Some(_) if random.random_bool(0.3) => (Action::Deleted, Vec::new()),
+                old => {
+                    (if old.is_some() { Action::Updated } else { Action::Created }, format!("value-{revision}").into())
+                }
+            };
+            if action != Action::Deleted {
+                state.insert(key.clone().into(), (revision, value.clone()));
+            }
+            let record =
+                Record { key: key.into(), revision, time: revision, action: action.into(), ..Record::default() };
+            model.changes.push((record, value));
+            model.states.push(state);
+        }
+        model
+    }
+
+    fn begin(&self, archive: &Archive, revision: i64) {
+        let (mut segment, mut draft) = (NewSegment::create(&archive.directory).unwrap(), Draft::default());
+        for (key, (revision, value)) in &self.states[revision as usize] {
+            draft.push(Record { key: key.clone().into(), revision: *revision, ..Record::default() }, value);
+        }
+        let start = Start { store: 1, revision, time: revision, follows: revision };
+        segment.end_snapshot(draft, start, &archive.keys()).unwrap();
+        archive.begin(segment).unwrap();
+    }
+
+    fn record(&self, archive: &Archive, through: i64) {
+        for (record, value) in &self.changes[archive.position().unwrap().through as usize..through as usize] {
+            archive.append([(record.clone(), &value[..])], record.revision, record.time);
+        }
+    }
+}
+
+fn opened(directory: &Path, bounds: Bounds) -> Archive {
+    let archive = Archive::new(directory.to_owned(), bounds);
+    archive.set_keys(Keys::from_bytes(&[7; 32]));
+    archive.open().unwrap();
+    archive
+}
+
+fn state(view: &View, when: When) -> Result<State, String> {
+    let found = view.moment(when).unwrap()?.state(|_| true).unwrap();
+    let (records, mut state): (Vec<&Found>, _) = (found.values().collect(), State::new());
+    let add = |index: usize, value: &[u8]| {
+        state.insert(records[index].record.key.to_vec(), (records[index].record.revision, value.to_vec()));
+        Ok(())
+    };
+    view.each_value(&records, add).unwrap();
+    Ok(state)
+}
+
+const ROOMY: Bounds = Bounds { age: 1 << 40, bytes: 1 << 30 };
+
+#[test]
+fn every_moment_is_the_models_whatever_crashes_tear_off() {
+    for seed in 0..10 {
+        let (mut random, directory) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+        let (model, archive) = (Model::random(&mut random, 120), opened(directory.path(), ROOMY));
+        model.begin(&archive, 0);
+        let mut synced = archive.summaries()[0].bytes;
+        for revision in 1..=120 {
+            model.record(&archive, revision);
+            match random.random_range(0..20) {
+                0..6 => archive.flush().unwrap(),
+                6 => {
+                    model.begin(&archive, revision);
+                    synced = archive.summaries().pop().unwrap().bytes;
+                }
+                7 | 8 => {
+                    let (file, length) = archive.file(archive.summaries().pop().unwrap().start.time).unwrap();
+                    file.set_len(random.random_range(synced..=length)).unwrap();
+                    if random.random() {
+                        file.set_len(length).unwrap();
+                    }
+                    archive.open().unwrap();
+                }
+                _ => {}
+            }
+        }
+        model.record(&archive, 120);
+        let view = archive.view(None);
+        for (revision, expected) in (0..).zip(&model.states) {
+            assert_eq!(
+                state(&view, When::Revision(revision)).as_ref(),
+                Ok(expected),
+                "seed {seed}, revision {revision}"
+            );
+            assert_eq!(state(&view, When::Time(revision)).as_ref(), Ok(expected), "seed {seed}, time {revision}");
+        }
+        let expected = model.changes.iter().rev().filter(|(record, _)| record.key == "/3").map(|(it, _)| it.revision);
+        assert!(
+            view.of_key(b"/3", 1000).unwrap().iter().map(|found| found.record.revision).eq(expected),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_gap_is_no_moment_and_the_oldest_segments_go_first() {
+    let (directory, model) = (tempfile::tempdir().unwrap(), Model::random(&mut StdRng::seed_from_u64(1), 100));
+    let archive = opened(directory.path(), Bounds { age: 50, ..ROOMY });
+    for (from, through) in [(0, 30), (30, 40), (80, 100)] {
+        model.begin(&archive, from);
+        model.record(&archive, through);
+    }
+    let at = |time| state(&archive.view(None), When::Time(time));
+    assert!(at(41).unwrap_err().contains("has a gap") && at(101).unwrap_err().contains("ends at"));
+    assert_eq!((at(40), at(80)), (Ok(model.states[40].clone()), Ok(model.states[80].clone())));
+    archive.trim(85, 0).unwrap();
+    assert!(at(29).unwrap_err().contains("begins at") && at(35).is_ok());
+    archive.trim(85, ROOMY.bytes).unwrap();
+    assert!(at(35).is_err() && at(90).is_ok(), "the newest segment stays");
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn erased_values_are_gone_from_the_file_and_recording_goes_on() {
+    let (directory, model) = (tempfile::tempdir().unwrap(), Model::random(&mut StdRng::seed_from_u64(2), 60));
+    let archive = opened(directory.path(), ROOMY);
+    model.begin(&archive, 20);
+    model.record(&archive, 40);
+    archive.erase(|_, record| record.key == "/3").unwrap();
+    model.record(&archive, 60);
+    archive.close().unwrap();
+    let view = opened(directory.path(), ROOMY).view(None);
+    for revision in 20..=60 {
+        let mut expected = model.states[revision].clone();
+        expected.retain(|key, (revision, _)| key != b"/3" || *revision > 40);
+        assert_eq!(state(&view, When::Revision(revision as i64)), Ok(expected));
+    }
+}
+
+#[test]
+fn a_damaged_file_never_gives_a_wrong_state() {
+    let (mut random, directory) = (StdRng::seed_from_u64(3), tempfile::tempdir().unwrap());
+    let (model, archive) = (Model::random(&mut random, 30), opened(directory.path(), ROOMY));
+    model.begin(&archive, 10);
+    for revision in [20, 30] {
+        model.record(&archive, revision);
+        archive.flush().unwrap();
+    }
+    let path = std::fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path();
+    let whole = std::fs::read(&path).unwrap();
+    for index in 0..whole.len() {
+        let mut damaged = whole.clone();
+        damaged[index] ^= 1 << random.random_range(0..8);
+        std::fs::write(&path, damaged).unwrap();
+        archive.open().unwrap();
+        let (view, Some(Position { through, .. })) = (archive.view(None), archive.position()) else { continue };
+        let Ok(found) = view.moment(When::Revision(through)).unwrap().unwrap().state(|_| true) else { continue };
+        let expected = &model.states[through as usize];
+        assert!(found.keys().eq(expected.keys()), "byte {index}");
+        let records: Vec<&Found> = found.values().collect();
+        let _ = view.each_value(&records, |index, value| {
+            assert_eq!(value, expected[&records[index].record.key[..]].1);
+            Ok(())
+        });
+    }
+}

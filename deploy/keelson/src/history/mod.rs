@@ -1,0 +1,14 @@
+//! `keelson history`, `at`, `undelete` and `revert`: the API servers' history, from any machine with a kubeconfig.
+
+mod at;
+mod changes;
+mod named;
+mod revert;
+mod revive;
+mod undelete;
+mod when;
+
+pub use at::{AtOptions, at};
+pub use changes::{Options, history};
+pub use revert::{RevertOptions, revert};
+pub use undelete::{UndeleteOptions, undelete};

@@ -1,0 +1,167 @@
+//! `keelson history`, `at`, `undelete` and `revert`, as an administrator and as a tenant.
+
+use serde_json::{Value, json};
+
+use super::World;
+use crate::harness::{Kubectl, Result, eventually};
+
+/// Words are separated by blanks, and KUBECTL stands for that program.
+fn keelson(world: &World, words: &str) -> Result<String> {
+    let kubectl = Kubectl::programs()[0].display().to_string();
+    let words: Vec<String> = words.split(' ').map(|word| word.replace("KUBECTL", &kubectl)).collect();
+    Ok(world.cluster.keelson(&words[0], &words[1..])?.stdout)
+}
+
+#[track_caller]
+fn has(text: &str, words: &[&str]) {
+    assert!(words.iter().all(|word| text.contains(word)), "not all of {words:?} in:\n{text}");
+}
+
+#[track_caller]
+fn refused(outcome: Result<String>, words: &str) {
+    has(
+        &outcome.map_or_else(|error| error.to_string(), |printed| format!("it succeeded: {}", printed.len())),
+        &[words],
+    );
+}
+
+fn revision(object: &Value) -> &str {
+    object["metadata"]["resourceVersion"].as_str().unwrap_or_default()
+}
+
+fn until_gone(kubectl: &Kubectl, path: &str) -> Result<()> {
+    eventually("it is gone", || match kubectl.api.call("GET", path, None) {
+        Err(error) if error.to_string().contains(" 404 ") => Ok(()),
+        other => Err(format!("{other:?}").into()),
+    })
+}
+
+pub fn of_objects(world: &World) -> Result<()> {
+    let kubectl = world.namespace("history")?;
+    let run = |words: &str| keelson(world, &words.replacen(' ', " -n history ", 1));
+    kubectl.run("create rolebinding ann --clusterrole=edit --user=annika")?;
+    kubectl.run("create configmap c --from-literal=colour=green")?;
+    kubectl.run("create secret generic s --from-literal=password=first-word")?;
+    let (green, then) = (kubectl.get("configmap c")?, jiff::Timestamp::now());
+    kubectl.run(r#"--as=annika patch configmap c -p {"data":{"colour":"red\u001b[2J"}}"#)?;
+    kubectl.run(r#"patch secret s -p {"stringData":{"password":"second-word"}}"#)?;
+    kubectl.run("--as=annika delete configmap c")?;
+    has(
+        &run("history cm/c")?,
+        &["created by kubernetes-admin", r"green -> red\u{1b}[2J", "deleted by annika (kubectl/"],
+    );
+    let recent = run("history --since=1h --as=annika")?;
+    has(&recent, &["configmap/c in history updated by annika", "secret/s in history updated"]);
+    assert!(
+        !recent.contains("kube-root-ca") && !recent.contains("rolebinding"),
+        "noise, or what she may not list: {recent}"
+    );
+
+    assert_eq!(run(&format!("at {then} -- KUBECTL get configmap c -o jsonpath={{.data.colour}}"))?, "green");
+    let raw = run(&format!("at {} -- KUBECTL get --raw /api/v1/namespaces/history/configmaps/c", revision(&green)))?;
+    assert_eq!(serde_json::from_str::<Value>(&raw)?["data"], green["data"]);
+    refused(run("at now -- KUBECTL get configmap c"), "NotFound");
+    refused(run(&format!("at {then} -- KUBECTL delete --raw /api/v1/namespaces/history/secrets/s")), "read-only");
+    refused(run("at 300d -- true"), "the history begins at");
+
+    refused(run("undelete configmap/c --as=stranger"), "forbidden");
+    has(&run("undelete configmap/c --as=annika")?, &["configmap/c created"]);
+    refused(run("undelete configmap/c"), "configmap/c exists");
+    has(&run(&format!("revert configmap/c --to={}", revision(&green)))?, &["configmap/c reverted"]);
+    assert_eq!(kubectl.get("configmap c")?["data"], green["data"]);
+
+    let hidden = run("history secret/s")? + &run("history secret/s -o json")? + &recent;
+    assert!(hidden.contains("data.password") && !hidden.contains("-word") && !hidden.contains("Zmlyc3Q"), "{hidden}");
+    has(&run("history secret/s --show-secrets")?, &["first-word -> second-word"]);
+    refused(run("history secret/s --forget --as=annika"), "cannot forget");
+    run("history secret/s --forget")?;
+    let forgotten = run("history secret/s --show-secrets")?;
+    assert!(forgotten.contains("forgotten") && !forgotten.contains("first-word"), "{forgotten}");
+    refused(run(&format!("at {then} -- KUBECTL get secret s")), "forgotten");
+    kubectl.run("delete secret s")?;
+    run("undelete secret/s")?;
+    assert_eq!(
+        kubectl.api.call("GET", "/api/v1/namespaces/history/secrets/s", None)?["data"]["password"],
+        "c2Vjb25kLXdvcmQ=",
+        "the present value was not forgotten"
+    );
+    Ok(())
+}
+
+pub fn of_a_namespace(world: &World) -> Result<()> {
+    let (kubectl, path) = (world.namespace("history-shop")?, "/api/v1/namespaces/history-shop");
+    let container = json!({ "name": "web", "image": world.image("busybox:1")?, "command": ["sleep", "1000"] });
+    let (labels, spec) =
+        (json!({ "app": "web" }), json!({ "terminationGracePeriodSeconds": 0, "containers": [container] }));
+    let spec = json!({ "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": spec } });
+    let deployment = json!({ "metadata": { "name": "web" }, "spec": spec });
+    kubectl.api.call("POST", "/apis/apps/v1/namespaces/history-shop/deployments", Some(&deployment))?;
+    kubectl.run("expose deployment web --port=80")?;
+    let owner = json!({ "apiVersion": "v1", "kind": "Service", "name": "web", "uid": kubectl.get("service web")?["metadata"]["uid"] });
+    let owned =
+        json!({ "metadata": { "name": "owned", "ownerReferences": [owner] }, "data": { "of": "the first tenant" } });
+    kubectl.api.call("POST", &format!("{path}/configmaps"), Some(&owned))?;
+    let claim = json!({ "metadata": { "name": "data" }, "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Mi" } } } });
+    kubectl.api.call("POST", &format!("{path}/persistentvolumeclaims"), Some(&claim))?;
+    let (address, then) = (kubectl.get("service web")?["spec"]["clusterIP"].clone(), jiff::Timestamp::now());
+    kubectl.api.call("DELETE", path, None)?;
+    until_gone(&kubectl, path)?;
+
+    // Somebody else gets a namespace of the same name.
+    kubectl.run("create namespace history-shop")?;
+    kubectl.run("create rolebinding bob --clusterrole=admin --user=bob")?;
+    let as_bob = |words: &str| keelson(world, &words.replacen(' ', " --as=bob ", 1));
+    refused(as_bob("history -n history-shop configmap/owned"), "has no configmaps/owned");
+    refused(as_bob("undelete -n history-shop configmap/owned"), "no deletion");
+    refused(as_bob("undelete namespace/history-shop"), "no deletion");
+    refused(as_bob("history -n kube-system secret/keelson-history"), "forbidden");
+    refused(as_bob(&format!("at {then} -- KUBECTL get pods -A")), "Forbidden");
+    assert_eq!(as_bob(&format!("at {then} -n history-shop -- KUBECTL get configmaps,deployments -o name"))?, "");
+    let seen: Value = serde_json::from_str(&as_bob("history --all -o json")?)?;
+    let changes = seen["changes"].as_array().ok_or("a list of changes")?;
+    assert!(
+        changes.iter().all(|change| change["namespace"] == "history-shop" && change["action"] != "deleted"),
+        "{seen}"
+    );
+    has(&seen.to_string(), &["rolebindings"]);
+    refused(kubectl.run("--as=bob get --raw /keelson/v1/history/files"), "Forbidden");
+
+    has(
+        &keelson(world, "undelete namespace/history-shop")?,
+        &["deployment/web created", "its volume does not come back"],
+    );
+    assert_eq!(kubectl.get("service web")?["spec"]["clusterIP"], address);
+    assert_eq!(
+        kubectl.get("configmap owned")?["metadata"]["ownerReferences"][0]["uid"],
+        kubectl.get("service web")?["metadata"]["uid"]
+    );
+    // It needs the default account's pull secret.
+    kubectl.run("rollout status deployment/web --timeout=180s")?;
+    kubectl.api.call("DELETE", path, None).map(drop)
+}
+
+pub fn of_custom_resources(world: &World) -> Result<()> {
+    let (kubectl, definitions) =
+        (world.namespace("history-custom")?, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions");
+    let version = json!({ "name": "v1", "served": true, "storage": true,
+        "schema": { "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } },
+        "additionalPrinterColumns": [{ "name": "Age", "type": "integer", "jsonPath": ".spec.age" }] });
+    let spec = json!({ "group": "history.example", "scope": "Namespaced", "names": { "plural": "relics", "kind": "Relic" }, "versions": [version] });
+    kubectl.api.call(
+        "POST",
+        definitions,
+        Some(&json!({ "metadata": { "name": "relics.history.example" }, "spec": spec })),
+    )?;
+    let relics = "/apis/history.example/v1/namespaces/history-custom/relics";
+    let relic = json!({ "apiVersion": "history.example/v1", "kind": "Relic", "metadata": { "name": "vase" }, "spec": { "age": 2500 } });
+    let made = eventually("the kind is served", || kubectl.api.call("POST", relics, Some(&relic)))?;
+    let definition = format!("{definitions}/relics.history.example");
+    kubectl.api.call("DELETE", &definition, None)?;
+    until_gone(&kubectl, &definition)?;
+
+    has(&keelson(world, &format!("at {} -- KUBECTL get relics -A", revision(&made)))?, &["vase", "2500"]);
+    has(&keelson(world, "history -n history-custom relics.history.example/vase")?, &["spec.age: 2500", "deleted"]);
+    has(&keelson(world, "undelete crd/relics.history.example")?, &["relic/vase created"]);
+    assert_eq!(kubectl.api.call("GET", &format!("{relics}/vase"), None)?["spec"], relic["spec"]);
+    kubectl.api.call("DELETE", &definition, None).map(drop)
+}
