@@ -26,6 +26,7 @@ mod ephemeralvolume;
 mod error;
 mod expectations;
 mod follow;
+mod forecast;
 mod garbage;
 mod horizontalpodautoscaler;
 mod informers;
@@ -88,6 +89,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let user_agent = format!("kube-controller-manager/{}", process.version);
     let client = Client::from_kubeconfig(&options.kubeconfig, &user_agent)
         .map_err(|source| Error::Kubeconfig { path: options.kubeconfig.clone(), source })?;
+    keelson_client::questions::serve(&client, &process.shutdown, |(): &mut (), question| forecast::reply(question));
     let leading = telemetry::leading(&process.metrics);
     // Standing by is what a candidate is for: it is ready before it leads.
     process.health.check("process").set_ok();

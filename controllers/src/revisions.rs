@@ -91,6 +91,18 @@ fn next(history: &[Arc<ControllerRevision>], present: &PodTemplateSpec) -> Next 
     }
 }
 
+/// The revision that [`History::settle`] would come to, without writing it. `history` is in order.
+pub fn foreseen<O: Object>(
+    owner: &O,
+    template: &PodTemplateSpec,
+    history: &[Arc<ControllerRevision>],
+) -> Arc<ControllerRevision> {
+    match next(history, template) {
+        Next::Latest(revision) | Next::Again(revision, _) => revision,
+        Next::New(number) => Arc::new(new(owner, template, number, None, OF_POD)),
+    }
+}
+
 /// The revisions that there is no room for: the oldest, and none that is in use.
 pub fn surplus(
     history: &[Arc<ControllerRevision>],

@@ -6,6 +6,7 @@
 //!
 //! A decision is *assumed* at once and bound in the background, so that deciding never waits for the network.
 
+mod advice;
 pub mod cluster;
 pub mod configuration;
 pub mod decide;

@@ -60,6 +60,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         return Ok(());
     }
     synced.set_ok();
+    crate::advice::serve(&client, &shutdown, caches.clone(), profiles(&options), &options.configuration.extenders);
     let counts = Counts::new(&process.metrics);
     if !options.leader_elect {
         schedule(&options, &process, &client, caches, counts, &shutdown).await;
@@ -98,6 +99,13 @@ async fn catch_up(caches: &Caches) {
     }
 }
 
+fn profiles(options: &Options) -> Profiles {
+    match options.configuration.profiles.as_slice() {
+        [] => Profiles::new([Profile::named(&options.scheduler_name)]),
+        profiles => Profiles::new(profiles.iter().cloned()),
+    }
+}
+
 /// Schedules until the shutdown.
 async fn schedule(
     options: &Options,
@@ -107,10 +115,7 @@ async fn schedule(
     counts: Counts,
     shutdown: &Shutdown,
 ) {
-    let profiles = match options.configuration.profiles.as_slice() {
-        [] => Profiles::new([Profile::named(&options.scheduler_name)]),
-        profiles => Profiles::new(profiles.iter().cloned()),
-    };
+    let profiles = profiles(options);
     let extenders: Arc<[Extender]> = options.configuration.extenders.clone().into();
     let recorder = |name: &Arc<str>| (name.clone(), EventRecorder::new(client, name, "", shutdown));
     let outcomes = Outcomes::new(client.clone(), profiles.names().map(recorder).collect(), counts.clone());

@@ -6,6 +6,7 @@
 mod consulting;
 mod devices;
 mod placing;
+mod snapshot;
 mod storage;
 
 use std::sync::Arc;
@@ -156,6 +157,11 @@ impl Scheduler {
 
     /// Starts from what the caches hold.
     fn load(&mut self) {
+        self.fill();
+        self.work();
+    }
+
+    fn fill(&mut self) {
         let devices = std::mem::take(&mut self.cluster).devices;
         self.queue = Queue::default();
         self.line = Line::default();
@@ -194,7 +200,6 @@ impl Scheduler {
         }
         // Nobody has been rejected yet whom any of this could help.
         self.cluster.take_pod_changes();
-        self.work();
     }
 
     fn take_node(&mut self, key: &ObjectKey, changes: &mut Changes) {

@@ -31,6 +31,7 @@ use crate::{
     authentication::User,
     cache::{WatchItem, WatchStream},
     courtesy,
+    explain::advisers,
     pipeline::{Answer, BODY_LIMIT, Body, Content, LeaderGuard, Options, Request},
     registry::{Derived, Verb},
     request_info::{RequestInfo, Target},
@@ -217,6 +218,9 @@ impl Door {
         caller: &Caller,
         mut watch: WatchRequest,
     ) -> Result<BoxStream<'static, WatchResponse>, StatusError> {
+        if watch.target.as_ref().is_some_and(advisers::is_meant) {
+            return Ok(self.gate.explain.advisers.attend(&caller.user)?.boxed());
+        }
         let mut route = self.route(Verb::Watch, watch.target.as_mut(), watch.options)?;
         let options = &mut route.options;
         options.allow_watch_bookmarks = watch.allow_bookmarks;
@@ -269,6 +273,10 @@ impl Api for Door {
             return Ok(Response::new(response(Answer::bytes(200, Bytes::clone(&discovery)))));
         }
         let failure = |error: StatusError| response(Answer::bytes(error.code(), error.status().to_bytes().into()));
+        if let Some(target) = call.target.as_ref().filter(|target| advisers::is_meant(target)) {
+            let taken = self.gate.explain.advisers.reply(&caller.user, &target.name, call.body);
+            return Ok(Response::new(taken.map_or_else(failure, |()| response(Answer::bytes(200, "{}".into())))));
+        }
         Ok(Response::new(self.call_target(&caller, call).await.unwrap_or_else(failure)))
     }
 

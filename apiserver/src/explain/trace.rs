@@ -3,26 +3,27 @@
 //! A client chooses its own trace IDs, so one trace may touch many namespaces. Each span is shown only to who may read its object.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
-use keelson_objects::status::StatusError;
+use keelson_objects::{meta, status::StatusError};
 use keelson_process::telemetry::{SpanRecord, read_spans};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
+use super::objects::mentions;
 use super::{Explain, Parameters};
+use crate::cache::Entry;
 use crate::caller::Caller;
 
 const MOST_SPANS: usize = 10_000;
 /// The attributes by which components name a span's object as `<namespace>/<name>`, with its group and resource.
-const SUBJECTS: [(&str, &str, &str); 8] = [
+const SUBJECTS: [(&str, &str, &str); 6] = [
     ("pod", "", "pods"),
-    ("replicationcontroller", "", "replicationcontrollers"),
     ("deployment", "apps", "deployments"),
     ("replicaset", "apps", "replicasets"),
     ("statefulset", "apps", "statefulsets"),
     ("daemonset", "apps", "daemonsets"),
     ("job", "batch", "jobs"),
-    ("cronjob", "batch", "cronjobs"),
 ];
 
 #[derive(Serialize)]
@@ -42,6 +43,7 @@ pub(crate) async fn trace(caller: &Caller, explain: &Explain, parameters: &Param
         let message = format!("objects of kind {} are not traced; these are: {}", kind.singular, traced.join(", "));
         return Err(StatusError::bad_request(message));
     }
+    let entry = if kind.kind == "CronJob" { last_run(caller, &entry).await.unwrap_or(entry) } else { entry };
     let trace =
         entry.traceparent().and_then(|parent| parent.split('-').nth(1)).map(str::to_owned).ok_or_else(|| {
             StatusError::bad_request(format!("{} carries no trace: it was made while tracing was off", entry.name()))
@@ -50,6 +52,14 @@ pub(crate) async fn trace(caller: &Caller, explain: &Explain, parameters: &Param
     let omitted = spans.len().saturating_sub(MOST_SPANS);
     spans.truncate(MOST_SPANS);
     Ok(Trace { trace, spans: visible(caller, spans).await, omitted })
+}
+
+/// Each Job of a CronJob begins a trace of its own.
+async fn last_run(caller: &Caller, cron_job: &Entry) -> Option<Arc<Entry>> {
+    let (uid, jobs) = (meta::uid(&cron_job.value().ok()?).to_owned(), caller.cluster.snapshot("batch", "jobs")?);
+    // Their names end in the time at which they were due.
+    let last = jobs.in_namespace(cron_job.namespace()).filter(|job| mentions(job, &uid)).last()?.clone();
+    caller.may_read("batch", "jobs", last.namespace(), last.name()).await.then_some(last)
 }
 
 /// The files hold up to 16 MiB for each process, so one request at a time reads them.

@@ -30,6 +30,7 @@ pub fn kind() -> Kind {
         .categories(&["all"])
         .storage_prefix("/registry/controllers/")
         .with_generation()
+        .traced()
         .columns(columns)
         .selectable_field("status.replicas", |owner| owner.sub("status").int("replicas").unwrap_or(0).to_string())
         .subresource(replicas::scale())

@@ -106,7 +106,9 @@ impl Pipeline {
     async fn execute(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         ownership::check_options(request)?;
         let mut answer = match trace::span(request) {
-            Some(span) => tracing::Instrument::instrument(self.dispatch(request), span).await,
+            Some(span) => tracing::Instrument::instrument(self.dispatch(request), span.clone())
+                .await
+                .inspect_err(|failure| trace::failed(&span, failure)),
             None => self.dispatch(request).await,
         }?;
         if governs_requests(&request.kind) && !matches!(request.verb, Verb::Get | Verb::List | Verb::Watch) {

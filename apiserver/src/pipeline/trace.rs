@@ -2,7 +2,7 @@
 //!
 //! Other requests are not sampled; a trace is about one object's way through the cluster.
 
-use keelson_objects::value::equal;
+use keelson_objects::{status::StatusError, value::equal};
 use serde_json::Value;
 use tracing::Span;
 
@@ -28,6 +28,13 @@ pub(super) fn span(request: &Request) -> Option<Span> {
         keelson_process::telemetry::set_parent(&span, parent);
     }
     Some(span)
+}
+
+/// A conflict is no failure of the object's story: who meets one reads again and repeats the write.
+pub(super) fn failed(span: &Span, failure: &StatusError) {
+    if !failure.is_conflict() {
+        keelson_process::telemetry::mark_failed(span, &failure.status().message);
+    }
 }
 
 /// The trace that an object is stored with: this request's if it is new or its spec was changed, else the one that it had.

@@ -64,6 +64,21 @@ pub fn charge(quota: &Value, purchase: &Purchase<'_>) -> Result<Option<Value>, S
     Ok(Some(charged))
 }
 
+/// Counts an object in a quota's usage, or with `is_added` false takes it out, whatever the limits are. For copies of quotas.
+pub(crate) fn count(quota: &mut Value, purchase: &Purchase<'_>, is_added: bool) {
+    let Purchase { kind, object, now, .. } = purchase;
+    let Some(measure) = usage::measure(kind).filter(|measure| scopes::cover(quota, *measure, object)) else { return };
+    let (mut used, mut cost) = (amounts::read(quota.sub("status").sub("used")), usage::of(kind, measure, object, *now));
+    cost.retain(|name, _| used.contains_key(name));
+    match is_added {
+        true => amounts::add(&mut used, &cost),
+        false => {
+            used.iter_mut().for_each(|(name, amount)| *amount -= cost.get(name).copied().unwrap_or(Quantity::ZERO))
+        }
+    }
+    quota.object("status").put("used", amounts::to_value(&used));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

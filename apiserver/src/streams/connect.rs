@@ -15,6 +15,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// A connection of its own to the agent of `node`: streams are few and long, and none waits behind another.
 pub async fn agent(cluster: &Cluster, node: &str) -> Result<NodeClient<Channel>, StatusError> {
+    channel(cluster, node).await.map(NodeClient::new)
+}
+
+pub(crate) async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusError> {
     let Some(files) = &cluster.settings().node_client else {
         return Err(StatusError::internal(
             "this API server has no certificate for node agents (--kubelet-client-certificate)",
@@ -37,11 +41,10 @@ pub async fn agent(cluster: &Cluster, node: &str) -> Result<NodeClient<Channel>,
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    let channel = endpoint
+    endpoint
         .connect()
         .await
-        .map_err(|error| StatusError::internal(format!("error dialing backend: {url}: {}", causes(&error))))?;
-    Ok(NodeClient::new(channel))
+        .map_err(|error| StatusError::internal(format!("error dialing backend: {url}: {}", causes(&error))))
 }
 
 fn causes(error: &dyn std::error::Error) -> String {

@@ -18,6 +18,7 @@ mod target;
 pub mod websocket;
 
 pub use connect::agent;
+pub(crate) use connect::channel;
 pub use log::Log;
 pub use portforward::PortForward;
 pub use remote::{Attach, Exec};

@@ -1,12 +1,12 @@
 //! The DaemonSet controller: a pod on every node that fits.
 
-mod node;
-mod plan;
+pub mod node;
+pub mod plan;
 mod pump;
 mod reconcile;
 mod rollout;
 mod status;
-mod view;
+pub mod view;
 
 use std::sync::Arc;
 

@@ -3,11 +3,11 @@
 mod annotations;
 #[cfg(test)]
 mod fixtures;
-mod plan;
+pub mod plan;
 mod pump;
 mod read;
 mod reconcile;
-mod rollout;
+pub mod rollout;
 mod scaling;
 mod status;
 mod strategies;

@@ -6,9 +6,9 @@
 
 mod absent;
 mod collect;
-mod decide;
-mod graph;
-mod identity;
+pub mod decide;
+pub mod graph;
+pub mod identity;
 mod monitors;
 
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! The Job controller: pods that run to their end, counted exactly.
 
 mod count;
-mod facts;
+pub mod facts;
 mod indexes;
 mod memory;
 mod metrics;
 mod orphans;
-mod plan;
+pub mod plan;
 mod pod;
 mod policy;
 mod reconcile;

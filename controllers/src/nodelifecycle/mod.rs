@@ -1,7 +1,7 @@
 //! The node lifecycle controller: a node that falls silent is told so, tainted, and in time emptied.
 
 mod doubt;
-mod eviction;
+pub mod eviction;
 mod evictor;
 mod health;
 mod keeper;

@@ -2,7 +2,7 @@
 
 #[cfg(test)]
 mod fixtures;
-mod plan;
+pub mod plan;
 pub mod rank;
 mod reconcile;
 

@@ -1,9 +1,9 @@
 //! The StatefulSet controller: pods that keep their names and their storage.
 
 mod identity;
-mod plan;
+pub mod plan;
 mod reconcile;
-mod storage;
+pub mod storage;
 
 use std::sync::Arc;
 

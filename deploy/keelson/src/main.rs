@@ -13,6 +13,7 @@ mod containerd;
 mod doctor;
 mod down;
 mod error;
+mod explain;
 mod files;
 mod firewall;
 mod health;
@@ -159,6 +160,28 @@ enum Action {
         #[command(flatten)]
         options: check::Options,
     },
+    /// Follow an object's trouble to its cause and say what to do; without an object, list all that is wrong
+    Why {
+        #[command(flatten)]
+        remote: remote::Options,
+        #[command(flatten)]
+        options: explain::why::Options,
+    },
+    /// Say what a drain, the loss of a node, a deletion or an apply would lead to, and change nothing. Exits with an error if
+    /// something would be stuck
+    Plan {
+        #[command(flatten)]
+        remote: remote::Options,
+        #[command(subcommand)]
+        action: explain::plan::Action,
+    },
+    /// Write one archive for a bug report: versions, status, configuration, logs and `keelson why`, without Secrets or keys
+    Support {
+        #[command(flatten)]
+        remote: remote::Options,
+        /// The archive, which must not exist yet [default: keelson-support-TIME.tar.gz]
+        file: Option<PathBuf>,
+    },
     /// Show the trace of an object as a timeline: from the request through the store, the controllers and the scheduler
     /// to running containers
     Trace {
@@ -301,6 +324,9 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Config { place } => config::show(&layout(place)?),
         Action::Doctor { place } => doctor::doctor(&layout(place)?, &up::binaries(None)?),
         Action::Check { place, options } => check::check(&layout(place)?, &options).await,
+        Action::Why { remote, options } => explain::why::why(&remote, &options).await,
+        Action::Plan { remote, action } => explain::plan::plan(&remote, action).await,
+        Action::Support { remote, file } => explain::support::support(&remote, file).await,
         Action::Trace { remote, object } => trace::trace(&remote, &object).await,
         Action::History(options) => history::history(&options).await,
         Action::At(options) => history::at(&options).await,

@@ -3,6 +3,7 @@
 
 mod exec;
 mod guests;
+mod inspection;
 mod log_format;
 mod log_tail;
 mod logs;

@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use keelson_process::identity::Identity;
 use keelson_process::{BoxError, Shutdown};
+use keelson_wire::node::inspection_server::{self, InspectionServer};
 use keelson_wire::node::node_server::NodeServer;
 use tokio::task::JoinSet;
 use tonic::body::Body;
@@ -35,7 +36,7 @@ pub async fn run(
     shutdown: Shutdown,
 ) -> Result<(), BoxError> {
     let mut connections = std::pin::pin!(connections);
-    let (service, pages) = (NodeServer::new(service), Arc::new(pages));
+    let (service, pages) = (Arc::new(service), Arc::new(pages));
     let mut open = JoinSet::new();
     while let Some(connection) = connections.next().await {
         open.spawn(converse(connection?, service.clone(), pages.clone(), shutdown.clone()));
@@ -45,7 +46,7 @@ pub async fn run(
     Ok(())
 }
 
-async fn converse(connection: Connection, service: NodeServer<NodeService>, pages: Arc<Pages>, shutdown: Shutdown) {
+async fn converse(connection: Connection, service: Arc<NodeService>, pages: Arc<Pages>, shutdown: Shutdown) {
     let (peer, closing) = (connection.peer().cloned(), connection.closing());
     let answer = service_fn(move |request| {
         let (service, pages, peer) = (service.clone(), pages.clone(), peer.clone());
@@ -68,7 +69,7 @@ async fn converse(connection: Connection, service: NodeServer<NodeService>, page
 }
 
 async fn answer(
-    mut service: NodeServer<NodeService>,
+    service: Arc<NodeService>,
     pages: &Pages,
     peer: Option<Identity>,
     request: Request<Incoming>,
@@ -80,9 +81,12 @@ async fn answer(
     }
     match tls::only_api_servers(peer.as_ref()) {
         Err(status) => status.into_http(),
-        Ok(()) => match service.call(request).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        },
+        Ok(()) => {
+            let Ok(response) = match request.uri().path().split('/').nth(1) {
+                Some(inspection_server::SERVICE_NAME) => InspectionServer::from_arc(service).call(request).await,
+                _ => NodeServer::from_arc(service).call(request).await,
+            };
+            response
+        }
     }
 }

@@ -22,6 +22,7 @@ mod metrics;
 mod object;
 mod options;
 pub mod placement;
+pub mod questions;
 pub mod resource_claims;
 pub mod storage;
 pub mod trace;

@@ -10,6 +10,7 @@ pub mod int_or_string;
 pub mod managed_fields;
 pub mod meta;
 pub mod names;
+pub mod network_policy;
 pub mod openapi;
 pub mod patch;
 pub mod pod;

@@ -50,6 +50,7 @@ impl Scheduler {
             }
             Err(refusals) => {
                 let failure = Failure::of(&self.cluster, &pod, &refusals);
+                keelson_process::telemetry::mark_failed(&span, &failure.message);
                 self.leave(pod, failure);
                 spent = started.elapsed();
             }

@@ -7,6 +7,7 @@ mod bad_input;
 mod between_nodes;
 mod configuration;
 mod conformance;
+mod explain;
 mod faults;
 mod history;
 mod host_ports;
@@ -78,6 +79,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(years::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
     scenarios.extend(configuration::SCENARIOS);
+    scenarios.extend(explain::SCENARIOS);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
     scenarios
@@ -85,5 +87,5 @@ pub fn all() -> Vec<Scenario<World>> {
 
 /// Those that `deploy/test` leaves out.
 pub fn long() -> Vec<Scenario<World>> {
-    servers::LONG.into_iter().chain(history::LONG).collect()
+    servers::LONG.into_iter().chain(history::LONG).chain(explain::LONG).collect()
 }

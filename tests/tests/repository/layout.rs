@@ -60,14 +60,18 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 8] = [
+    let allowed: [(&str, &[&str]); 9] = [
         ("keelson-formats", &[]),
         ("keelson-cel", &["keelson-formats"]),
         ("keelson-nftables", &[]),
         ("keelson-wire", &[]),
         ("keelson-objects", &["keelson-formats"]),
         ("keelson-process", &["keelson-formats"]),
-        ("keelson-client", &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process"]),
+        ("keelson-questions", &[]),
+        (
+            "keelson-client",
+            &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process", "keelson-questions"],
+        ),
         ("keelson-failover", &["keelson-process"]),
     ];
     for (package, may) in allowed {

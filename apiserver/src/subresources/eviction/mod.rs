@@ -2,8 +2,8 @@
 //!
 //! It is a delete in the API server's own name: who may evict need not be allowed to delete.
 
-mod budget;
-mod surge;
+pub(crate) mod budget;
+pub(crate) mod surge;
 
 use std::sync::Arc;
 

@@ -37,7 +37,7 @@ pub fn read(layout: &Layout) -> (Vec<(String, Value)>, Vec<String>) {
 }
 
 /// Documents are split as kubectl splits them: at each line that begins with `---`.
-fn parse(path: &Path, text: &str) -> Result<Vec<(String, Value)>, String> {
+pub fn parse(path: &Path, text: &str) -> Result<Vec<(String, Value)>, String> {
     let mut documents = vec![(1, String::new())];
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         match line.strip_prefix("---").map(str::trim).filter(|rest| rest.is_empty() || rest.starts_with('#')) {

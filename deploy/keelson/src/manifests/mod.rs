@@ -6,6 +6,8 @@
 mod documents;
 mod rest;
 
+pub use documents::parse;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -41,11 +41,16 @@ pub struct Options {
 }
 
 impl Options {
-    /// The cluster on this machine, if that is the one which is meant and its files can be read.
-    pub fn machine(&self) -> Option<Layout> {
+    /// Where a cluster on this machine would be.
+    pub fn layout(&self) -> Option<Layout> {
         let root =
             self.root.clone().or_else(|| variable("KEELSON_ROOT").map(PathBuf::from)).unwrap_or_else(|| "/".into());
-        let layout = Layout::new(std::path::absolute(root).ok()?);
+        std::path::absolute(root).ok().map(Layout::new)
+    }
+
+    /// The cluster on this machine, if that is the one which is meant and its files can be read.
+    pub fn machine(&self) -> Option<Layout> {
+        let layout = self.layout()?;
         if self.root.is_some() {
             return Some(layout).filter(|_| self.as_user.is_none());
         }

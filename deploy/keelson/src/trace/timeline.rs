@@ -24,6 +24,7 @@ pub fn draw(object: &str, trace: &str, spans: &[SpanRecord]) -> Vec<String> {
     ];
     for (depth, span) in ordered(spans).into_iter().take(MOST) {
         let bar = bar(span.start - begin, span.end.saturating_sub(span.start), total);
+        let bar = if span.error.is_some() { bar.replace('■', "✗") } else { bar };
         lines.push(format!(
             "{:>10}  {bar}  {:>9}  {:<12} {}{}{}",
             time(span.start - begin),
@@ -36,6 +37,13 @@ pub fn draw(object: &str, trace: &str, spans: &[SpanRecord]) -> Vec<String> {
     }
     if spans.len() > MOST {
         lines.push(format!("... and {} more", spans.len() - MOST));
+    }
+    let failed: Vec<&SpanRecord> = spans.iter().filter(|span| span.error.is_some()).collect();
+    if let Some(SpanRecord { name, error: Some(error), .. }) = failed.last() {
+        lines.extend([
+            String::new(),
+            format!("{} of the steps failed, the last being \"{name}\": {error}", failed.len()),
+        ]);
     }
     lines
 }

@@ -107,13 +107,11 @@ impl Side {
     }
 }
 
-impl Protocol {
-    fn name(self) -> &'static str {
-        match self {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-            Protocol::Sctp => "sctp",
-        }
+fn keyword(protocol: &Protocol) -> &'static str {
+    match protocol {
+        Protocol::Tcp => "tcp",
+        Protocol::Udp => "udp",
+        Protocol::Sctp => "sctp",
     }
 }
 
@@ -122,11 +120,11 @@ impl fmt::Display for Match {
         match self {
             Match::Address(side, address) => write!(formatter, "{} {address}", side.field()),
             Match::AddressIn(side, set) => write!(formatter, "{} @{set}", side.field()),
-            Match::Protocol(protocol) => write!(formatter, "meta l4proto {}", protocol.name()),
+            Match::Protocol(protocol) => write!(formatter, "meta l4proto {}", keyword(protocol)),
             Match::Ports(protocol, first, last) if first == last => {
-                write!(formatter, "{} dport {first}", protocol.name())
+                write!(formatter, "{} dport {first}", keyword(protocol))
             }
-            Match::Ports(protocol, first, last) => write!(formatter, "{} dport {first}-{last}", protocol.name()),
+            Match::Ports(protocol, first, last) => write!(formatter, "{} dport {first}-{last}", keyword(protocol)),
             Match::EndpointIn(set) => write!(formatter, "ip daddr . meta l4proto . th dport @{set}"),
         }
     }

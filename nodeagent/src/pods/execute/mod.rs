@@ -73,14 +73,14 @@ impl Job {
                 Action::Delete => self.delete().await,
             }
         }
-        .instrument(span)
+        .instrument(span.clone())
         .await;
         metrics::POD_WORK.time(&[work], began.elapsed());
         operation.into_iter().for_each(|name| metrics::runtime_operation(name, outcome.is_ok(), began));
         if mounts {
             metrics::volumes_mounted(outcome.is_ok(), began);
         }
-        outcome
+        outcome.inspect_err(|failure| keelson_process::telemetry::mark_failed(&span, &failure.message))
     }
 
     /// The steps that a person waits for are part of the pod's trace.

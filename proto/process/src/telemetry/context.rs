@@ -1,6 +1,6 @@
 //! The trace context that crosses processes and outlives them in objects: W3C's `traceparent`.
 
-use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState};
+use opentelemetry::trace::{SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
@@ -25,6 +25,15 @@ pub fn set_parent(span: &Span, traceparent: &str) {
     if let Some(remote) = parse(traceparent) {
         // An error says that no layer records traces: then there is nothing to continue.
         let _ = span.set_parent(opentelemetry::Context::new().with_remote_span_context(remote));
+    }
+}
+
+/// Records that the span's work has failed, and why. `keelson trace` shows it.
+pub fn mark_failed(span: &Span, error: impl std::fmt::Display) {
+    /// An error may quote a whole object.
+    const LONGEST: usize = 1024;
+    if !span.is_disabled() {
+        span.set_status(Status::error(error.to_string().chars().take(LONGEST).collect::<String>()));
     }
 }
 

@@ -8,7 +8,7 @@ mod options;
 mod span_file;
 mod start;
 
-pub use context::{current_traceparent, set_parent, traceparent_of};
+pub use context::{current_traceparent, mark_failed, set_parent, traceparent_of};
 pub use options::{LogFormat, Options};
 pub use span_file::{SpanRecord, read_spans};
 pub use start::{Error, Telemetry, start};

@@ -1,5 +1,6 @@
 //! A large cluster, on nodes that the benchmark itself plays.
 
+mod explain;
 mod nodes;
 mod shapes;
 mod workloads;
@@ -14,6 +15,7 @@ use crate::connection::Server;
 use crate::crowd;
 use crate::memory::{megabytes, processor_time};
 use crate::table::Table;
+pub use explain::explain;
 use nodes::Nodes;
 
 const PODS_OF_A_NODE: usize = 30;

@@ -1,0 +1,69 @@
+//! What only a pod's node knows. Both are for callers who may read the pod's log.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_wire::node::inspection_client::InspectionClient;
+use keelson_wire::node::listeners_response::Listener;
+use keelson_wire::node::{ListenersRequest, LogsRequest};
+use serde_json::Value;
+
+use super::objects::node_of;
+use super::view::View;
+use crate::caller::Access;
+use crate::streams;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const LINES: i64 = 5;
+const MOST_BYTES: usize = 16 << 10;
+const LONGEST_LINE: usize = 300;
+
+fn may_look_inside(view: &View, pod: &Value) -> bool {
+    view.require(Access { subresource: "log", ..Access::get("", "pods", meta::namespace(pod), meta::name(pod)) })
+        .is_ok()
+}
+
+/// The last lines of a container's log, or of that of its instance before.
+pub fn last_lines(view: &View, pod: &Value, container: &str, previous: bool) -> Option<Vec<String>> {
+    if !may_look_inside(view, pod) {
+        return None;
+    }
+    let request = LogsRequest {
+        namespace: meta::namespace(pod).to_owned(),
+        pod: meta::name(pod).to_owned(),
+        pod_uid: meta::uid(pod).to_owned(),
+        container: container.to_owned(),
+        previous,
+        tail_lines: Some(LINES),
+        limit_bytes: Some(MOST_BYTES as i64),
+        stream: "All".to_owned(),
+        ..LogsRequest::default()
+    };
+    let (cluster, node) = (view.caller.cluster.clone(), node_of(pod).to_owned());
+    let log = view.wait(TIMEOUT, async move {
+        let mut agent = streams::agent(&cluster, &node).await?;
+        let (mut chunks, mut log) =
+            (agent.logs(request).await.map_err(StatusError::internal)?.into_inner(), Vec::new());
+        while let Some(chunk) = chunks.next().await.filter(|_| log.len() < MOST_BYTES) {
+            log.extend(chunk.map_err(StatusError::internal)?.data);
+        }
+        Ok(log)
+    });
+    Some(String::from_utf8_lossy(&log.ok()?).lines().map(|line| line.chars().take(LONGEST_LINE).collect()).collect())
+}
+
+/// None where it cannot be known.
+pub fn listeners(view: &View, pod: &Value) -> Option<Vec<Listener>> {
+    if !may_look_inside(view, pod) {
+        return None;
+    }
+    let request = ListenersRequest { pod_uid: meta::uid(pod).to_owned() };
+    let (cluster, node) = (view.caller.cluster.clone(), node_of(pod).to_owned());
+    let response = view.wait(TIMEOUT, async move {
+        let mut agent = InspectionClient::new(streams::channel(&cluster, &node).await?);
+        agent.listeners(request).await.map_err(StatusError::internal)
+    });
+    response.ok().map(|response| response.into_inner().listeners)
+}

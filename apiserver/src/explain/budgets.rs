@@ -1,0 +1,80 @@
+//! Evictions against copies of the PodDisruptionBudgets, by the rules of the eviction subresource.
+
+use std::collections::HashMap;
+
+use keelson_objects::{meta, time};
+use serde_json::Value;
+
+use super::objects::{BUDGETS, Ref, count, has_ended, is_leaving, is_ready, listed, phase};
+use super::view::{View, parsed};
+use crate::fields::FieldsMut;
+use crate::subresources::eviction::budget;
+
+/// By namespace, read when they are first needed.
+#[derive(Default)]
+pub struct Budgets(HashMap<String, Vec<Value>>);
+
+pub struct Blocked {
+    /// None if the caller may not see it.
+    pub budget: Option<Value>,
+    pub message: String,
+}
+
+impl Budgets {
+    fn covering(&mut self, view: &View, pod: &Value) -> Vec<&mut Value> {
+        let namespace = meta::namespace(pod);
+        let read = || parsed(&view.entries_unchecked(BUDGETS, namespace)).collect();
+        self.0
+            .entry(namespace.to_owned())
+            .or_insert_with(read)
+            .iter_mut()
+            .filter(|it| budget::covers(it, pod))
+            .collect()
+    }
+
+    /// Takes the pod off its budget, or says why it has to stay.
+    pub fn evict(&mut self, view: &View, pod: &Value) -> Result<(), Blocked> {
+        if has_ended(pod) || is_leaving(pod) || phase(pod) == "Pending" {
+            return Ok(());
+        }
+        let (budget, message) = match self.covering(view, pod).as_mut_slice() {
+            [] => return Ok(()),
+            [budget] if !is_ready(pod) && budget::gives_up_unready(budget) => return Ok(()),
+            [budget] => match budget::spend(budget, meta::name(pod), &time::now_seconds()) {
+                Ok(()) => {
+                    shift(budget, -i64::from(is_ready(pod)));
+                    return Ok(());
+                }
+                Err(_) => (budget.clone(), format!("{} allows no eviction: {}", Ref::of(budget), state(budget))),
+            },
+            several => {
+                let names = listed(several.iter().map(|budget| Ref::of(budget)));
+                (
+                    several[0].clone(),
+                    format!("a pod with several budgets cannot be evicted, and {names} select the same"),
+                )
+            }
+        };
+        Err(match view.may_list(BUDGETS, meta::namespace(pod)) {
+            true => Blocked { budget: Some(budget), message },
+            false => Blocked { budget: None, message: "a PodDisruptionBudget allows no eviction".to_owned() },
+        })
+    }
+
+    /// A pod has become ready, or with -1 has gone otherwise than by an eviction.
+    pub fn shift(&mut self, view: &View, pod: &Value, by: i64) {
+        self.covering(view, pod).into_iter().for_each(|budget| shift(budget, by));
+    }
+}
+
+fn shift(budget: &mut Value, by: i64) {
+    let (healthy, desired) = (count(budget, "currentHealthy") + by, count(budget, "desiredHealthy"));
+    // The controller allows nothing while it cannot tell how many pods there should be.
+    let allowed = if count(budget, "expectedPods") > 0 { (healthy - desired).max(0) } else { 0 };
+    budget.object("status").put("currentHealthy", healthy);
+    budget.object("status").put("disruptionsAllowed", allowed);
+}
+
+pub fn state(budget: &Value) -> String {
+    format!("it needs {} healthy pods and has {}", count(budget, "desiredHealthy"), count(budget, "currentHealthy"))
+}

@@ -1,0 +1,154 @@
+//! Small readings of objects that `why` and `plan` share.
+
+use std::fmt::{self, Display};
+
+use jiff::Timestamp;
+use keelson_objects::{meta, time};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::cache::Entry;
+use crate::fields::Fields;
+
+/// Group and resource.
+pub type Resource<'a> = (&'a str, &'a str);
+
+pub const PODS: Resource = ("", "pods");
+pub const NODES: Resource = ("", "nodes");
+pub const NAMESPACES: Resource = ("", "namespaces");
+pub const EVENTS: Resource = ("", "events");
+pub const SERVICES: Resource = ("", "services");
+pub const CONFIG_MAPS: Resource = ("", "configmaps");
+pub const SECRETS: Resource = ("", "secrets");
+pub const CLAIMS: Resource = ("", "persistentvolumeclaims");
+pub const VOLUMES: Resource = ("", "persistentvolumes");
+pub const DEPLOYMENTS: Resource = ("apps", "deployments");
+pub const REPLICA_SETS: Resource = ("apps", "replicasets");
+pub const STATEFUL_SETS: Resource = ("apps", "statefulsets");
+pub const DAEMON_SETS: Resource = ("apps", "daemonsets");
+pub const JOBS: Resource = ("batch", "jobs");
+pub const BUDGETS: Resource = ("policy", "poddisruptionbudgets");
+
+/// An object by name. It shows as kubectl takes it: `deployment/web`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+pub struct Ref {
+    pub kind: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    pub name: String,
+}
+
+impl Ref {
+    pub fn new(kind: &str, namespace: &str, name: &str) -> Ref {
+        Ref { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    pub fn of(object: &Value) -> Ref {
+        Ref::new(meta::kind(object), meta::namespace(object), meta::name(object))
+    }
+
+    /// As the arguments of a command, with its namespace.
+    pub fn arguments(&self) -> String {
+        if self.namespace.is_empty() { self.to_string() } else { format!("-n {} {self}", self.namespace) }
+    }
+}
+
+impl Display for Ref {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.kind.to_ascii_lowercase(), self.name)
+    }
+}
+
+/// The group and the kind: a custom kind may have the name of a built-in one.
+pub fn group_and_kind(object: &Value) -> (&str, &str) {
+    (meta::split_api_version(meta::api_version(object)).0, meta::kind(object))
+}
+
+pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+    object.sub("status").items("conditions").iter().find(|condition| condition.text("type") == kind)
+}
+
+/// The condition, if it has that status.
+pub fn condition_if<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
+    condition(object, kind).filter(|condition| condition.text("status") == status)
+}
+
+pub fn is_ready(object: &Value) -> bool {
+    condition_if(object, "Ready", "True").is_some()
+}
+
+pub fn phase(object: &Value) -> &str {
+    object.sub("status").text("phase")
+}
+
+pub fn has_ended(pod: &Value) -> bool {
+    matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+pub fn is_leaving(object: &Value) -> bool {
+    meta::deletion_timestamp(object).is_some()
+}
+
+pub fn node_of(pod: &Value) -> &str {
+    pod.sub("spec").text("nodeName")
+}
+
+/// Zero where the status leaves it out.
+pub fn count(object: &Value, field: &str) -> i64 {
+    object.sub("status").int(field).unwrap_or(0)
+}
+
+/// Init containers first.
+pub fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
+    pod.sub("spec").items("initContainers").iter().chain(pod.sub("spec").items("containers"))
+}
+
+/// The names of the PersistentVolumeClaims behind a pod's volumes.
+pub fn claims_of(pod: &Value) -> Vec<String> {
+    let name = |volume: &Value| match volume.sub("persistentVolumeClaim").text("claimName") {
+        "" => volume.present("ephemeral").then(|| format!("{}-{}", meta::name(pod), volume.text("name"))),
+        name => Some(name.to_owned()),
+    };
+    pod.sub("spec").items("volumes").iter().filter_map(name).collect()
+}
+
+/// Whether the text is anywhere in the object's JSON. It spares parsing most of a large cluster's objects.
+pub fn mentions(entry: &Entry, text: &str) -> bool {
+    memchr::memmem::find(entry.json(), text.as_bytes()).is_some()
+}
+
+/// Seconds since a time of the API; zero for none, and negative for one that is to come.
+pub fn seconds_since(then: &str, now: Timestamp) -> i64 {
+    time::parse(then).map_or(0, |then| now.duration_since(then).as_secs())
+}
+
+pub fn duration(seconds: i64) -> String {
+    match seconds.max(0) {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// `1 pod`, `2 pods`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The first few, and how many more there are.
+pub fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+    const SHOWN: usize = 5;
+    let mut items = items.into_iter();
+    let shown = items.by_ref().take(SHOWN).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
+    match items.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+/// What stands between two marks of a recorded message. An empty `end` is the message's own.
+pub fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+    let rest = text.split_once(start)?.1;
+    if end.is_empty() { Some(rest) } else { rest.split_once(end).map(|(found, _)| found) }
+}

@@ -1,0 +1,27 @@
+//! `keelson why`, `plan` and `support`. The API server finds things out; these ask it and print its reports.
+
+pub mod plan;
+pub mod support;
+pub mod why;
+
+use serde::Deserialize;
+
+/// An object as reports name it.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct Ref {
+    kind: String,
+    namespace: String,
+    name: String,
+}
+
+impl std::fmt::Display for Ref {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.pad(&format!("{}/{}", self.kind.to_ascii_lowercase(), self.name))
+    }
+}
+
+/// A report as it came, for `-o json`, and as this program reads it.
+fn read<Report: serde::de::DeserializeOwned>(report: &serde_json::Value) -> crate::error::Result<Report> {
+    Report::deserialize(report).map_err(|error| crate::error::Error::tried("read the API server's report", error))
+}

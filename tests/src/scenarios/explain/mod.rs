@@ -1,0 +1,61 @@
+//! `keelson why`, `plan`, `trace` and `support` on a cluster of their own: they look at all of it, and play nodes in it.
+
+mod reality;
+mod rights;
+mod situations;
+
+use serde_json::Value;
+
+use super::{World, life_cycle};
+use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
+
+pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("explain", quick)];
+pub const LONG: [Scenario<World>; 2] =
+    [Scenario::apart("why-everything", all_situations), Scenario::apart("plan-against-reality", all_seeds)];
+
+fn on_a_cluster(work: impl FnOnce(&World) -> Result<()>) -> Result<()> {
+    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    // Nodes are lost sooner.
+    world.own_flags.push("controllers=--node-monitor-grace-period=25s".to_owned());
+    life_cycle::up(&mut world)?;
+    work(&world)?;
+    life_cycle::purge(&mut world)
+}
+
+fn quick() -> Result<()> {
+    on_a_cluster(|world| {
+        let healthy = keelson(world, "why", None)?.stdout;
+        assert_eq!(healthy, "Nothing is wrong in the cluster (1 node, 0 pods).\n");
+        situations::run(world, true)?;
+        rights::run(world)?;
+        // Not the seeds that lose a node, which takes half a minute.
+        (0..3).try_for_each(|seed| reality::run(world, seed))
+    })
+}
+
+fn all_situations() -> Result<()> {
+    on_a_cluster(|world| situations::run(world, false).and_then(|()| situations::of_nodes(world)))
+}
+
+/// `PLAN_SEEDS=20..30` chooses others.
+fn all_seeds() -> Result<()> {
+    let seeds = std::env::var("PLAN_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
+    let (first, end) = seeds.split_once("..").ok_or("PLAN_SEEDS is FIRST..END")?;
+    let mut seeds = first.parse::<u64>()?..end.parse()?;
+    on_a_cluster(|world| seeds.try_for_each(|seed| reality::run(world, seed)))
+}
+
+/// With the administrator's kubeconfig, as from another machine.
+fn keelson(world: &World, words: &str, input: Option<&str>) -> Result<Output> {
+    let kubeconfig = format!("--kubeconfig={}", world.cluster.configuration().join("admin.kubeconfig").display());
+    run(program("keelson")?, &Vec::from_iter(words.split_whitespace().chain([&*kubeconfig])), input)
+}
+
+fn report(world: &World, words: &str, input: Option<&str>) -> Result<Value> {
+    let output = keelson(world, &format!("{words} -o json"), input)?;
+    serde_json::from_str(&output.stdout).map_err(|_| format!("keelson {words}: {}", output.stderr).into())
+}
+
+fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {
+    object[field].as_array().map_or(&[], Vec::as_slice)
+}

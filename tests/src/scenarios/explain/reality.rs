@@ -1,0 +1,214 @@
+//! Plan against reality: a random cluster, a plan, the same done with kubectl's requests, and a comparison of where both end.
+//!
+//! The test plays the nodes. All pods have one size and each workload its own priority, so that the end does not depend on the order
+//! of events or on the scheduler's dice, which no plan could foresee.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
+
+use super::{World, items, keelson, report};
+use crate::harness::{Kubectl, Result, eventually};
+
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// Rounds for which the real cluster has to stay as foreseen. It may pass through that state on its way.
+const STEADY_ROUNDS: usize = 4;
+const ROUND: Duration = Duration::from_millis(200);
+
+/// By workload: pods that run, and pods without a node.
+type State = BTreeMap<String, (i64, i64)>;
+
+struct Stage {
+    kubectl: Kubectl,
+    namespace: String,
+    nodes: Vec<String>,
+    /// It sends no heartbeats and confirms nothing.
+    lost: Option<String>,
+    draining: Option<String>,
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn workload(random: &mut StdRng, namespace: &str, rank: usize, replicas: usize) -> Value {
+    let (name, is_first) = (format!("w{rank}"), rank == 0);
+    let labels = json!({ "app": name });
+    let lost = json!({ "key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0 });
+    let mut pod = json!({
+        "priorityClassName": format!("rank-{rank}"), "nodeSelector": { "played": namespace }, "tolerations": [lost],
+        "containers": [{ "name": "c", "image": "none:1", "resources": { "requests": { "cpu": "1" } } }],
+    });
+    if is_first && random.random_bool(0.5) {
+        let term = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": labels } });
+        pod["affinity"] = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } });
+    }
+    let mut spec = json!({ "replicas": replicas, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod } });
+    let kind = ["Deployment", "Deployment", "StatefulSet", "ReplicaSet"][random.random_range(0..4)];
+    match kind {
+        "StatefulSet" if !is_first => spec["podManagementPolicy"] = "Parallel".into(),
+        "Deployment" => {
+            spec["strategy"] =
+                json!({ "rollingUpdate": { "maxSurge": 1, "maxUnavailable": random.random_range(0..2) } })
+        }
+        _ => {}
+    }
+    json!({ "apiVersion": "apps/v1", "kind": kind, "metadata": { "name": name }, "spec": spec })
+}
+
+impl Stage {
+    fn call(&self, method: &str, path: &str, body: Value) -> Result<Value> {
+        self.kubectl.api.call(method, path, Some(&body))
+    }
+
+    fn apply(&self, objects: &[Value]) -> Result<()> {
+        self.kubectl.feed("apply --validate=false --filename=-", &list(objects)).map(drop)
+    }
+
+    fn add_node(&self, name: &str, cpus: usize) -> Result<()> {
+        let room = json!({ "cpu": cpus.to_string(), "memory": "8Gi", "pods": "110" });
+        let status =
+            json!({ "capacity": room, "allocatable": room, "conditions": [{ "type": "Ready", "status": "True" }] });
+        let metadata = json!({ "name": name, "labels": { "played": self.namespace, "kubernetes.io/hostname": name } });
+        self.call("POST", "/api/v1/nodes", json!({ "metadata": metadata, "status": status }))?;
+        self.call("POST", LEASES, json!({ "metadata": { "name": name }, "spec": { "holderIdentity": name } })).map(drop)
+    }
+
+    /// One round of all agents, and of `kubectl drain`. Returns the state, and the UIDs of the pods that are not leaving.
+    fn play(&self) -> Result<(State, BTreeSet<String>)> {
+        for node in self.nodes.iter().filter(|node| self.lost.as_ref() != Some(node)) {
+            self.call(
+                "PATCH",
+                &format!("{LEASES}/{node}"),
+                json!({ "spec": { "renewTime": format!("{:.6}", jiff::Timestamp::now()) } }),
+            )?;
+        }
+        let (mut state, mut uids, mut is_quiet) = (State::new(), BTreeSet::new(), true);
+        for pod in items(&self.kubectl.get("pods")?, "items") {
+            let (name, node) = (text(&pod["metadata"]["name"]), text(&pod["spec"]["nodeName"]));
+            let path = format!("/api/v1/namespaces/{}/pods/{name}", self.namespace);
+            let is_on = |chosen: &Option<String>| chosen.as_deref() == Some(node);
+            if pod["metadata"]["deletionTimestamp"].is_string() {
+                if !is_on(&self.lost) {
+                    self.call(
+                        "DELETE",
+                        &path,
+                        json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod["metadata"]["uid"] } }),
+                    )?;
+                    is_quiet = false;
+                }
+                continue;
+            }
+            if !node.is_empty() && pod["status"]["phase"] != "Running" {
+                let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z" }] });
+                self.call("PATCH", &format!("{path}/status"), json!({ "status": status }))?;
+                is_quiet = false;
+            }
+            if is_on(&self.draining) {
+                let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
+                is_quiet &= self.call("POST", &format!("{path}/eviction"), eviction).is_err();
+            }
+            let counts = state.entry(text(&pod["metadata"]["labels"]["app"]).to_owned()).or_default();
+            *if node.is_empty() { &mut counts.1 } else { &mut counts.0 } += 1;
+            uids.insert(format!("{name} {}", text(&pod["metadata"]["uid"])));
+        }
+        std::thread::sleep(ROUND);
+        if is_quiet { Ok((state, uids)) } else { Err("pods come and go".into()) }
+    }
+
+    fn reach(&self, what: &str, wanted: &State, check: impl Fn(&BTreeSet<String>) -> bool) -> Result<BTreeSet<String>> {
+        eventually(what, || {
+            let mut pods = BTreeSet::new();
+            for _ in 0..STEADY_ROUNDS {
+                let state;
+                (state, pods) = self.play()?;
+                if state != *wanted || !check(&pods) {
+                    return Err(format!("{state:?} instead of {wanted:?}, with {pods:?}").into());
+                }
+            }
+            Ok(pods)
+        })
+    }
+}
+
+fn list(objects: &[Value]) -> String {
+    json!({ "apiVersion": "v1", "kind": "List", "items": objects }).to_string()
+}
+
+pub fn run(world: &World, seed: u64) -> Result<()> {
+    let (random, namespace) = (&mut StdRng::seed_from_u64(seed), format!("plan-{seed}"));
+    let nodes: Vec<String> = (0..random.random_range(3..6)).map(|number| format!("played-{seed}-{number}")).collect();
+    let mut stage = Stage {
+        kubectl: world.namespace(&namespace)?,
+        namespace: namespace.clone(),
+        nodes: nodes.clone(),
+        lost: None,
+        draining: None,
+    };
+    let sizes: Vec<usize> = nodes.iter().map(|_| random.random_range(2..5)).collect();
+    nodes.iter().zip(&sizes).try_for_each(|(node, cpus)| stage.add_node(node, *cpus))?;
+    let all = sizes.iter().sum::<usize>() - random.random_range(0..3usize);
+    let first = random.random_range(2..=nodes.len()).min(all - 2);
+    let second = random.random_range(1..all - first);
+    let replicas = [first, second, all - first - second];
+    let mut workloads: Vec<Value> =
+        replicas.iter().enumerate().map(|(rank, replicas)| workload(random, &namespace, rank, *replicas)).collect();
+    let class = |rank: usize| json!({ "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": { "name": format!("rank-{rank}") }, "value": 30 - 10 * rank });
+    let budget = json!({ "minAvailable": first - random.random_range(0..2usize), "selector": { "matchLabels": { "app": "w0" } } });
+    let budget = json!({ "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": { "name": "w0" }, "spec": budget });
+    let quota = json!({ "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": "team" }, "spec": { "hard": { "pods": (all + 2).to_string() } } });
+    stage.apply(&[&[class(0), class(1), class(2), budget, quota][..], &workloads[..]].concat())?;
+    let mut state: State =
+        replicas.iter().enumerate().map(|(rank, replicas)| (format!("w{rank}"), (*replicas as i64, 0))).collect();
+    let before = stage.reach("all pods run", &state, |_| true)?;
+
+    let (node, chosen) = (&nodes[random.random_range(0..nodes.len())], &mut workloads[random.random_range(0..3)]);
+    let object = format!("{}/{}", text(&chosen["kind"]), text(&chosen["metadata"]["name"]));
+    let (words, input) = match seed % 5 {
+        0 => (format!("drain {node}"), None),
+        1 => {
+            chosen["spec"]["replicas"] = json!(random.random_range(1..10));
+            ("apply -f -".to_owned(), Some(list(std::slice::from_ref(chosen))))
+        }
+        2 => {
+            chosen["spec"]["template"]["spec"]["containers"][0]["image"] = "none:2".into();
+            ("apply -f -".to_owned(), Some(list(std::slice::from_ref(chosen))))
+        }
+        3 => (format!("delete {object}"), None),
+        _ => (format!("lose {node}"), None),
+    };
+    let question = format!("plan {words} -n {namespace}");
+    let (plan, shown) = (report(world, &question, input.as_deref())?, keelson(world, &question, input.as_deref())?);
+    assert_eq!(shown.succeeded(), plan["stuck"] == false);
+    assert_eq!(stage.play()?.1, before, "a plan changes nothing");
+    let mut ending = BTreeSet::new();
+    for effect in items(&plan, "effects").iter().filter(|effect| effect["object"]["namespace"] == *namespace) {
+        let Some(counts) = state.get_mut(text(&effect["workload"]["name"])) else { continue };
+        match text(&effect["type"]) {
+            "PodEnds" | "PodPreempted" => counts.0 -= 1,
+            "PodStarts" => counts.0 += 1,
+            "NoRoom" => counts.1 += 1,
+            _ => {}
+        }
+        ending.extend((effect["type"] == "PodEnds").then(|| text(&effect["object"]["name"])));
+    }
+    state.retain(|_, counts| *counts != (0, 0));
+
+    match seed % 5 {
+        0 => stage.draining = stage.kubectl.run(&format!("cordon {node}")).map(|_| Some(node.clone()))?,
+        1 | 2 => stage.apply(std::slice::from_ref(chosen))?,
+        3 => drop(stage.kubectl.run(&format!("delete {object}"))?),
+        _ => stage.lost = Some(node.clone()),
+    }
+    // Among equal pods, which one goes is partly chance. How many go is not.
+    let have_ended = |now: &BTreeSet<String>| before.difference(now).count() >= ending.len();
+    stage.reach(&format!("seed {seed}: keelson {question}\n{}", shown.stdout), &state, have_ended)?;
+    println!("seed {seed}: keelson {question}\n{}", shown.stdout);
+
+    stage.call("DELETE", &format!("/api/v1/namespaces/{namespace}"), json!({}))?;
+    stage.call("DELETE", &format!("/api/v1/namespaces/{namespace}/pods"), json!({ "gracePeriodSeconds": 0 }))?;
+    nodes.iter().try_for_each(|node| stage.call("DELETE", &format!("/api/v1/nodes/{node}"), json!({})).map(drop))
+}
