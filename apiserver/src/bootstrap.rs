@@ -36,6 +36,11 @@ async fn begin(pipeline: &Arc<Pipeline>) {
     let namespaces = pipeline.registry.served("", "v1", "namespaces");
     if namespaces.is_some_and(|kind| pipeline.cache.get(&kind, "", NAMESPACES[0]).is_none()) {
         persist(pipeline, "storage.k8s.io", "v1", "storageclasses", "", directories::CLASS, storage_class()).await;
+        let class = json!({
+            "metadata": { "name": "keelson", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } },
+            "spec": { "controller": "keelson.dev/gateway" },
+        });
+        persist(pipeline, "networking.k8s.io", "v1", "ingressclasses", "", "keelson", class).await;
     }
 }
 

@@ -28,6 +28,7 @@ mod expectations;
 mod follow;
 mod forecast;
 mod garbage;
+mod gateway;
 mod horizontalpodautoscaler;
 mod informers;
 mod job;

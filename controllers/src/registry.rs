@@ -39,6 +39,7 @@ const ENTRIES: &[Entry] = &[
     endpointslicemirroring::ENTRY,
     endpoints::ENTRY,
     servicelb::ENTRY,
+    crate::gateway::ENTRY,
     persistentvolume::ENTRY,
     localvolume::ENTRY,
     attachdetach::ENTRY,

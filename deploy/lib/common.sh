@@ -67,7 +67,7 @@ find_rust() {
 }
 
 # What a cluster runs, as cargo is told to build it.
-readonly components=(--bin={apiserver,raftstore,controllers,scheduler,nodeagent,nodeproxy,cni-bridge,keelson})
+readonly components=(--bin={apiserver,raftstore,controllers,scheduler,nodeagent,nodeproxy,gateway,cni-bridge,keelson})
 
 # All packages are chosen always, whichever programs are wanted: the features that they have together are in what they share.
 build() { cargo build --locked --manifest-path "$here/Cargo.toml" --workspace --no-default-features "$@"; }

@@ -36,6 +36,7 @@ struct Options {
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
     /// (`upstream`: the groups watch, api, list and writes on the `kube-apiserver` and `etcd` of the PATH)
+    /// (`gateway`: beside nginx and Traefik, and with as many Ingresses as --nodes says; takes wrk, nginx and traefik)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
     /// (`history`, likewise: what it costs a write and the disk, and its queries)

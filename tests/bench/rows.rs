@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod custom;
+mod gateway;
 pub mod history;
 mod network;
 mod pods;
@@ -92,6 +93,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
             "placing" => scale::placing(cluster, &server, nodes, &mut table).await?,
             "full" => scale::at_rest(cluster, &server, nodes, &mut table).await?,
             "explain" => scale::explain(&server, nodes, &mut table).await?,
+            "gateway" => gateway::measure(cluster, &server, nodes, seconds, &mut table).await?,
             "join" => servers::join(&mut table)?,
             "killed" => servers::failover(cluster, group, Signal::SIGKILL, seconds, &mut table)?,
             "frozen" => servers::failover(cluster, group, Signal::SIGSTOP, seconds, &mut table)?,

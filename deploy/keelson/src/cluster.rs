@@ -155,6 +155,7 @@ pub struct Ports {
     pub node: u16,
     pub node_health: u16,
     pub proxy_health: u16,
+    pub gateway_health: u16,
 }
 
 impl Cluster {
@@ -240,6 +241,7 @@ impl Cluster {
                 node: 10250,
                 node_health: 10248,
                 proxy_health: 10256,
+                gateway_health: 10253,
             };
         }
         let base = 21_000 + u16::from(self.slot) * 100;
@@ -256,6 +258,7 @@ impl Cluster {
             node: base + 70,
             node_health: base + 71,
             proxy_health: base + 72,
+            gateway_health: base + 73,
         }
     }
 
@@ -381,7 +384,7 @@ mod tests {
             let ports = Cluster::new(slot, Network::Namespaces, 3, 3, PathBuf::new()).ports();
             let members = |first| (first..first + 9).collect::<Vec<u16>>();
             let mut all = vec![ports.api, ports.api_grpc, ports.join, ports.controllers, ports.scheduler];
-            all.extend([ports.certificates, ports.node, ports.node_health, ports.proxy_health]);
+            all.extend([ports.certificates, ports.node, ports.node_health, ports.proxy_health, ports.gateway_health]);
             for first in [ports.store_client, ports.store_peer, ports.store_health] {
                 all.extend(members(first));
             }

@@ -143,7 +143,7 @@ fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
         ]);
     }
     if cluster.network == Network::Host {
-        needed.extend([ports.node, ports.node_health, ports.proxy_health]);
+        needed.extend([ports.node, ports.node_health, ports.proxy_health, ports.gateway_health]);
     }
     match needed.into_iter().find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err()) {
         Some(port) => fail(

@@ -35,7 +35,9 @@ pub async fn probe(layout: &Layout, spec: &ProcessSpec) -> std::result::Result<R
                 "containerd" => std::os::unix::net::UnixStream::connect(socket).map(drop),
                 // Whether it has a quorum is not up to this machine.
                 "raftstore" => Ok(()),
-                "nodeagent" | "nodeproxy" => readyz(process.address("healthz-bind-address", "healthz-port")),
+                "nodeagent" | "nodeproxy" | "gateway" => {
+                    readyz(process.address("healthz-bind-address", "healthz-port"))
+                }
                 _ => connect(process.address("bind-address", "secure-port")).map(drop),
             }
         };

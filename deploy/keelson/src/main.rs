@@ -16,6 +16,7 @@ mod error;
 mod explain;
 mod files;
 mod firewall;
+mod gateway;
 mod health;
 mod history;
 mod images;

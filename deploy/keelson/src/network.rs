@@ -69,6 +69,7 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
         // No namespace takes the bridge of the pods along, nor the address at which they asked for names.
         names.extend([cluster.pod_bridge(), TUNNEL].map(str::to_owned));
         remove_address(&links, "lo", cluster.dns_address()).await?;
+        remove_gateway_address(cluster).await?;
     }
     for name in names {
         remove_link(&links, &name).await?;
@@ -149,6 +150,25 @@ async fn ensure_address(links: &Handle, index: u32, address: Ipv4Addr) -> Result
     }
     let added = links.address().add(index, IpAddr::V4(address), 24).execute().await;
     added.map_err(|error| Error::tried(format!("give {address} to a link"), error))
+}
+
+/// Takes from the loopback interface the address from which the gateway reaches pods.
+pub async fn remove_gateway_address(cluster: &Cluster) -> Result<()> {
+    if cluster.network != Network::Host {
+        return Ok(());
+    }
+    let links = connect()?;
+    let Some(index) = link(&links, "lo").await? else { return Ok(()) };
+    let listed = links.address().get().set_link_index_filter(index).execute().try_collect::<Vec<_>>().await;
+    for attribute in listed.map_err(|error| Error::tried("list addresses", error))?.iter().flat_map(|it| &it.attributes)
+    {
+        if let AddressAttribute::Address(IpAddr::V4(address)) = attribute
+            && cluster.ranges.pods.contains(address)
+        {
+            remove_address(&links, "lo", *address).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn remove_address(links: &Handle, name: &str, address: Ipv4Addr) -> Result<()> {

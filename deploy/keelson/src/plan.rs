@@ -78,6 +78,13 @@ pub struct Facts {
 
 /// Every process of the cluster, in the order in which they are started.
 pub fn processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<ProcessSpec> {
+    let mut all = possible_processes(cluster, layout, facts);
+    all.retain(|process| !process.is("gateway") || crate::gateway::runs_on(cluster, process.owner()));
+    all
+}
+
+/// Also the gateways that are switched off or not installed.
+pub fn possible_processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<ProcessSpec> {
     let mut all: Vec<ProcessSpec> = (0..cluster.members).map(|index| store(cluster, layout, index)).collect();
     if cluster.is_server() {
         all.push(apiserver(cluster, layout, facts));
@@ -88,6 +95,7 @@ pub fn processes(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Vec<Proce
         all.push(containerd(cluster, layout, facts, index));
         all.push(nodeproxy(cluster, layout, facts, index));
         all.push(nodeagent(cluster, layout, facts, index));
+        all.push(gateway(cluster, layout, facts, index));
     }
     for process in &mut all {
         let own = cluster.extra_flags.get(&process.name).or_else(|| cluster.extra_flags.get(process.kind()));
@@ -365,6 +373,26 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
     ProcessSpec {
         name,
         program: program(&cluster.binaries, "nodeproxy"),
+        arguments: flags.list,
+        namespace: node_namespace(cluster, node),
+        stage: Stage::Agent,
+        inputs: Inputs::default(),
+    }
+}
+
+/// It is the node too. It keeps no spans on disk, for which a thread would wake while there is nothing to serve.
+fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
+    let node = &cluster.node_names()[index];
+    let flags = Flags::new(layout)
+        .path("kubeconfig", layout.kubeconfig(node))
+        .set("hostname-override", node)
+        .set("node-ip", node_address(cluster, facts, index))
+        .set("healthz-port", cluster.ports().gateway_health);
+    // Another CNI plugin may give a pod the address from which the gateway would connect.
+    let flags = if cluster.networking.has(Part::Cni) { flags.set("cluster-cidr", cluster.ranges.pods) } else { flags };
+    ProcessSpec {
+        name: format!("gateway-{node}"),
+        program: program(&cluster.binaries, "gateway"),
         arguments: flags.list,
         namespace: node_namespace(cluster, node),
         stage: Stage::Agent,

@@ -80,6 +80,7 @@ fn ports_are_free(slot: u8) -> bool {
         ports.node,
         ports.node_health,
         ports.proxy_health,
+        ports.gateway_health,
     ]
     .into_iter()
     .all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())

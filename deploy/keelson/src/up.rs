@@ -169,6 +169,7 @@ async fn replace_programs(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
 /// Starts a server and what else runs on its machine, and returns when all of it is well. Takes six steps.
 pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     rollout::guarded(layout, cluster, start_server(layout, cluster, facts, progress)).await?;
+    crate::gateway::withdraw(&api::client(layout)?, cluster).await;
     node_metadata::apply(&api::client(layout)?, cluster).await;
     Ok(())
 }
@@ -198,6 +199,7 @@ async fn wait_for_nodes(layout: &Layout, cluster: &Cluster) -> Result<()> {
 /// Starts a worker, and returns when its node is Ready.
 pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
     rollout::guarded(layout, cluster, start_worker(layout, cluster, progress)).await?;
+    crate::gateway::withdraw(&api::client(layout)?, cluster).await;
     node_metadata::apply(&api::client(layout)?, cluster).await;
     say!("\nThis machine is the node {} of the cluster.\n", cluster.node_names()[0]);
     Ok(())

@@ -4,8 +4,17 @@ use std::path::Path;
 
 use super::{Machine, Result, program, run};
 
-const PROGRAMS: [&str; 8] =
-    ["keelson", "raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge"];
+const PROGRAMS: [&str; 9] = [
+    "keelson",
+    "raftstore",
+    "apiserver",
+    "controllers",
+    "scheduler",
+    "nodeagent",
+    "nodeproxy",
+    "gateway",
+    "cni-bridge",
+];
 
 pub struct Installed(tempfile::TempDir);
 

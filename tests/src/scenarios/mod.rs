@@ -12,6 +12,7 @@ mod faults;
 mod history;
 mod host_ports;
 mod in_cluster;
+mod ingress;
 mod joining;
 mod kubectl;
 mod leaving;
@@ -49,6 +50,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(services::SCENARIOS);
     on_the_cluster.extend(leaving::SCENARIOS);
     on_the_cluster.extend(host_ports::SCENARIOS);
+    on_the_cluster.extend(ingress::SCENARIOS);
     on_the_cluster.extend(names::SCENARIOS);
     on_the_cluster.extend(in_cluster::SCENARIOS);
     on_the_cluster.extend(scraping::SCENARIOS);

@@ -11,13 +11,14 @@ const REGENERATE: &str = "sudo deploy/test docs";
 const WRITE: &str = "KEELSON_WRITE_DOCS";
 
 /// Where the page starts. Subcommands are found in the help texts; those of `raftstore` have a parser of their own.
-const COMMANDS: [&str; 10] = [
+const COMMANDS: [&str; 11] = [
     "keelson",
     "apiserver",
     "controllers",
     "scheduler",
     "nodeagent",
     "nodeproxy",
+    "gateway",
     "raftstore",
     "raftstore snapshot",
     "raftstore recover",

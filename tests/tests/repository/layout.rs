@@ -7,8 +7,17 @@ use serde_json::Value;
 
 use crate::{top, tracked_files};
 
-const COMPONENTS: [&str; 8] =
-    ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge", "keelson"];
+const COMPONENTS: [&str; 9] = [
+    "raftstore",
+    "apiserver",
+    "controllers",
+    "scheduler",
+    "nodeagent",
+    "nodeproxy",
+    "gateway",
+    "cni-bridge",
+    "keelson",
+];
 const CODE_FOLDERS: [&str; 9] =
     ["apiserver", "cni-bridge", "controllers", "deploy", "nodeagent", "proto", "raftstore", "scheduler", "tests"];
 
@@ -73,6 +82,7 @@ fn the_crates_under_proto_are_layered() {
             &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process", "keelson-questions"],
         ),
         ("keelson-failover", &["keelson-process"]),
+        ("keelson-routing", &["keelson-client", "keelson-objects", "keelson-process"]),
     ];
     for (package, may) in allowed {
         for needed in &dependencies[package] {

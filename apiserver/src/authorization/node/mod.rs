@@ -6,6 +6,7 @@
 //!
 //! Unlike upstream's kubelet, our agent lists all nodes (for routes between them) and all pods (for network policies).
 
+mod gateway;
 mod storage;
 mod uses;
 
@@ -59,6 +60,7 @@ impl NodeAuthorizer {
             return Err(format!("unknown node for user {:?}", asked.user.name));
         }
         match (asked.group, asked.resource) {
+            ("", "secrets") if gateway::watches_copies(asked, label_selector) => Ok(()),
             ("", "secrets") => self.permit_secret(asked, node),
             ("", "configmaps")
                 if is_read(asked.verb) && (asked.namespace, asked.name) == (POOLS_NAMESPACE, POOLS_NAME) =>

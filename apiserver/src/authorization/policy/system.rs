@@ -209,6 +209,12 @@ const NODE: &[Permission] = &[
     allow(&[""], &["endpoints", "namespaces", "persistentvolumes", "services"], READ),
     allow(&["discovery.k8s.io"], &["endpointslices"], READ),
     allow(&["networking.k8s.io"], &["networkpolicies", "servicecidrs"], READ),
+    allow(&["networking.k8s.io"], &["ingressclasses", "ingresses"], READ),
+    allow(
+        &["gateway.networking.k8s.io"],
+        &["gatewayclasses", "gateways", "grpcroutes", "httproutes", "referencegrants", "tlsroutes"],
+        READ,
+    ),
     allow(&["", "events.k8s.io"], &["events"], EVENTS),
     allow(&["node.k8s.io"], &["runtimeclasses"], READ),
     allow(&["storage.k8s.io"], &["csidrivers", "csinodes", "storageclasses", "volumeattachments"], READ),

@@ -34,7 +34,8 @@ pub const FLAGS: [&str; 19] = [
     "virtual-ip",
 ];
 /// Each is a mapping of that component's flags.
-pub const COMPONENTS: [&str; 6] = ["apiserver", "controllers", "nodeagent", "nodeproxy", "raftstore", "scheduler"];
+pub const COMPONENTS: [&str; 7] =
+    ["apiserver", "controllers", "gateway", "nodeagent", "nodeproxy", "raftstore", "scheduler"];
 const MAPPINGS: [&str; 4] = ["node-labels", "proxy", "registry-mirrors", "runtimes"];
 const OTHERS: [&str; 3] = ["insecure-registries", "node-taints", "token"];
 const PROXY: [&str; 3] = ["http", "https", "no-proxy"];

@@ -167,7 +167,8 @@ fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
             config.of(key).map(Entry::text).filter(|list| !list.is_empty()).map(|list| format!("--{flag}={list}")),
         );
     }
-    for component in COMPONENTS.into_iter().filter(|component| cluster.is_server() || component.starts_with("node")) {
+    let runs_here = |component: &&str| cluster.is_server() || component.starts_with("node") || *component == "gateway";
+    for component in COMPONENTS.into_iter().filter(runs_here) {
         for entry in config.of(component) {
             let flag = format!("--{}", entry.name.trim_start_matches('-'));
             let is_switch = || {
@@ -271,8 +272,9 @@ fn digest(layout: &Layout, flag: &str) -> Option<String> {
 
 /// Lets each component parse its command line. Flags are stored with the cluster, so a wrong one would come back each time.
 pub fn validate(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
-    let processes = plan::processes(cluster, layout, facts);
-    for component in cluster.extra_flags.keys() {
+    let processes = plan::possible_processes(cluster, layout, facts);
+    let is_installed = |component: &&String| kind(component) != "gateway" || crate::gateway::is_installed(cluster);
+    for component in cluster.extra_flags.keys().filter(is_installed) {
         for process in plan::named(&processes, component)? {
             // Arguments are read in their order, and what is wrong with one is said before the help that ends them.
             let output =

@@ -44,6 +44,16 @@ pub async fn end_process(layout: &Layout, process: &ProcessSpec) {
     }
 }
 
+/// Ends the gateways that are not `kept`, and removes their records.
+pub async fn end_gateways(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, kept: impl Fn(&str) -> bool) {
+    for process in plan::possible_processes(cluster, layout, facts) {
+        if process.is("gateway") && !kept(process.owner()) {
+            end_process(layout, &process).await;
+            let _ = crate::files::remove(&layout.process_record(&process.name));
+        }
+    }
+}
+
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     end(layout).await;
@@ -54,7 +64,7 @@ pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
 
 /// Stops every process that the supervisor left, in order. Returns when all have ended.
 pub async fn stop(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Result<()> {
-    let mut processes = plan::processes(cluster, layout, facts);
+    let mut processes = plan::possible_processes(cluster, layout, facts);
     processes.sort_by_key(|process| process.stage);
     for process in processes {
         end_process(layout, &process).await;
@@ -84,6 +94,7 @@ pub async fn run<Door: Future<Output = ()> + Send + 'static>(
     loop {
         let cluster = Cluster::load(&layout)?
             .ok_or_else(|| Error::new("there is no cluster here").hint("make one with `keelson up`"))?;
+        end_gateways(&layout, &cluster, &facts, |node| crate::gateway::runs_on(&cluster, node)).await;
         let (stage, stages) = watch::channel(None::<Stage>);
         let keepers: Vec<_> = plan::processes(&cluster, &layout, &facts)
             .into_iter()

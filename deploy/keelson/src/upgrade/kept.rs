@@ -11,7 +11,7 @@ use crate::layout::{COMPONENTS, Layout, program};
 use crate::output::say;
 use crate::plan::{self, Facts};
 use crate::supervisor::{self, Record};
-use crate::{backup, files, keys};
+use crate::{backup, files, gateway, keys};
 
 /// Files in `previous`. The first: an upgrade has begun and not ended well, so what runs is nothing to go back to.
 const UNDER_WAY: &str = "under-way";
@@ -29,7 +29,7 @@ fn previous(layout: &Layout, file: &str) -> PathBuf {
 
 /// Those that are to run, by their names.
 fn programs(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
-    let components = COMPONENTS.into_iter().map(|name| (name, program(&cluster.binaries, name)));
+    let components = COMPONENTS.into_iter().chain([gateway::NAME]).map(|name| (name, program(&cluster.binaries, name)));
     components.chain(std::env::current_exe().map(|this| ("keelson", this))).collect()
 }
 
@@ -73,6 +73,8 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
             _ if link.exists() => (link.clone(), files::stamp(&link)),
             Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.program),
             None if name == "keelson" => return Ok(()),
+            // The earlier release has none, or does without.
+            None if name == gateway::NAME => continue,
             None if name == "cni-bridge" => (layout.state().join("cni/bin").join(name), files::stamp(&new)),
             // One that does not run on this machine only has to be there.
             None => (new.clone(), files::stamp(&new)),
@@ -107,6 +109,10 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
 /// The old `keelson`, if the machine has gone back to it.
 pub fn returned_to(layout: &Layout) -> Option<PathBuf> {
     previous(layout, RETURNED).exists().then(|| previous(layout, "keelson"))
+}
+
+pub fn has_gateway(layout: &Layout) -> bool {
+    previous(layout, gateway::NAME).exists()
 }
 
 pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {

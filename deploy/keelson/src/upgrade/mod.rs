@@ -34,13 +34,20 @@ fn is_this(program: &std::path::Path) -> bool {
 /// What `keelson upgrade` does before it is an `up`.
 pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
     machine::need_root()?;
-    let cluster = Cluster::demand(layout)?;
+    let mut cluster = Cluster::demand(layout)?;
     let alone = files::lock(&layout.configuration())?;
     if !back {
         return kept::leave(layout);
     }
     kept::go_back(layout, &cluster)?;
     supervisor::end(layout).await;
+    if !kept::has_gateway(layout) {
+        // The earlier release would neither stop it nor know it.
+        supervisor::end_gateways(layout, &cluster, &machine::facts(), |_| false).await;
+        crate::network::remove_gateway_address(&cluster).await?;
+        crate::gateway::forget_flags(&mut cluster);
+        cluster.save(layout)?;
+    }
     drop(alone);
     hand_over(layout, ["up".into(), "--root".into(), layout.root().into()])
 }

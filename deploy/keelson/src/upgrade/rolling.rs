@@ -103,6 +103,7 @@ async fn is_well(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
         "controllers" => listens(ports.controllers),
         "scheduler" => listens(ports.scheduler),
         "containerd" => std::os::unix::net::UnixStream::connect(layout.containerd_socket(process.owner())).map(drop),
+        "gateway" => is_ready(pid, ports.gateway_health),
         "nodeproxy" => is_ready(pid, ports.proxy_health),
         _ => is_ready(pid, ports.node_health),
     };

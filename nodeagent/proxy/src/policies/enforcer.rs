@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::gate::{Gate, Question};
+use super::gateways::Gateway;
 use super::kernel::Kernel;
 use super::planner::Planner;
 use super::pod::Pod;
@@ -54,6 +55,7 @@ struct Enforcer {
 struct Sources {
     policies: Subscription<NetworkPolicy>,
     pods: Subscription<Pod>,
+    gateways: Subscription<Gateway>,
     namespaces: Subscription<Namespace>,
 }
 
@@ -78,12 +80,18 @@ impl Enforcer {
             }
             let api = self.context.client.resource::<Pod>(&Pod::resource(), "");
             let pods = Informer::start_on(api, InformerOptions::default(), &self.context.process.shutdown);
+            let api = self.context.client.resource::<Gateway>(&Gateway::resource(), "");
+            let gateways = Informer::start_on(api, InformerOptions::default(), &self.context.process.shutdown);
             let namespaces = &self.context.namespaces;
-            if !pods.synced().await || !namespaces.synced().await {
+            if !pods.synced().await || !gateways.synced().await || !namespaces.synced().await {
                 return Ok(());
             }
-            let sources =
-                Sources { policies: policies.subscribe(), pods: pods.subscribe(), namespaces: namespaces.subscribe() };
+            let sources = Sources {
+                policies: policies.subscribe(),
+                pods: pods.subscribe(),
+                gateways: gateways.subscribe(),
+                namespaces: namespaces.subscribe(),
+            };
             if self.follow(sources, &policies).await == Ending::Stopped {
                 return Ok(());
             }
@@ -176,6 +184,7 @@ impl Sources {
         tokio::select! {
             batch = self.policies.batch() => take(batch, planner, put_policy, Planner::remove_policy)?,
             batch = self.pods.batch() => take(batch, planner, Planner::put_pod, Planner::remove_pod)?,
+            batch = self.gateways.batch() => take(batch, planner, put_gateway, Planner::remove_pod)?,
             batch = self.namespaces.batch() => take(batch, planner, put_namespace, remove_namespace)?,
         }
         self.take_ready(planner)
@@ -184,6 +193,7 @@ impl Sources {
     fn take_ready(&mut self, planner: &mut Planner) -> Result<(), Ending> {
         take(Some(self.namespaces.take_ready()), planner, put_namespace, remove_namespace)?;
         take(Some(self.pods.take_ready()), planner, Planner::put_pod, Planner::remove_pod)?;
+        take(Some(self.gateways.take_ready()), planner, put_gateway, Planner::remove_pod)?;
         take(Some(self.policies.take_ready()), planner, put_policy, Planner::remove_policy)
     }
 }
@@ -206,6 +216,10 @@ fn take<K: Cached>(
 
 fn put_policy(planner: &mut Planner, policy: Arc<NetworkPolicy>) {
     planner.put_policy(Policy::new(&policy));
+}
+
+fn put_gateway(planner: &mut Planner, gateway: Arc<Gateway>) {
+    planner.put_pod(gateway.pod.clone());
 }
 
 fn put_namespace(planner: &mut Planner, namespace: Arc<Namespace>) {

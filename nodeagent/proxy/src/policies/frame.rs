@@ -1,8 +1,8 @@
 //! What stands in a table whatever the policies say: where the kernel asks, and which packets need no judgement.
 //!
 //! Only the first packet of a connection is judged. Egress and ingress are chains one after the other, since accepting
-//! ends a chain. What the node itself sends to its pods comes by neither, and what pods send to their own node passes,
-//! as the API says, but for questions to the node's name server: upstream that is a pod, which policies must admit.
+//! ends a chain. What the node itself sends to its pods passes unless its gateway sent it. What pods send to their own node
+//! passes, as the API says, but for questions to the node's name server: upstream that is a pod, which policies must admit.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use keelson_nftables::fields::{Base, Field, ct, ip, meta, th};
 use keelson_nftables::{Batch, Chain, DataType, Element, Family, Hook, Rule, Set, Table, Verdict, priority};
 
+use super::gateways;
 use super::policy::{Direction, Protocol};
 
 /// How long an answer may keep a sender waiting on a bridge; conntrack's own time for a datagram that was answered.
@@ -46,6 +47,8 @@ pub fn write(batch: &mut Batch, table: &Table, name_servers: &[Ipv4Addr]) {
     }
     base_chain(batch, table, "forward-egress", Hook::Forward, 0, &[known()], &[egress]);
     base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &[known()], &[ingress]);
+    let from_gateway = judged(Rule::new().has(meta::MARK, gateways::MARK), Direction::Ingress, ip::DADDR);
+    base_chain(batch, table, "output-ingress", Hook::Output, 0, &[known()], &[from_gateway]);
     if !name_servers.is_empty() {
         let servers = Set::new("name-servers", &[DataType::Ipv4Address]);
         batch.add_set(table, &servers);

@@ -7,6 +7,7 @@ mod cluster;
 mod enforcer;
 mod frame;
 mod gate;
+mod gateways;
 mod kernel;
 mod members;
 mod planner;

@@ -1,0 +1,101 @@
+//! What a round knows beside the plan: the nodes' ports, Services and Secrets.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use keelson_client::ObjectKey;
+use keelson_client::informer::Snapshot;
+use keelson_routing::meta::Problem;
+use keelson_routing::published::{self, OPEN, Ports};
+use keelson_routing::rule::{Port, Target};
+
+use super::secrets::Secret;
+use crate::{meta, nodes};
+
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// As many as a Gateway's status may have.
+const MOST_ADDRESSES: usize = 16;
+
+/// A Ready node whose gateway has been asked for ports.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Offer {
+    pub node: String,
+    pub internal: IpAddr,
+    /// None if it takes no traffic from outside.
+    pub external: Option<IpAddr>,
+    pub ports: Ports,
+}
+
+impl Offer {
+    pub fn of(node: &Node) -> Option<Offer> {
+        let ports = Some(published::ports_of(node)).filter(|ports| !ports.is_empty() && nodes::is_ready(node))?;
+        let all = node.status.as_ref()?.addresses.as_ref()?;
+        let of = |kind: &str| all.iter().find(|entry| entry.type_ == kind)?.address.parse().ok();
+        let internal = of("InternalIP")?;
+        let external = nodes::label(node, EXCLUDED).is_none().then(|| of("ExternalIP").unwrap_or(internal));
+        Some(Offer { node: meta::name(&node.metadata).to_owned(), internal, external, ports })
+    }
+
+    pub fn serves(&self, port: u16) -> bool {
+        self.ports.get(&port).is_some_and(|state| state == OPEN)
+    }
+}
+
+pub struct View {
+    /// In the order of the nodes' names.
+    pub offers: Vec<Offer>,
+    pub services: Snapshot<Service>,
+    /// None while there is nothing to serve.
+    pub secrets: Option<Snapshot<Secret>>,
+}
+
+impl View {
+    /// Of the nodes that serve all of those ports that any node serves.
+    pub fn addresses(&self, ports: &[u16]) -> Vec<IpAddr> {
+        let open: Vec<u16> = ports.iter().copied().filter(|port| self.is_open(*port)).collect();
+        let serving =
+            self.offers.iter().filter(|offer| !open.is_empty() && open.iter().all(|port| offer.serves(*port)));
+        serving.filter_map(|offer| offer.external).take(MOST_ADDRESSES).collect()
+    }
+
+    pub fn is_open(&self, port: u16) -> bool {
+        self.offers.iter().any(|offer| offer.serves(port))
+    }
+
+    /// Why no node has the port, if one has said so.
+    pub fn port_problem(&self, port: u16) -> Option<Problem> {
+        let (node, why) = self.offers.iter().find_map(|offer| Some((&offer.node, offer.ports.get(&port)?)))?;
+        (!self.is_open(port))
+            .then(|| Problem::new("PortUnavailable", format!("No node has opened port {port}. On {node}: {why}")))
+    }
+
+    pub fn backend_problem(&self, target: &Target) -> Option<Problem> {
+        let problem =
+            |what: &str| Some(Problem::new("BackendNotFound", format!("The Service {} {what}", target.service)));
+        let Some(spec) = self.services.get_key(&target.service).and_then(|service| service.spec.as_ref()) else {
+            return problem("does not exist");
+        };
+        if spec.type_.as_deref() == Some("ExternalName") {
+            return problem("is of the type ExternalName, which cannot be a backend. Give it an EndpointSlice instead");
+        }
+        let mut ports = spec.ports.iter().flatten().filter(|port| crate::backends::protocol(port) == "TCP");
+        match &target.port {
+            Port::Number(number) if !ports.any(|port| port.port == i32::from(*number)) => {
+                problem(&format!("has no TCP port {number}"))
+            }
+            Port::Name(name) if !ports.any(|port| port.name.as_deref() == Some(name)) => {
+                problem(&format!("has no TCP port named {name}"))
+            }
+            _ => None,
+        }
+    }
+
+    pub fn secret(&self, key: &ObjectKey) -> Option<&Secret> {
+        self.secrets.as_ref()?.get_key(key).map(|secret| &**secret)
+    }
+
+    pub fn certificate_problem(&self, secret: &ObjectKey) -> Option<Problem> {
+        let why = self.secret(secret).map_or(Some("it does not exist"), |it| it.certificate().err())?;
+        Some(Problem::new("InvalidCertificateRef", format!("The Secret {secret} cannot be used: {why}")))
+    }
+}

@@ -1,0 +1,63 @@
+//! The gateway's flags.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::{ArgAction, Parser};
+use ipnet::IpNet;
+use keelson_process::TelemetryOptions;
+
+/// Serves Ingresses and Gateway API on this node.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "gateway", version)]
+#[group(skip)]
+pub struct Options {
+    /// YAML file of flag names and their values. The command line takes precedence.
+    #[arg(long)]
+    pub(crate) config: Option<PathBuf>,
+    /// Path to the node's kubeconfig for the API server's gRPC port.
+    #[arg(long)]
+    pub(crate) kubeconfig: PathBuf,
+    /// Name of the Node, as its agent registers it.
+    #[arg(long)]
+    pub(crate) hostname_override: String,
+    /// IP address of the node. Endpoints of its address family are used.
+    #[arg(long)]
+    pub(crate) node_ip: IpAddr,
+    /// CIDR range of the cluster's pods, which are reached from the first address of the node's own range. Without it, they are
+    /// reached from the node's address, and NetworkPolicies cannot select the gateway by its label.
+    #[arg(long)]
+    pub(crate) cluster_cidr: Option<IpNet>,
+    /// With false, `keelson up` does not start the gateway on this machine.
+    #[arg(long, default_value_t = true, action = ArgAction::Set, value_name = "BOOL")]
+    pub(crate) enabled: bool,
+    /// IP address on which Ingresses and Gateways are served [default: all addresses]
+    #[arg(long)]
+    pub(crate) bind_address: Option<IpAddr>,
+    /// CIDR ranges of load balancers whose X-Forwarded-For and X-Forwarded-Proto headers are believed.
+    #[arg(long, value_delimiter = ',', value_name = "CIDR,…")]
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    /// Most connections from clients. It is lowered to a third of the limit of open files.
+    #[arg(long, default_value_t = 20_000)]
+    pub(crate) max_connections: usize,
+    /// Write a line of JSON for each request to standard output.
+    #[arg(long, default_value_t = true, action = ArgAction::Set, value_name = "BOOL")]
+    pub(crate) access_log: bool,
+    /// Share of the requests without a traceparent header that start a trace, from 0 to 1. Needs --otlp-endpoint.
+    #[arg(long, default_value_t = 0.0)]
+    pub(crate) trace_ratio: f64,
+    /// IP address on which health checks and metrics are served.
+    #[arg(long, default_value = "127.0.0.1")]
+    pub(crate) healthz_bind_address: IpAddr,
+    /// Port for /healthz, /livez, /readyz and /metrics; 0 disables it.
+    #[arg(long, default_value_t = 10253)]
+    pub(crate) healthz_port: u16,
+    #[command(flatten)]
+    telemetry: TelemetryOptions,
+}
+
+impl Options {
+    pub fn telemetry(&self) -> &TelemetryOptions {
+        &self.telemetry
+    }
+}

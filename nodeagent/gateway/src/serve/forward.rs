@@ -1,0 +1,182 @@
+//! Sends a request to an endpoint, and to another one if that is safe.
+
+use std::sync::Arc;
+
+use http::header::{self, HeaderValue};
+use http::request::Parts;
+use http::{Request, Response, StatusCode, Uri, Version};
+use http_body::Body as _;
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use keelson_routing::rule::{Protocol, Settings, Timeouts};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::backend::{Backend, Endpoint};
+use super::body::{Content, Progress, Stage, Streamed, Upload};
+use super::headers::{self, Client};
+use super::peer::{Peer, Record};
+use super::pool::Lease;
+
+pub const ATTEMPTS: usize = 4;
+pub const TOO_LARGE: Failure =
+    Failure(StatusCode::PAYLOAD_TOO_LARGE, "the request's body is larger than the Ingress allows");
+const BROKEN: Failure = Failure(StatusCode::BAD_GATEWAY, "the backend closed the connection or sent no valid response");
+
+/// A response of the gateway's own, with what the client and the access log are told.
+#[derive(Clone, Copy)]
+pub struct Failure(pub StatusCode, pub &'static str);
+
+pub struct Outgoing {
+    /// With a `Host`, and a URI of path and query.
+    pub parts: Parts,
+    pub body: Upload,
+    pub protocol: Protocol,
+    pub upgrade: Option<HeaderValue>,
+    pub client: Client,
+}
+
+pub async fn send(
+    outgoing: Outgoing,
+    backend: &Backend,
+    settings: &Settings,
+    record: &mut Record,
+) -> Result<Response<Content>, Failure> {
+    let Outgoing { mut parts, body, protocol, upgrade, client } = outgoing;
+    let overloaded = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for this backend");
+    let _waiting = backend.waiting.take(client.address).ok_or(overloaded)?;
+    let client_upgraded = parts.extensions.remove::<OnUpgrade>().filter(|_| upgrade.is_some());
+    if let Some(protocol) = upgrade {
+        headers::set_upgrade(&mut parts.headers, protocol);
+    }
+    record.peer.server.observer.trace(&mut record.exchange, &mut parts.headers);
+    frame(&mut parts, &body, protocol).ok_or(Failure(StatusCode::BAD_REQUEST, "the Host is invalid"))?;
+    let cookie = settings.affinity.as_ref();
+    let wanted = cookie.and_then(|cookie| headers::cookie(&parts.headers, &cookie.name)).map(str::to_owned);
+    let (progress, timeouts, started) = (body.progress(), &settings.timeouts, record.exchange.started);
+    let deadline = timeouts.total.map(|total| started + total);
+    let outcome = tokio::select! {
+        biased;
+        outcome = attempts(Request::from_parts(parts, body), backend, wanted.as_deref(), timeouts, record) => outcome,
+        failure = overdue(progress.as_ref(), timeouts, started, deadline) => Err(failure),
+    };
+    let (mut response, lease, endpoint) = outcome.map_err(|failure| match progress.map(|it| it.lock().0) {
+        Some(Stage::TooLarge) => TOO_LARGE,
+        Some(Stage::Broken) => Failure(StatusCode::BAD_REQUEST, "the request's body is malformed or incomplete"),
+        _ => failure,
+    })?;
+
+    let switched = response.headers().get(header::UPGRADE).cloned();
+    headers::remove_hop_by_hop(response.headers_mut());
+    *response.version_mut() = Version::HTTP_11;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let (client_upgraded, protocol) = client_upgraded.zip(switched).ok_or(BROKEN)?;
+        headers::set_upgrade(response.headers_mut(), protocol);
+        tokio::spawn(tunnel(record.peer.clone(), client_upgraded, hyper::upgrade::on(&mut response)));
+    }
+    if let Some(cookie) = cookie.filter(|_| wanted.as_deref() != Some(&*endpoint.id)) {
+        let secure = if client.https && !cookie.attributes.ends_with("; Secure") { "; Secure" } else { "" };
+        if let Ok(value) = format!("{}={}{}{secure}", cookie.name, endpoint.id, cookie.attributes).try_into() {
+            response.headers_mut().append(header::SET_COOKIE, value);
+        }
+    }
+    Ok(response.map(|body| Content::Streamed(Streamed::new(body, lease, timeouts.idle, deadline))))
+}
+
+/// Gives the request the form of the backend's version of HTTP.
+fn frame(parts: &mut Parts, body: &Upload, protocol: Protocol) -> Option<()> {
+    if protocol.http2 {
+        let authority = parts.headers.remove(header::HOST)?;
+        let uri = Uri::builder().scheme(if protocol.tls { "https" } else { "http" }).authority(authority.as_bytes());
+        parts.uri = uri.path_and_query(parts.uri.path_and_query()?.clone()).build().ok()?;
+        parts.version = Version::HTTP_2;
+        return Some(());
+    }
+    parts.version = Version::HTTP_11;
+    // hyper would take a GET of unknown length for one without a body.
+    if body.size_hint().exact().is_none() {
+        parts.headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    Some(())
+}
+
+/// A request is sent again if nothing of it was sent. If a connection from the pool fails before the response, which it does when
+/// the backend closes it just then, a request that is idempotent and has no body is sent again too.
+async fn attempts(
+    mut request: Request<Upload>,
+    backend: &Backend,
+    wanted: Option<&str>,
+    timeouts: &Timeouts,
+    record: &mut Record,
+) -> Result<(Response<Incoming>, Lease, Arc<Endpoint>), Failure> {
+    let is_replayable = request.method().is_idempotent() && request.body().is_end_stream();
+    let mut failure = Failure(StatusCode::SERVICE_UNAVAILABLE, "the backend has no ready endpoint");
+    let (server, mut unreachable) = (&record.peer.server, Vec::new());
+    for attempt in 0..ATTEMPTS {
+        let Some(endpoint) = backend.pick(&unreachable, wanted) else { break };
+        (record.exchange.endpoint, record.exchange.retries) = (Some(endpoint.address), attempt);
+        // After a failure the other idle connections may be as stale.
+        let idle = if attempt == 0 { endpoint.pool.reuse() } else { None };
+        let opened = match idle {
+            Some(lease) => Ok(Ok(lease)),
+            None => Box::pin(timeout(timeouts.connect, endpoint.pool.open(&server.dialer))).await,
+        };
+        let Ok(Ok(mut lease)) = opened else {
+            failure = match opened {
+                Err(_) => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not accept a connection in time"),
+                Ok(_) => Failure(StatusCode::BAD_GATEWAY, "cannot connect to the backend"),
+            };
+            unreachable.push(endpoint.avoid());
+            continue;
+        };
+        let copy = (is_replayable && lease.is_reused).then(|| without_body(&request));
+        let mut error = match lease.send(request).await {
+            Ok(response) => return Ok((response, lease, endpoint)),
+            Err(error) => error,
+        };
+        tracing::debug!(endpoint = %endpoint.address, error = ?error.error(), "a request failed");
+        request = error.take_message().or(copy.filter(|_| !error.error().is_parse())).ok_or(BROKEN)?;
+        failure = BROKEN;
+    }
+    Err(failure)
+}
+
+fn without_body(request: &Request<Upload>) -> Request<Upload> {
+    let mut copy = Request::new(Upload::NONE);
+    (*copy.method_mut(), *copy.uri_mut()) = (request.method().clone(), request.uri().clone());
+    (*copy.version_mut(), *copy.headers_mut()) = (request.version(), request.headers().clone());
+    copy
+}
+
+/// Resolves when the response's headers should have come. An upload that moves has no limit.
+async fn overdue(
+    progress: Option<&Progress>,
+    timeouts: &Timeouts,
+    started: Instant,
+    deadline: Option<Instant>,
+) -> Failure {
+    loop {
+        let (stage, moved) = progress.map_or((Stage::Sent, started), |progress| *progress.lock());
+        let silence = moved + if stage == Stage::Sent { timeouts.response } else { timeouts.send };
+        let (due, now) = (deadline.map_or(silence, |deadline| deadline.min(silence)), Instant::now());
+        if now >= due {
+            return match stage {
+                Stage::WaitingForClient => {
+                    Failure(StatusCode::REQUEST_TIMEOUT, "the request's body did not arrive in time")
+                }
+                _ => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not respond in time"),
+            };
+        }
+        // The upload may end meanwhile, and the timeout for the response may be the shorter one.
+        sleep_until(due.min(now + timeouts.response)).await;
+    }
+}
+
+/// Carries a WebSocket until either end closes it. The peer keeps its slot for as long.
+async fn tunnel(peer: Arc<Peer>, client: OnUpgrade, backend: OnUpgrade) {
+    let _counted = peer.server.observer.connection();
+    if let Ok((client, backend)) = tokio::try_join!(client, backend) {
+        // Either end may break off.
+        let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(backend)).await;
+    }
+}

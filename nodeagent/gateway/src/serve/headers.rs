@@ -1,0 +1,172 @@
+//! Reads who asks for which host, and makes a message's headers fit for the next hop.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use http::Version;
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::request::Parts;
+use keelson_routing::rule::Settings;
+
+use super::peer::Peer;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// A name, a dot, and a port.
+const LONGEST_AUTHORITY: usize = 253 + 1 + 6;
+
+/// The host and port as the client wrote them. None if there are two, or none where HTTP demands one.
+pub fn authority(request: &Parts, peer: &Peer) -> Option<HeaderValue> {
+    let mut hosts = request.headers.get_all(header::HOST).iter();
+    match (request.uri.authority(), hosts.next(), hosts.next()) {
+        (_, _, Some(_)) => None,
+        (Some(authority), ..) => authority.as_str().try_into().ok(),
+        (None, Some(host), _) => Some(host.clone()),
+        _ => (request.version == Version::HTTP_10).then(|| peer.destination.to_string().try_into().ok())?,
+    }
+}
+
+/// In lower case, without the port and a last dot. None if it is not a name or an address.
+pub fn host(authority: &HeaderValue) -> Option<Cow<'_, str>> {
+    let text = authority.to_str().ok().filter(|text| text.len() <= LONGEST_AUTHORITY)?;
+    let host = match text.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => text,
+    };
+    let is_name = || host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'));
+    let is_address = || host.strip_prefix('[').and_then(|it| it.strip_suffix(']')?.parse::<IpAddr>().ok()).is_some();
+    let host = (is_name() || is_address()).then(|| host.trim_end_matches('.')).filter(|host| !host.is_empty())?;
+    Some(if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_ascii_lowercase().into()
+    } else {
+        host.into()
+    })
+}
+
+/// Who asks: the peer, or whom it speaks for if it is a trusted proxy.
+#[derive(Clone, Copy)]
+pub struct Client {
+    pub address: IpAddr,
+    pub https: bool,
+    pub is_behind_proxy: bool,
+}
+
+pub fn client(headers: &HeaderMap, peer: &Peer) -> Client {
+    let is_trusted = |address: &IpAddr| peer.server.trusted_proxies.iter().any(|range| range.contains(address));
+    let mut client = Client { address: peer.address, https: peer.tls, is_behind_proxy: is_trusted(&peer.address) };
+    if client.is_behind_proxy {
+        client.https = headers.get(FORWARDED_PROTO).map_or(peer.tls, |scheme| scheme == "https");
+        // Each proxy has added its own client. What stands before the first untrusted one may be made up.
+        for hop in items(headers, FORWARDED_FOR, ',').rev() {
+            match hop.parse::<IpAddr>() {
+                Ok(address) if is_trusted(&client.address) => client.address = address.to_canonical(),
+                _ => break,
+            }
+        }
+    }
+    client
+}
+
+pub fn is_allowed(settings: &Settings, client: IpAddr) -> bool {
+    let is_in = |ranges: &Vec<ipnet::IpNet>| ranges.iter().any(|range| range.contains(&client));
+    settings.allowed.as_ref().is_none_or(is_in) && !is_in(&settings.denied)
+}
+
+fn items(headers: &HeaderMap, name: HeaderName, separator: char) -> impl DoubleEndedIterator<Item = &str> {
+    let values = headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
+    values.flat_map(move |value| value.split(separator)).map(str::trim)
+}
+
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    items(headers, header::COOKIE, ';').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The protocol that an HTTP/1.1 client wants to switch to. Never HTTP/2, whose requests would pass no rule.
+pub fn upgrade(request: &Parts) -> Option<HeaderValue> {
+    let protocol = request.headers.get(header::UPGRADE).filter(|_| request.version == Version::HTTP_11)?;
+    let is_asked = items(&request.headers, header::CONNECTION, ',').any(|item| item.eq_ignore_ascii_case("upgrade"));
+    let name = protocol.to_str().ok()?.to_ascii_lowercase();
+    (is_asked && !name.contains("h2") && !name.contains("http/")).then(|| protocol.clone())
+}
+
+pub fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(header::UPGRADE, protocol);
+}
+
+/// Removes what is about one connection (RFC 9110, section 7.6.1). Each hop frames the body itself.
+pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    let named = items(headers, header::CONNECTION, ',').filter(|name| !name.eq_ignore_ascii_case("keep-alive"));
+    let named: Vec<HeaderName> = named.filter_map(|name| name.parse().ok()).collect();
+    named.into_iter().for_each(|name| drop(headers.remove(name)));
+    remove_where(headers, |name| {
+        matches!(
+            name,
+            "connection"
+                | "keep-alive"
+                | "proxy-connection"
+                | "te"
+                | "transfer-encoding"
+                | "upgrade"
+                | "http2-settings"
+        )
+    });
+}
+
+fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    while let Some(name) = headers.keys().find(|name| is_unwanted(name.as_str())).cloned() {
+        headers.remove(name);
+    }
+}
+
+/// Whether a backend would take it for the word of a proxy. Many read `_` as `-`.
+fn speaks_for_proxy(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix("x-").or(name.strip_prefix("x_")) else { return name == "forwarded" };
+    let rest = if rest.contains('_') { Cow::from(rest.replace('_', "-")) } else { rest.into() };
+    rest == "real-ip"
+        || matches!(
+            rest.strip_prefix("forwarded-"),
+            Some("for" | "proto" | "host" | "port" | "prefix" | "scheme" | "ssl")
+        )
+}
+
+/// Makes a client's headers those of the request to a backend.
+pub fn forward(headers: &mut HeaderMap, peer: &Peer, client: Client, authority: &HeaderValue) {
+    let wants_trailers = items(headers, header::TE, ',').any(|item| item.eq_ignore_ascii_case("trailers"));
+    remove_hop_by_hop(headers);
+    // `Proxy` becomes HTTP_PROXY in CGI programs. The gateway itself responds to `Expect`.
+    remove_where(headers, |name| {
+        matches!(name, "proxy" | "expect") || (!client.is_behind_proxy && speaks_for_proxy(name))
+    });
+    if wants_trailers {
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    // HTTP/2 may split cookies, and HTTP/1.1 may not.
+    join(headers, header::COOKIE, b"; ");
+    headers.append(FORWARDED_FOR, peer.address_value.clone());
+    let mut address = peer.address_value.clone();
+    if client.is_behind_proxy {
+        join(headers, FORWARDED_FOR, b", ");
+        address = client.address.to_string().try_into().unwrap_or(address);
+    }
+    headers.insert(REAL_IP, address);
+    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if client.https { "https" } else { "http" }));
+    headers.entry(FORWARDED_HOST).or_insert_with(|| authority.clone());
+    headers.entry(FORWARDED_PORT).or_insert_with(|| peer.port_value.clone());
+    headers.insert(header::HOST, authority.clone());
+}
+
+fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
+    if headers.get_all(&name).iter().nth(1).is_some() {
+        let all: Vec<&[u8]> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::try_from(all.join(separator)) {
+            headers.insert(name, joined);
+        }
+    }
+}

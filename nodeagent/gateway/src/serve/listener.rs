@@ -1,0 +1,101 @@
+//! An open port.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use super::{Server, connection};
+
+const BACKLOG: i32 = 4096;
+/// After this long the kernel gives up a peer that acknowledges nothing or reads nothing.
+const DEAD_PEER: Duration = Duration::from_secs(120);
+
+/// The port closes when this is dropped. Connections that it has accepted go on.
+pub struct Listener {
+    pub address: SocketAddr,
+    accepting: JoinHandle<()>,
+}
+
+impl Listener {
+    /// Without an address it listens on all, of both families. Connections are served on `runtime`.
+    pub fn open(server: &Arc<Server>, runtime: &Handle, address: Option<IpAddr>, port: u16) -> io::Result<Listener> {
+        let socket = match address {
+            Some(address) => bind(address, port)?,
+            None => match bind(Ipv6Addr::UNSPECIFIED.into(), port) {
+                Err(error) if error.kind() != io::ErrorKind::AddrInUse => bind(Ipv4Addr::UNSPECIFIED.into(), port)?,
+                bound => bound?,
+            },
+        };
+        let _entered = runtime.enter();
+        let listener = TcpListener::from_std(socket.into())?;
+        let address = listener.local_addr()?;
+        Ok(Listener { address, accepting: runtime.spawn(accept(server.clone(), listener, port)) })
+    }
+
+    /// False after a panic, and after the shutdown.
+    pub fn is_accepting(&self) -> bool {
+        !self.accepting.is_finished()
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.accepting.abort();
+    }
+}
+
+/// Accepted sockets inherit these options.
+pub(super) fn tune(socket: &Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(DEAD_PEER / 2).with_interval(DEAD_PEER / 8))?;
+    socket.set_tcp_user_timeout(Some(DEAD_PEER))
+}
+
+fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {
+    let address = SocketAddr::new(address, port);
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    tune(&socket)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket)
+}
+
+async fn accept(server: Arc<Server>, listener: TcpListener, port: u16) {
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = server.shutdown.begun() => return,
+        };
+        let (stream, client) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(port, %error, "cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let client = client.ip().to_canonical();
+        let Some(slot) = server.connections.take(client) else {
+            server.observer.closed("too_many_connections");
+            continue;
+        };
+        // A Gateway's own address is a Service's, which this node has translated to the node's.
+        let socket = SockRef::from(&stream);
+        let original = if client.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
+        let destination = original.ok().and_then(|address| address.as_socket()).or_else(|| stream.local_addr().ok());
+        if let Some(destination) = destination {
+            let destination = SocketAddr::new(destination.ip().to_canonical(), port);
+            tokio::spawn(connection::serve(server.clone(), stream, client, destination, slot));
+        }
+    }
+}

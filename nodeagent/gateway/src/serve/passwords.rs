@@ -1,0 +1,90 @@
+//! HTTP basic authentication against a file that `htpasswd` has written.
+
+use std::collections::{HashMap, HashSet};
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+use keelson_routing::htpasswd::{self, Hash};
+use md5::{Digest, Md5};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+const LONGEST_CREDENTIALS: usize = 512;
+const REMEMBERED: usize = 1024;
+/// Hashing is slow on purpose. Guessing takes at most one CPU, and no thread that serves requests.
+static HASHING: Semaphore = Semaphore::const_new(1);
+
+pub struct Users {
+    hashes: HashMap<String, Hash>,
+    /// Digests of the credentials that were right.
+    admitted: Mutex<HashSet<Vec<u8>>>,
+    /// Guesses at one file wait here, so that the users of another wait for at most one of them.
+    turn: Semaphore,
+}
+
+impl Users {
+    pub fn new(file: &[u8]) -> Users {
+        Users { hashes: htpasswd::read(file).0, admitted: Mutex::default(), turn: Semaphore::new(1) }
+    }
+
+    pub async fn admit(&self, authorization: Option<HeaderValue>) -> bool {
+        let Some((user, password)) = authorization.as_ref().and_then(credentials) else { return false };
+        let Some(hash) = self.hashes.get(&user).cloned() else { return false };
+        let key = digest(&SHA256, &[user.as_bytes(), b":", &password].concat()).as_ref().to_vec();
+        if self.admitted.lock().contains(&key) {
+            return true;
+        }
+        let _turn = self.turn.acquire().await;
+        // The permit goes with the work, which a client that hangs up does not stop.
+        let permit = HASHING.acquire().await;
+        let work = tokio::task::spawn_blocking(move || (verify(&hash, &password), drop(permit)).0);
+        let is_right = work.await.unwrap_or(false);
+        if is_right {
+            let mut admitted = self.admitted.lock();
+            if admitted.len() >= REMEMBERED {
+                admitted.clear();
+            }
+            admitted.insert(key);
+        }
+        is_right
+    }
+}
+
+fn credentials(authorization: &HeaderValue) -> Option<(String, Vec<u8>)> {
+    let (scheme, encoded) = authorization.to_str().ok()?.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|decoded| decoded.len() <= LONGEST_CREDENTIALS)?;
+    let colon = decoded.iter().position(|byte| *byte == b':').filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    Some((String::from_utf8_lossy(&decoded[..colon]).into_owned(), decoded[colon + 1..].to_vec()))
+}
+
+fn verify(hash: &Hash, password: &[u8]) -> bool {
+    let (stored, computed) = match hash {
+        Hash::Bcrypt(stored) => return bcrypt::verify(password, stored).unwrap_or(false),
+        Hash::Apr1 { salt, digest } => (digest, apr1(password, salt.as_bytes())),
+        Hash::Sha1(stored) => (stored, STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password))),
+    };
+    verify_slices_are_equal(stored.as_bytes(), computed.as_bytes()).is_ok()
+}
+
+/// Apache's variant of md5crypt, which is what `htpasswd` writes by default.
+fn apr1(password: &[u8], salt: &[u8]) -> String {
+    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let md5 = |parts: &[&[u8]]| -> [u8; 16] { Md5::digest(parts.concat()).into() };
+    let mut tail: Vec<u8> = md5(&[password, salt, password]).into_iter().cycle().take(password.len()).collect();
+    let bits = std::iter::successors(Some(password.len()), |length| Some(length >> 1)).take_while(|length| *length > 0);
+    tail.extend(bits.map(|length| if length & 1 == 1 { 0 } else { password[0] }));
+    let mut sum = md5(&[password, b"$apr1$", salt, &tail]);
+    for round in 0..1000 {
+        let (first, last) = if round % 2 == 1 { (password, &sum[..]) } else { (&sum[..], password) };
+        sum = md5(&[first, if round % 3 == 0 { &[] } else { salt }, if round % 7 == 0 { &[] } else { password }, last]);
+    }
+    let mut text = String::new();
+    for group in [&[0, 6, 12][..], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]] {
+        let value = group.iter().fold(0, |value, index: &usize| value << 8 | usize::from(sum[*index]));
+        text.extend((0..=group.len()).map(|digit| char::from(ALPHABET[value >> (6 * digit) & 63])));
+    }
+    text
+}

@@ -1,0 +1,176 @@
+//! The connections to one endpoint: idle ones for HTTP/1.1, and one shared by all requests for HTTP/2.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use keelson_routing::rule::Protocol;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::body::Upload;
+use super::dial::{self, Dialer, MOST_HEADER_BYTES, Stream};
+
+const MOST_IDLE: usize = 256;
+/// A connection takes no request after this. NetworkPolicies are checked only when one is opened.
+const LONGEST_USE: Duration = Duration::from_secs(300);
+/// Idle connections are closed between one and two of these after their last request.
+const IDLE: Duration = Duration::from_secs(25);
+
+pub struct Pool {
+    address: SocketAddr,
+    protocol: Protocol,
+    state: Mutex<State>,
+    /// Held while an HTTP/2 connection is opened, so that a burst of requests opens one.
+    opening: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last used at the end.
+    idle: Vec<Idle>,
+    retired_at: Option<Instant>,
+    is_swept: bool,
+}
+
+struct Idle {
+    sender: Sender,
+    opened: Instant,
+    /// It has been used since the last sweep.
+    is_fresh: bool,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Upload>),
+    Http2(http2::SendRequest<Upload>),
+}
+
+/// A connection for one request. It is to be kept until the response has been read, and then goes back to its pool.
+pub struct Lease {
+    sender: Option<Sender>,
+    opened: Instant,
+    pool: Weak<Pool>,
+    pub is_reused: bool,
+}
+
+impl Pool {
+    pub fn new(address: SocketAddr, protocol: Protocol) -> Pool {
+        Pool { address, protocol, state: Mutex::default(), opening: tokio::sync::Mutex::default() }
+    }
+
+    pub fn retire(&self) {
+        let mut state = self.state.lock();
+        state.idle.clear();
+        state.retired_at = Some(Instant::now());
+    }
+
+    pub fn reuse(self: &Arc<Self>) -> Option<Lease> {
+        let mut state = self.state.lock();
+        while let Some(Idle { sender, opened, .. }) = state.idle.pop() {
+            let is_open = match &sender {
+                Sender::Http1(sender) => sender.is_ready(),
+                Sender::Http2(sender) => !sender.is_closed(),
+            };
+            if is_open && opened.elapsed() < LONGEST_USE {
+                if let Sender::Http2(shared) = &sender {
+                    state.idle.push(Idle { sender: Sender::Http2(shared.clone()), opened, is_fresh: true });
+                }
+                return Some(Lease { sender: Some(sender), opened, pool: Arc::downgrade(self), is_reused: true });
+            }
+        }
+        None
+    }
+
+    pub async fn open(self: &Arc<Self>, dialer: &Dialer) -> io::Result<Lease> {
+        let opened = Instant::now();
+        let sender = if self.protocol.http2 {
+            let _alone = self.opening.lock().await;
+            if let Some(lease) = self.reuse() {
+                return Ok(lease);
+            }
+            let mut builder = http2::Builder::new(TokioExecutor::new());
+            // Many clients share the connection, and one that reads slowly must not use up its window.
+            builder.initial_stream_window_size(256 << 10).initial_connection_window_size(1 << 30);
+            builder.max_header_list_size(MOST_HEADER_BYTES).max_send_buf_size(64 << 10);
+            let (sender, connection) = builder.handshake(self.stream(dialer).await?).await.map_err(io::Error::other)?;
+            tokio::spawn(connection);
+            self.put(Sender::Http2(sender.clone()), opened);
+            Sender::Http2(sender)
+        } else {
+            let mut builder = http1::Builder::new();
+            builder.max_buf_size(MOST_HEADER_BYTES as usize);
+            let (sender, connection) = builder.handshake(self.stream(dialer).await?).await.map_err(io::Error::other)?;
+            tokio::spawn(connection.with_upgrades());
+            Sender::Http1(sender)
+        };
+        Ok(Lease { sender: Some(sender), opened, pool: Arc::downgrade(self), is_reused: false })
+    }
+
+    async fn stream(&self, dialer: &Dialer) -> io::Result<TokioIo<Box<dyn Stream>>> {
+        let stream = dialer.connect(self.address).await?;
+        Ok(TokioIo::new(if self.protocol.tls {
+            dial::encrypt(stream, self.protocol.http2).await?
+        } else {
+            Box::new(stream)
+        }))
+    }
+
+    fn put(self: &Arc<Self>, sender: Sender, opened: Instant) {
+        let mut state = self.state.lock();
+        if state.idle.len() < MOST_IDLE && state.retired_at.is_none_or(|retired| opened > retired) {
+            state.idle.push(Idle { sender, opened, is_fresh: true });
+            if !std::mem::replace(&mut state.is_swept, true) {
+                tokio::spawn(sweep(Arc::downgrade(self)));
+            }
+        }
+    }
+}
+
+/// Runs while the pool has connections.
+async fn sweep(pool: Weak<Pool>) {
+    loop {
+        tokio::time::sleep(IDLE).await;
+        let Some(pool) = pool.upgrade() else { return };
+        let mut state = pool.state.lock();
+        state.idle.retain_mut(|idle| std::mem::take(&mut idle.is_fresh));
+        if state.idle.is_empty() {
+            (state.idle, state.is_swept) = (Vec::new(), false);
+            return;
+        }
+    }
+}
+
+impl Lease {
+    /// The error has the request if nothing of it was sent.
+    pub async fn send(
+        &mut self,
+        request: Request<Upload>,
+    ) -> Result<Response<Incoming>, TrySendError<Request<Upload>>> {
+        match self.sender.as_mut().expect("it is taken only when the lease is dropped") {
+            Sender::Http1(sender) => sender.try_send_request(request).await,
+            Sender::Http2(sender) => sender.try_send_request(request).await,
+        }
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let (Some(Sender::Http1(mut sender)), Some(pool)) = (self.sender.take(), self.pool.upgrade()) else { return };
+        let opened = self.opened;
+        if sender.is_ready() {
+            pool.put(Sender::Http1(sender), opened);
+        } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {
+            // Its task has not yet seen that the exchange has ended, or will close it because the exchange was cut short.
+            runtime.spawn(async move {
+                if let Ok(Ok(())) = tokio::time::timeout(IDLE, sender.ready()).await {
+                    pool.put(Sender::Http1(sender), opened);
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Follows the API server, and puts what it says in force.
+//!
+//! While the controller publishes no state, there is nothing to serve: the gateway has one watch, no port and no timer.
+
+mod backends;
+mod node;
+mod ports;
+mod secrets;
+mod services;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Secret;
+use keelson_client::{Client, ListOptions, Resource};
+use keelson_process::health::HealthCheck;
+use keelson_process::supervision::{Role, Spec, supervise};
+use keelson_process::{BoxError, Process};
+use keelson_routing::plan::{Owners, plan};
+use keelson_routing::published::{self, State};
+use keelson_routing::sources::{self, Sources, Watch, Watcher};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use crate::Options;
+use crate::serve::Server;
+use backends::Backends;
+use node::OwnNode;
+use ports::Ports;
+use secrets::Published;
+
+/// After a port could not be opened, or the Node could not be written.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// What outlives a restart of the actor.
+#[derive(Clone)]
+struct Context {
+    options: Arc<Options>,
+    server: Arc<Server>,
+    /// Its changes only wake the actor.
+    watcher: Watcher,
+    /// Where connections are served, which is not the actor's thread.
+    runtime: Handle,
+    ready: HealthCheck,
+}
+
+/// A watcher that also notes that it has seen a change.
+struct Flagged {
+    watcher: Watcher,
+    has_changed: Arc<AtomicBool>,
+}
+
+impl Flagged {
+    fn new(watcher: &Watcher) -> Flagged {
+        let has_changed = Arc::new(AtomicBool::new(true));
+        let (flag, wake) = (has_changed.clone(), watcher.wake.clone());
+        let wake = Arc::new(move || {
+            flag.store(true, SeqCst);
+            wake();
+        });
+        Flagged { watcher: Watcher { wake, ..watcher.clone() }, has_changed }
+    }
+
+    fn take(&self) -> bool {
+        self.has_changed.swap(false, SeqCst)
+    }
+}
+
+/// Runs until the actor has ended for good.
+pub async fn run(process: &Process, client: Client, options: Options, server: Arc<Server>, ready: HealthCheck) {
+    let changed = Arc::new(Notify::new());
+    let wake = changed.clone();
+    let wake = Arc::new(move || wake.notify_one());
+    let watcher = Watcher { client: client.clone(), shutdown: process.shutdown.clone(), wake };
+    let context =
+        Context { options: Arc::new(options), server, watcher, runtime: Handle::current(), ready: ready.clone() };
+    let inbox = supervise(process, Spec::new("routes").mailbox_capacity(1), move || Syncer::new(context.clone()));
+    let forward = async {
+        while inbox.send(()).await.is_ok() {
+            changed.notified().await;
+        }
+    };
+    // Servers of a release without a gateway forbid the watch. The node is well all the same.
+    let tolerate = async {
+        sleep(Duration::from_secs(2)).await;
+        while !process.health.is_ready() {
+            let secrets = client.namespaced::<Secret>(published::NAMESPACE);
+            if secrets.list(&ListOptions::labels(published::LABEL)).await.is_err_and(|error| error.is_forbidden()) {
+                tracing::warn!("the API server does not let this node serve Ingresses; upgrade the servers");
+                ready.set_ok();
+            }
+            sleep(RETRY).await;
+        }
+    };
+    tokio::join!(forward, tolerate);
+}
+
+struct Syncer {
+    context: Context,
+    secrets: Flagged,
+    published: Watch<Published>,
+    state: Option<Arc<State>>,
+    active: Option<Active>,
+    /// The Node is known to report no ports.
+    is_withdrawn: bool,
+    retry_at: Option<Instant>,
+}
+
+/// What is followed while there is something to serve.
+struct Active {
+    objects: Flagged,
+    sources: Sources,
+    backends: Backends,
+    node: OwnNode,
+    ports: Ports,
+    owners: Owners,
+    /// None until the first plan.
+    wanted_ports: Option<HashSet<u16>>,
+    has_other_controller: bool,
+}
+
+impl Role for Syncer {
+    type Mail = ();
+
+    async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
+        if !self.published.has_synced() {
+            return Ok(());
+        }
+        if self.secrets.take() {
+            let state = secrets::apply(&self.published.store(), &self.context.server);
+            if let Some(active) = self.active.as_ref().filter(|_| state != self.state) {
+                active.objects.has_changed.store(true, SeqCst);
+            }
+            self.state = state;
+        }
+        let is_settled = match self.state.clone() {
+            Some(state) => {
+                self.is_withdrawn = false;
+                self.active.get_or_insert_with(|| Active::start(&self.context)).sync(&self.context, &state).await
+            }
+            None => self.rest().await,
+        };
+        if !is_settled && self.retry_at.is_none_or(|at| at <= Instant::now()) {
+            self.retry_at = Some(Instant::now() + RETRY);
+            wake_after(&self.context.watcher, RETRY);
+        }
+        Ok(())
+    }
+}
+
+fn wake_after(watcher: &Watcher, delay: Duration) {
+    let wake = watcher.wake.clone();
+    tokio::spawn(async move {
+        sleep(delay).await;
+        wake();
+    });
+}
+
+impl Syncer {
+    fn new(context: Context) -> Syncer {
+        let secrets = Flagged::new(&context.watcher);
+        let published = secrets.watcher.watch(&Resource::of::<Secret>(), sources::published());
+        Syncer { context, secrets, published, state: None, active: None, is_withdrawn: false, retry_at: None }
+    }
+
+    async fn rest(&mut self) -> bool {
+        if self.active.take().is_some() {
+            tracing::info!("there is nothing to serve any more; closing the ports");
+            let server = &self.context.server;
+            server.routes.store(Arc::default());
+            server.observer.keep(&Default::default());
+        }
+        self.context.ready.set_ok();
+        self.is_withdrawn = self.is_withdrawn || node::report(&self.context, &Default::default()).await;
+        self.is_withdrawn
+    }
+}
+
+impl Active {
+    fn start(context: &Context) -> Active {
+        let objects = Flagged::new(&context.watcher);
+        Active {
+            sources: Sources::start(&objects.watcher),
+            backends: Backends::start(context),
+            node: OwnNode::start(context),
+            ports: Ports::default(),
+            owners: Owners::new(),
+            wanted_ports: None,
+            has_other_controller: false,
+            objects,
+        }
+    }
+
+    /// False if something is to be tried again. A watch that has not synced yet wakes the actor when it has.
+    async fn sync(&mut self, context: &Context, state: &State) -> bool {
+        self.sources.follow(&self.objects.watcher, &state.versions);
+        let Some(node) = self.node.get().filter(|_| self.backends.have_synced()) else {
+            return true;
+        };
+        self.backends.follow_changes(context);
+        let addresses = node::addresses(&node, context);
+        if self.objects.take()
+            && let Some(mut objects) = self.sources.objects()
+        {
+            objects.node_addresses = addresses.clone();
+            self.owners.extend(state.owners.iter().map(|(host, owner)| (host.as_str().into(), owner.as_str().into())));
+            let plan = plan(&objects, &self.owners);
+            self.wanted_ports = Some(plan.table.frontends.keys().map(|site| site.port).collect());
+            (self.owners, self.has_other_controller) = (plan.owners, objects.have_other_controller());
+            self.backends.put_in_force(plan.table, context);
+        }
+        let Some(wanted) = &self.wanted_ports else { return true };
+        let has_source = self.node.take_source_address(&node, context).await;
+        let mut rivals = self.node.host_ports();
+        rivals.extend(self.backends.service_ports(&addresses));
+        let reported = published::ports_of(&node);
+        let (ports, are_settled) = self.ports.sync(context, wanted, &rivals, &reported, self.has_other_controller);
+        context.ready.set_ok();
+        (ports == reported || node::report(context, &ports).await) && are_settled && has_source
+    }
+}

@@ -1,0 +1,117 @@
+//! The gateway's own node: its addresses, the host ports of its pods, and the report of open ports.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Node;
+use keelson_client::informer::InformerOptions;
+use keelson_client::{Patch, Resource};
+use keelson_routing::cached;
+use keelson_routing::meta::{Document, Meta, Status, items};
+use keelson_routing::published::{PORTS, Ports};
+use keelson_routing::sources::Watch;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Context;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The kernel numbers `lo` so in every network namespace.
+const LOOPBACK: u32 = 1;
+
+cached!(Pod);
+
+#[derive(Deserialize)]
+#[serde(from = "Document")]
+struct Pod {
+    meta: Meta,
+    host_ports: Vec<u16>,
+}
+
+impl From<Document> for Pod {
+    fn from(Document { metadata, spec, status, .. }: Document) -> Pod {
+        let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
+        let tcp = containers.flat_map(|container| items(&container["ports"])).filter(|port| port["protocol"] == "TCP");
+        let mut host_ports: Vec<u16> = tcp.filter_map(|port| port["hostPort"].as_u64()?.try_into().ok()).collect();
+        if !host_ports.is_empty() && matches!(Status(status).value()["phase"].as_str(), Some("Succeeded" | "Failed")) {
+            host_ports.clear();
+        }
+        Pod { meta: Meta::from(&metadata), host_ports }
+    }
+}
+
+pub struct OwnNode {
+    node: Watch<Node>,
+    pods: Watch<Pod>,
+}
+
+impl OwnNode {
+    pub fn start(context: &Context) -> OwnNode {
+        let (watcher, name) = (&context.watcher, &context.options.hostname_override);
+        let (own, on_it) = (format!("metadata.name={name}"), format!("spec.nodeName={name}"));
+        OwnNode {
+            node: watcher.watch(&Resource::of::<Node>(), InformerOptions::default().fields(own)),
+            pods: watcher.watch(&Resource::new("", "v1", "pods"), InformerOptions::default().fields(on_it)),
+        }
+    }
+
+    /// None until it is registered and its pods are known.
+    pub fn get(&self) -> Option<Arc<Node>> {
+        self.node.store().values().next().filter(|_| self.pods.has_synced()).cloned()
+    }
+
+    /// Each with one of the pods that want it.
+    pub fn host_ports(&self) -> HashMap<u16, String> {
+        let pods = self.pods.store();
+        pods.values()
+            .flat_map(|pod| pod.host_ports.iter().map(|port| (*port, format!("the pod {}", pod.meta.key))))
+            .collect()
+    }
+
+    /// Pods are reached from the first address of the node's range, by which the policies of all nodes know the gateway. The
+    /// pods' bridge has that address only once there is a pod, so the loopback interface gets it too. False if that failed.
+    pub async fn take_source_address(&self, node: &Node, context: &Context) -> bool {
+        let Some(pods) = context.options.cluster_cidr else { return true };
+        let ranges = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
+        let own = ranges.filter_map(|range| range.parse::<IpNet>().ok()).find(|range| pods.contains(range));
+        let wanted = own.and_then(|range| range.hosts().find(|address| *address != range.network()));
+        let source = &context.server.dialer.source;
+        let Some(address) = wanted.filter(|_| *source.lock() != wanted) else { return true };
+        match add_to_loopback(address).await {
+            Ok(()) => *source.lock() = wanted,
+            Err(error) => tracing::warn!(%address, %error, "cannot add the gateway's source address to lo"),
+        }
+        *source.lock() == wanted
+    }
+}
+
+async fn add_to_loopback(address: IpAddr) -> Result<(), rtnetlink::Error> {
+    let (connection, links, _) = rtnetlink::new_connection().map_err(|_| rtnetlink::Error::RequestFailed)?;
+    let connection = tokio::spawn(connection);
+    let added = links.address().add(LOOPBACK, address, IpNet::from(address).prefix_len()).replace().execute().await;
+    connection.abort();
+    added
+}
+
+pub fn addresses(node: &Node, context: &Context) -> HashSet<IpAddr> {
+    let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    listed.filter_map(|entry| entry.address.parse().ok()).chain([context.options.node_ip]).collect()
+}
+
+/// Tells the controller which ports are open here. False if that failed.
+pub async fn report(context: &Context, ports: &Ports) -> bool {
+    let value = (!ports.is_empty()).then(|| json!(ports).to_string());
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": { PORTS: value } } }));
+    let nodes = context.watcher.client.dynamic(&Resource::of::<Node>(), "");
+    let error = match tokio::time::timeout(TIMEOUT, nodes.patch(&context.options.hostname_override, &patch)).await {
+        Ok(Ok(_)) => return true,
+        Ok(Err(error)) if error.is_not_found() => return true,
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    tracing::warn!(error, "cannot report the gateway's ports on the Node; trying again");
+    false
+}

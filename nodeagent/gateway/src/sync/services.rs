@@ -1,0 +1,131 @@
+//! Services as the gateway needs them, and which of their endpoints get requests.
+
+use std::net::{IpAddr, SocketAddr};
+
+use k8s_openapi::api::core::v1 as api;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_client::ObjectKey;
+use keelson_routing::meta::Meta;
+use keelson_routing::rule::{Port, Protocol};
+use keelson_routing::{cached, published};
+use serde::Deserialize;
+
+cached!(Service);
+
+#[derive(Deserialize)]
+#[serde(from = "api::Service")]
+pub struct Service {
+    pub meta: Meta,
+    /// Those for TCP.
+    pub ports: Vec<ServicePort>,
+    /// The addresses beside its cluster IPs at which it wants its ports.
+    pub external: Vec<IpAddr>,
+}
+
+pub struct ServicePort {
+    pub name: Box<str>,
+    pub number: u16,
+    pub protocol: Protocol,
+}
+
+impl From<api::Service> for Service {
+    fn from(api::Service { metadata, spec, status }: api::Service) -> Service {
+        let (meta, spec) = (Meta::from(&metadata), spec.unwrap_or_default());
+        let tcp = spec.ports.into_iter().flatten().filter(|port| port.protocol.as_deref().is_none_or(|it| it == "TCP"));
+        let ports = tcp.map(|port| ServicePort {
+            name: port.name.unwrap_or_default().into(),
+            number: port.port.try_into().unwrap_or_default(),
+            protocol: match port.app_protocol.as_deref().unwrap_or_default() {
+                "kubernetes.io/h2c" | "grpc" => Protocol { http2: true, tls: false },
+                "kubernetes.io/wss" | "https" => Protocol { http2: false, tls: true },
+                _ => Protocol::default(),
+            },
+        });
+        let balancer = status.and_then(|status| status.load_balancer?.ingress).into_iter().flatten();
+        let external = balancer.filter_map(|entry| entry.ip).chain(spec.external_ips.into_iter().flatten());
+        let is_a_gateways = *meta.key.namespace == *published::NAMESPACE
+            && metadata.labels.is_some_and(|labels| labels.contains_key(published::LABEL));
+        let external = external.filter(|_| !is_a_gateways).filter_map(|address| address.parse().ok());
+        Service { meta, ports: ports.collect(), external: external.collect() }
+    }
+}
+
+impl Service {
+    pub fn port(&self, wanted: &Port) -> Option<&ServicePort> {
+        self.ports.iter().find(|port| match wanted {
+            Port::Number(number) => port.number == *number,
+            Port::Name(name) => *port.name == **name,
+        })
+    }
+}
+
+pub fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
+    let name = slice.metadata.labels.as_ref()?.get("kubernetes.io/service-name")?;
+    Some(ObjectKey::new(slice.metadata.namespace.as_deref()?, name))
+}
+
+/// Keeps of a slice what is read here.
+pub fn slim(slice: &mut EndpointSlice) {
+    slice.metadata.owner_references = None;
+    for endpoint in slice.endpoints.iter_mut().flatten() {
+        (endpoint.target_ref, endpoint.hints, endpoint.zone, endpoint.node_name) = (None, None, None, None);
+    }
+}
+
+/// The endpoints that are ready and not terminating. If there are none, those that still serve while they terminate (KEP-1669).
+pub fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>, port: &str, node_ip: IpAddr) -> Vec<SocketAddr> {
+    let (mut ready, mut ending) = (Vec::new(), Vec::new());
+    for slice in slices {
+        let number = slice.ports.iter().flatten().find(|own| own.name.as_deref().unwrap_or_default() == port);
+        let Some(number) = number.and_then(|own| u16::try_from(own.port?).ok()) else { continue };
+        for endpoint in slice.endpoints.iter().flatten() {
+            let address = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok());
+            let Some(address) = address.filter(|it| it.is_ipv4() == node_ip.is_ipv4() && may_serve(it)) else {
+                continue;
+            };
+            let conditions = endpoint.conditions.clone().unwrap_or_default();
+            match conditions.terminating {
+                Some(true) if conditions.serving != Some(false) => ending.push(SocketAddr::new(address, number)),
+                Some(true) => {}
+                _ if conditions.ready != Some(false) => ready.push(SocketAddr::new(address, number)),
+                _ => {}
+            }
+        }
+    }
+    if ready.is_empty() { ending } else { ready }
+}
+
+/// Whoever writes EndpointSlices must not reach what only the node itself may.
+fn may_serve(address: &IpAddr) -> bool {
+    let is_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),
+    };
+    !(is_local || address.is_loopback() || address.is_unspecified())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn terminating_endpoints_are_used_only_if_there_is_no_other() {
+        let all = [
+            ("192.0.2.1", json!({})),
+            ("192.0.2.2", json!({ "ready": true, "serving": true, "terminating": true })),
+            ("192.0.2.3", json!({ "ready": false, "serving": false, "terminating": true })),
+            ("192.0.2.4", json!({ "ready": false })),
+            ("127.0.0.1", json!({})),
+        ];
+        for (skipped, expected) in [(0, "192.0.2.1:8080"), (1, "192.0.2.2:8080"), (2, "")] {
+            let listed = all[skipped..].iter().map(|(ip, it)| json!({ "addresses": [ip], "conditions": it }));
+            let ports = json!([{ "name": "other", "port": 1 }, { "name": "http", "port": 8080 }]);
+            let slice = json!({ "addressType": "IPv4", "endpoints": listed.collect::<Vec<_>>(), "ports": ports });
+            let slice: EndpointSlice = serde_json::from_value(slice).expect("a slice");
+            let chosen = endpoints([&slice].into_iter(), "http", [192, 0, 2, 9].into());
+            assert_eq!(chosen.iter().map(ToString::to_string).collect::<String>(), expected);
+        }
+    }
+}

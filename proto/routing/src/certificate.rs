@@ -1,0 +1,21 @@
+//! Reads a TLS Secret's certificate and key, the same way for the controller's conditions and for the nodes.
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+const LARGEST: usize = 64 << 10;
+
+/// Both are PEM. The error says what is wrong with them.
+pub fn load(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
+    if chain.len() + key.len() > LARGEST {
+        return Err("tls.crt and tls.key are larger than 64 KiB".to_owned());
+    }
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().unwrap_or_default();
+    if chain.is_empty() {
+        return Err("tls.crt has no certificate in PEM".to_owned());
+    }
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "tls.key has no private key in PEM")?;
+    CertifiedKey::from_der(chain, key, &rustls::crypto::aws_lc_rs::default_provider())
+        .map_err(|error| format!("tls.crt and tls.key cannot be used together: {error}"))
+}

@@ -1,0 +1,32 @@
+//! What Ingresses and Gateway API objects mean.
+//!
+//! [`sources`] watches them, and [`plan`] turns them into a routing [`table`] and into reports on what could not be served. The
+//! gateway of each node serves the table. The gateway controller runs the same plan once for the cluster, writes the reports as
+//! status and events, and gives the nodes what they may not read themselves ([`published`]).
+#![forbid(unsafe_code)]
+
+mod annotations;
+pub mod certificate;
+pub mod gateway;
+pub mod htpasswd;
+pub mod ingress;
+pub mod meta;
+pub mod path;
+pub mod plan;
+pub mod published;
+pub mod route;
+pub mod rule;
+pub mod sources;
+pub mod table;
+
+/// An IngressClass or a GatewayClass that names this controller is served, whatever its own name is.
+pub const CONTROLLER: &str = "keelson.dev/gateway";
+/// The name of the IngressClass and of the GatewayClass that Keelson creates.
+pub const CLASS: &str = "keelson";
+pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
+/// `"true"` on an Ingress or a Gateway asks for certificates by ACME.
+pub const ACME: &str = "keelson.dev/acme";
+/// On an Ingress or a Gateway: the other namespaces that may use its hosts, or `*`.
+pub const SHARE_HOSTS: &str = "keelson.dev/share-hosts-with";
+/// On a GatewayClass: each of its Gateways gets a Service of this type, and with it an address of its own.
+pub const SERVICE_TYPE: &str = "keelson.dev/service-type";

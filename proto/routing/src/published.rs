@@ -1,0 +1,50 @@
+//! What the controller and the gateways tell each other.
+//!
+//! A node may not read the Secrets of tenants. The controller copies the keys that are in use into Secrets of `kube-system` with
+//! the label [`LABEL`], and the node authorizer lets nodes watch those. One of them holds the [`State`]. It exists only while
+//! there is something to serve, so a gateway with nothing to do has that one watch. Gateways report their ports on their Nodes.
+//!
+//! Releases run side by side during an upgrade: fields may be added, and none may change its meaning.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Node;
+use serde::{Deserialize, Serialize};
+
+use crate::meta::annotation;
+
+pub const NAMESPACE: &str = "kube-system";
+/// On all that the controller keeps in [`NAMESPACE`].
+pub const LABEL: &str = "keelson.dev/gateway";
+/// On a copy: the `namespace/name` of its original.
+pub const SOURCE: &str = "keelson.dev/source";
+pub const STATE_SECRET: &str = "keelson-gateway";
+pub const STATE_KEY: &str = "state.json";
+/// On a Node: its [`Ports`] as JSON.
+pub const PORTS: &str = "keelson.dev/gateway-ports";
+pub const OPEN: &str = "Open";
+
+/// The version in which each resource of Gateway API is read.
+pub type Versions = BTreeMap<String, String>;
+/// [`OPEN`], or why the port is not.
+pub type Ports = BTreeMap<u16, String>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct State {
+    /// Empty while there is no Gateway to serve.
+    pub versions: Versions,
+    /// The owner of each host that several namespaces claim.
+    pub owners: BTreeMap<String, String>,
+    /// The responses to ACME's HTTP-01 challenges, by their tokens.
+    pub challenges: BTreeMap<String, String>,
+}
+
+pub fn ports_of(node: &Node) -> Ports {
+    annotation(&node.metadata, PORTS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+}
+
+/// Of the Service that gives a Gateway an address of its own.
+pub fn service_name(gateway_uid: &str) -> String {
+    format!("gateway-{gateway_uid}")
+}

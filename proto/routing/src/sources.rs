@@ -1,0 +1,161 @@
+//! The watches from which plans are made.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use keelson_client::informer::{Event, Informer, InformerOptions};
+use keelson_client::{Cached, Client, Resource};
+use keelson_process::Shutdown;
+
+use crate::GATEWAY_GROUP;
+use crate::gateway::{Gateway, GatewayClass, Namespace, ReferenceGrant};
+use crate::ingress::{Ingress, IngressClass};
+use crate::meta::Kind;
+use crate::plan::Objects;
+use crate::published::{self, Versions};
+use crate::route::Route;
+
+/// Starts informers that call one function when something has changed.
+#[derive(Clone)]
+pub struct Watcher {
+    pub client: Client,
+    pub shutdown: Shutdown,
+    pub wake: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl Watcher {
+    /// It also wakes when the informer has synced.
+    pub fn watch<K: Cached>(&self, resource: &Resource, options: InformerOptions<K>) -> Watch<K> {
+        self.watch_if(resource, options, |_| true)
+    }
+
+    /// Shows every change to `matters`, and wakes only for those that do.
+    pub fn watch_if<K: Cached>(
+        &self,
+        resource: &Resource,
+        options: InformerOptions<K>,
+        matters: impl Fn(&Event<K>) -> bool + Send + 'static,
+    ) -> Watch<K> {
+        let (api, end) = (self.client.resource(resource, &options.namespace), self.shutdown.child());
+        let informer = Informer::start_on(api, options, &end);
+        let (mut changes, own, wake) = (informer.subscribe(), informer.clone(), self.wake.clone());
+        keelson_process::spawn(async move {
+            own.synced().await;
+            wake();
+            while let Some(batch) = changes.batch().await {
+                if batch.iter().filter(|event| matters(event)).count() > 0 {
+                    wake();
+                }
+            }
+        });
+        Watch { informer, end }
+    }
+}
+
+/// An informer whose watch ends when this is dropped.
+pub struct Watch<K> {
+    informer: Informer<K>,
+    end: Shutdown,
+}
+
+impl<K> std::ops::Deref for Watch<K> {
+    type Target = Informer<K>;
+
+    fn deref(&self) -> &Informer<K> {
+        &self.informer
+    }
+}
+
+impl<K> Drop for Watch<K> {
+    fn drop(&mut self) {
+        self.end.begin();
+    }
+}
+
+pub struct Sources {
+    ingress_classes: Watch<IngressClass>,
+    ingresses: Watch<Ingress>,
+    versions: Versions,
+    gateway_api: Option<GatewayApi>,
+}
+
+struct GatewayApi {
+    classes: Watch<GatewayClass>,
+    gateways: Watch<Gateway>,
+    routes: Vec<Watch<Route>>,
+    grants: Option<Watch<ReferenceGrant>>,
+    namespaces: Watch<Namespace>,
+    services: Watch<Service>,
+}
+
+impl Sources {
+    pub fn start(watcher: &Watcher) -> Sources {
+        let resource = |name| Resource::new("networking.k8s.io", "v1", name);
+        Sources {
+            ingress_classes: watcher.watch(&resource("ingressclasses"), InformerOptions::default()),
+            ingresses: watcher.watch(&resource("ingresses"), InformerOptions::default()),
+            versions: Versions::new(),
+            gateway_api: None,
+        }
+    }
+
+    /// Watches these resources of Gateway API from now on.
+    pub fn follow(&mut self, watcher: &Watcher, versions: &Versions) {
+        if self.versions != *versions {
+            self.versions = versions.clone();
+            self.gateway_api = GatewayApi::start(watcher, versions);
+        }
+    }
+
+    /// None until all watches have synced: a part of the objects would be a wrong table.
+    pub fn objects(&self) -> Option<Objects> {
+        let mut objects = Objects {
+            ingress_classes: all(&self.ingress_classes)?,
+            ingresses: all(&self.ingresses)?,
+            ..Objects::default()
+        };
+        if let Some(api) = &self.gateway_api {
+            objects.gateway_classes = all(&api.classes)?;
+            objects.gateways = all(&api.gateways)?;
+            objects.namespaces = all(&api.namespaces)?;
+            objects.services = all(&api.services)?;
+            for routes in &api.routes {
+                objects.routes.extend(all(routes)?);
+            }
+            if let Some(grants) = &api.grants {
+                objects.grants = all(grants)?;
+            }
+        }
+        Some(objects)
+    }
+}
+
+fn all<K: Cached>(informer: &Informer<K>) -> Option<Vec<Arc<K>>> {
+    informer.has_synced().then(|| informer.store().values().cloned().collect())
+}
+
+/// None if its CustomResourceDefinition is not there.
+pub fn gateway_resource(versions: &Versions, name: &str) -> Option<Resource> {
+    Some(Resource::new(GATEWAY_GROUP, versions.get(name)?, name))
+}
+
+/// Selects what the controller keeps.
+pub fn published<K>() -> InformerOptions<K> {
+    InformerOptions::default().namespace(published::NAMESPACE).labels(published::LABEL)
+}
+
+impl GatewayApi {
+    fn start(watcher: &Watcher, versions: &Versions) -> Option<GatewayApi> {
+        let resource = |name| gateway_resource(versions, name);
+        let (classes, gateways) = (resource("gatewayclasses")?, resource("gateways")?);
+        let routes = [Kind::HttpRoute, Kind::GrpcRoute, Kind::TlsRoute].map(|kind| resource(kind.resource()));
+        Some(GatewayApi {
+            classes: watcher.watch(&classes, InformerOptions::default()),
+            gateways: watcher.watch(&gateways, InformerOptions::default()),
+            routes: routes.iter().flatten().map(|routes| watcher.watch(routes, InformerOptions::default())).collect(),
+            grants: resource("referencegrants").map(|grants| watcher.watch(&grants, InformerOptions::default())),
+            namespaces: watcher.watch(&Resource::new("", "v1", "namespaces"), InformerOptions::default()),
+            services: watcher.watch(&Resource::of::<Service>(), published()),
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! The gateway beside nginx and Traefik, and with many routes. Takes `wrk`, `nginx` and `traefik` from the PATH.
+//!
+//! Each proxy has the last CPU to itself and writes no access log. The load and the backend, an nginx, share the first.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use http::Method;
+use keelson_tests::harness::{Background, Cluster, Network, Result, Shape, eventually, run};
+use keelson_tests::scenarios::test_flags;
+use serde_json::{Value, json};
+
+use crate::connection::{Connection, Server};
+use crate::inside::inside;
+use crate::memory::resident;
+use crate::table::Table;
+
+const NAMESPACE: &str = "bench-gateway";
+const HOST: &str = "bench.test";
+const BACKEND_PORT: u16 = 8080;
+const CONNECTIONS: usize = 64;
+const CHANGES: usize = 20;
+
+pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds: u64, table: &mut Table) -> Result<()> {
+    let flags = [test_flags(), vec!["gateway=--access-log=false".to_owned()]].concat();
+    cluster.up(Shape { nodes: 1, members: 1, network: Network::Namespaces }, &flags)?;
+    let (pid, directory) = (cluster.pid_of("gateway-node-1")?, tempfile::tempdir_in(cluster.root())?);
+    table.add("gateway without an Ingress", format!("{:.1} MB", resident(pid)? as f64 / 1024.0));
+    let last_cpu = (std::thread::available_parallelism()?.get() - 1).to_string();
+    run("taskset", &["--all-tasks", "--cpu-list", "--pid", &last_cpu, &pid.to_string()], None)?;
+
+    let node = Node { network: cluster.network(1)?, directory: directory.path() };
+    let listed = "get node node-1 --output=jsonpath={.status.addresses[?(@.type==\"InternalIP\")].address}";
+    let address = cluster.kubectl()?.run(listed)?.trim().to_owned();
+    let backend = format!("{address}:{BACKEND_PORT}");
+    let made = rcgen::generate_simple_self_signed([HOST.to_owned()])?;
+    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let files = (node.file("tls.crt", &chain)?, node.file("tls.key", &key)?);
+    let _backend = node.nginx("backend", "0", &format!("server {{ listen {backend}; return 200 'hello\\n'; }}"))?;
+
+    drop(super::api::namespace(server, NAMESPACE).await?);
+    let mut connection = server.connect().await?;
+    let metadata = json!({ "name": "web", "labels": { "kubernetes.io/service-name": "web" } });
+    let slice = json!({ "metadata": metadata, "addressType": "IPv4", "endpoints": [{ "addresses": [address] }],
+        "ports": [{ "name": "", "port": BACKEND_PORT }] });
+    let mut secured = ingress(HOST);
+    secured["spec"]["tls"] = json!([{ "secretName": "web" }]);
+    secured["metadata"]["annotations"] = json!({ "nginx.ingress.kubernetes.io/ssl-redirect": "false" });
+    for (api, resource, object) in [
+        ("api/v1", "secrets", json!({ "metadata": metadata, "stringData": { "tls.crt": chain, "tls.key": key } })),
+        ("api/v1", "services", json!({ "metadata": metadata, "spec": { "ports": [{ "port": 80 }] } })),
+        ("apis/discovery.k8s.io/v1", "endpointslices", slice),
+        ("apis/networking.k8s.io/v1", "ingresses", secured),
+    ] {
+        connection.call(Method::POST, &format!("/{api}/namespaces/{NAMESPACE}/{resource}"), object.to_string()).await?;
+    }
+    node.load("gateway", pid, [80, 443], seconds, table)?;
+    {
+        let nginx = node.nginx("proxy", &last_cpu, &nginx_proxy(&backend, &files))?;
+        node.load("nginx", nginx.pid().try_into()?, [8081, 8441], seconds, table)?;
+    }
+    {
+        let file = node.file("traefik.yaml", &traefik_routes(&backend, &files).to_string())?;
+        let flags = "--entrypoints.plain.address=:8082 --entrypoints.tls.address=:8442 --global.checknewversion=false \
+            --global.sendanonymoususage=false";
+        let traefik = node.start(&last_cpu, &format!("traefik {flags} --providers.file.filename={file}"))?;
+        node.load("Traefik", traefik.pid().try_into()?, [8082, 8442], seconds, table)?;
+    }
+    many_routes(cluster, server, &node, routes, table).await
+}
+
+async fn many_routes(
+    cluster: &Cluster,
+    server: &Server,
+    node: &Node<'_>,
+    routes: usize,
+    table: &mut Table,
+) -> Result<()> {
+    let (mut connection, path) =
+        (server.connect().await?, format!("/apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/ingresses"));
+    let create = async |connection: &mut Connection, number| {
+        connection.call(Method::POST, &path, ingress(&format!("{number}.{HOST}")).to_string()).await
+    };
+    for number in 0..routes {
+        create(&mut connection, number).await?;
+    }
+    let last = format!(
+        "get ingress --namespace={NAMESPACE} --output=jsonpath={{.items[*].status.loadBalancer.ingress[0].ip}}"
+    );
+    eventually("all Ingresses have an address", || {
+        let count = cluster.kubectl()?.run(&last)?.split_whitespace().count();
+        if count > routes { Ok(()) } else { Err(format!("{count} have").into()) }
+    })?;
+    let (mut connection, mut times) = (server.connect().await?, Vec::new());
+    for number in routes..routes + CHANGES {
+        let started = Instant::now();
+        create(&mut connection, number).await?;
+        node.until_served(80, &format!("{number}.{HOST}"))?;
+        times.push(started.elapsed());
+        // Its status is a second change, which is not to delay the next one.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+    times.sort();
+    let megabytes = resident(cluster.pid_of("gateway-node-1")?)? as f64 / 1024.0;
+    table.add(format!("gateway with {routes} Ingresses"), format!("{megabytes:.1} MB"));
+    let result = format!("median {:.1?}, worst of {CHANGES} {:.1?}", times[CHANGES / 2], times[CHANGES - 1]);
+    table.add(format!("from creating an Ingress to its first response, beside {routes}"), result);
+    connection.call(Method::DELETE, &format!("/api/v1/namespaces/{NAMESPACE}"), "").await.map(drop)
+}
+
+fn ingress(host: &str) -> Value {
+    let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+    let rule =
+        json!({ "host": host, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } });
+    json!({ "metadata": { "name": host }, "spec": { "rules": [rule] } })
+}
+
+/// It sends the same headers as the other two.
+fn nginx_proxy(backend: &str, (chain, key): &(String, String)) -> String {
+    let headers = [
+        "Connection ''",
+        "Host $http_host",
+        "X-Real-IP $remote_addr",
+        "X-Forwarded-For $remote_addr",
+        "X-Forwarded-Proto $scheme",
+        "X-Forwarded-Host $http_host",
+        "X-Forwarded-Port $server_port",
+    ];
+    let headers = headers.map(|header| format!("proxy_set_header {header};")).concat();
+    format!(
+        "upstream web {{ server {backend}; keepalive 256; keepalive_requests 100000000; }}
+         server {{ listen 8081; listen 8441 ssl; ssl_protocols TLSv1.3; ssl_certificate {chain}; ssl_certificate_key {key};
+             location / {{ proxy_pass http://web; proxy_http_version 1.1; {headers} }} }}"
+    )
+}
+
+fn traefik_routes(backend: &str, (chain, key): &(String, String)) -> Value {
+    let router = |entry: &str| json!({ "rule": format!("Host(`{HOST}`)"), "service": "web", "entryPoints": [entry] });
+    let mut secure = router("tls");
+    secure["tls"] = json!({});
+    let services = json!({ "web": { "loadBalancer": { "servers": [{ "url": format!("http://{backend}") }] } } });
+    json!({ "http": { "routers": { "plain": router("plain"), "tls": secure }, "services": services },
+        "tls": { "certificates": [{ "certFile": chain, "keyFile": key }] } })
+}
+
+/// The node's network, in which everything runs.
+struct Node<'a> {
+    network: String,
+    directory: &'a Path,
+}
+
+impl Node<'_> {
+    fn file(&self, name: &str, content: &str) -> Result<String> {
+        std::fs::write(self.directory.join(name), content)?;
+        Ok(self.directory.join(name).display().to_string())
+    }
+
+    fn words(&self, cpu: &str, command: &str) -> Vec<String> {
+        format!("--net={} taskset --cpu-list {cpu} {command}", self.network)
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect()
+    }
+
+    fn start(&self, cpu: &str, command: &str) -> Result<Background> {
+        Background::start("nsenter", &self.words(cpu, command))
+    }
+
+    fn nginx(&self, name: &str, cpu: &str, http: &str) -> Result<Background> {
+        let (directory, frame) = (self.directory.display(), "daemon off; master_process off; error_log stderr;");
+        let text = format!(
+            "{frame} pid {directory}/{name}.pid; events {{ worker_connections 4096; }}
+             http {{ access_log off; keepalive_requests 100000000; {http} }}"
+        );
+        self.start(cpu, &format!("nginx -e stderr -c {}", self.file(&format!("{name}.conf"), &text)?))
+    }
+
+    fn until_served(&self, port: u16, host: &str) -> Result<()> {
+        let ask = || -> Result<bool> {
+            let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+            stream.write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes())?;
+            stream.read_to_string(&mut response)?;
+            Ok(response.starts_with("HTTP/1.1 200"))
+        };
+        let deadline = Instant::now() + Duration::from_secs(120);
+        inside(self.network.as_ref(), || {
+            while !ask().unwrap_or(false) {
+                if Instant::now() > deadline {
+                    return Err(format!("{host} is not served on port {port}").into());
+                }
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            Ok(())
+        })
+    }
+
+    fn load(&self, proxy: &str, pid: i32, ports: [u16; 2], seconds: u64, table: &mut Table) -> Result<()> {
+        self.until_served(ports[0], HOST)?;
+        for (scheme, port) in ["http", "https"].into_iter().zip(ports) {
+            let mut words =
+                self.words("0", &format!("wrk --latency -t1 -c{CONNECTIONS} -d{seconds} {scheme}://127.0.0.1:{port}/"));
+            words.extend(["-H".to_owned(), format!("Host: {HOST}")]);
+            let (before, report) = (cpu_seconds(pid)?, run("nsenter", &words, None)?.stdout);
+            let word = |marker: &str, index: usize| {
+                report.lines().find(|line| line.contains(marker))?.split_whitespace().nth(index)
+            };
+            let figures = word("Requests/sec:", 1).zip(word("99%", 1)).zip(word("requests in", 0));
+            let ((rate, p99), count) = figures.filter(|_| !report.contains("Non-2xx")).ok_or_else(|| report.clone())?;
+            let microseconds = (cpu_seconds(pid)? - before) * 1e6 / count.parse::<f64>()?;
+            let (rate, megabytes) = (rate.parse::<f64>()?, resident(pid)? as f64 / 1024.0);
+            let result =
+                format!("{rate:.0} requests/s, p99 {p99}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB");
+            table.add(format!("{proxy}, {scheme}, {CONNECTIONS} connections"), result);
+        }
+        Ok(())
+    }
+}
+
+/// In user space and in the kernel, which counts in hundredths.
+fn cpu_seconds(pid: i32) -> Result<f64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ').skip(11).take(2);
+    Ok(fields.map(str::parse::<f64>).sum::<std::result::Result<f64, _>>()? / 100.0)
+}
