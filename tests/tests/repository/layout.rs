@@ -69,7 +69,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 9] = [
+    let allowed: [(&str, &[&str]); 10] = [
         ("keelson-formats", &[]),
         ("keelson-cel", &["keelson-formats"]),
         ("keelson-nftables", &[]),
