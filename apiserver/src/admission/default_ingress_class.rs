@@ -11,6 +11,7 @@ use crate::registry::Kind;
 
 const GROUP: &str = "networking.k8s.io";
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+const BUILT_IN: &str = "keelson.dev/gateway";
 /// How a class was named before there was a field.
 const CLASS: &str = "kubernetes.io/ingress.class";
 
@@ -35,9 +36,10 @@ impl Plugin for DefaultIngressClass {
         attributes.cluster.caught_up().await?;
         let Some(classes) = attributes.cluster.snapshot(GROUP, "ingressclasses") else { return Ok(()) };
         let classes: Vec<Value> = classes.iter().filter_map(|class| class.value().ok()).collect();
-        if let Some(class) =
-            youngest(classes.iter().filter(|class| meta::annotation(class, IS_DEFAULT) == Some("true")))
-        {
+        let defaults = || classes.iter().filter(|class| meta::annotation(class, IS_DEFAULT) == Some("true"));
+        // The built-in class is the default only if no other is, even one that was made in the cluster's first second.
+        let installed = defaults().filter(|class| class.sub("spec").text("controller") != BUILT_IN);
+        if let Some(class) = youngest(installed).or_else(|| youngest(defaults())) {
             attributes.object.object("spec").put("ingressClassName", class);
         }
         Ok(())

@@ -5,6 +5,7 @@
 
 mod acme;
 mod conditions;
+mod definitions;
 mod problems;
 mod published;
 mod reconcile;

@@ -12,16 +12,16 @@ use k8s_openapi::api::networking::v1 as networking;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{ObjectKey, Resource};
-use keelson_routing::meta::{Document, Kind, Meta, Status, items, text};
+use keelson_routing::meta::{Kind, Meta};
 use keelson_routing::plan::{Objects, Owners, Plan, plan};
 use keelson_routing::published::{NAMESPACE, STATE_SECRET, State, Versions};
 use keelson_routing::sources::{self, Sources, Watch, Watcher, gateway_resource};
-use keelson_routing::{CLASS, CONTROLLER, GATEWAY_GROUP, cached};
+use keelson_routing::{CLASS, CONTROLLER};
 use parking_lot::Mutex;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::acme::Acme;
+use super::definitions::Definition;
 use super::problems::Told;
 use super::published::{self, Needed, Present, Wanted};
 use super::secrets::Secret;
@@ -33,30 +33,6 @@ use crate::workers::{Error, Reconciler};
 
 /// Of each sort in one round, so that a new certificate does not wait for the status of thousands of Ingresses.
 const MOST_WRITES: usize = 256;
-
-cached!(Definition);
-
-/// A CustomResourceDefinition.
-#[derive(Deserialize)]
-#[serde(from = "Document")]
-struct Definition {
-    meta: Meta,
-    /// For an established one of Gateway API: its resource, and the version to read.
-    served: Option<(String, String)>,
-}
-
-impl From<Document> for Definition {
-    fn from(Document { metadata, spec, status, .. }: Document) -> Definition {
-        let is_established =
-            |condition: &serde_json::Value| condition["type"] == "Established" && condition["status"] == "True";
-        let counts =
-            spec["group"] == GATEWAY_GROUP && items(&Status(status).value()["conditions"]).iter().any(is_established);
-        let versions = items(&spec["versions"]).iter().filter(|version| counts && version["served"] == true);
-        let version = versions.map(|version| text(&version["name"])).max_by_key(|name| (*name == "v1", *name));
-        let served = version.map(|version| (text(&spec["names"]["plural"]).to_owned(), version.to_owned()));
-        Definition { meta: Meta::from(&metadata), served }
-    }
-}
 
 pub struct Controller {
     watcher: Watcher,

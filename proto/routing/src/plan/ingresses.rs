@@ -1,6 +1,5 @@
 //! Which Ingresses are ours, and what they claim.
 
-use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use super::claims::{Claim, HTTP, HTTPS, Use};
@@ -8,8 +7,8 @@ use super::{Objects, Plan};
 
 pub(super) fn add<'a>(objects: &'a Objects, plan: &mut Plan, claims: &mut Vec<Claim<'a>>) {
     let classes = &objects.ingress_classes;
-    // As admission chooses among several defaults.
-    let default = classes.iter().filter(|class| class.is_default).min_by_key(|class| Reverse(class.meta.created));
+    // As in admission, another controller's default class goes before ours.
+    let default = classes.iter().filter(|class| class.is_default).min_by_key(|class| class.is_ours);
     for ingress in &objects.ingresses {
         let class = match &ingress.class {
             Some(name) => classes.iter().find(|class| *class.meta.key.name == **name),
