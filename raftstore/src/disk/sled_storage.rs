@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::RwLock;
 
 use super::bundles::Engine;
 use super::{Batch, Error, Records, Result, Storage};
@@ -46,6 +47,8 @@ struct Reader {
     path: PathBuf,
     database: sled::Db,
     visits: Arc<Visits>,
+    /// A value of several parts takes several reads of sled, and no batch may come between them.
+    batches: Arc<RwLock<()>>,
 }
 
 impl Reader {
@@ -70,7 +73,13 @@ impl Reader {
         }
     }
 
-    /// The whole value that begins with `head`.
+    /// With [`Self::batches`] held.
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let head = self.database.get(key).map_err(|error| self.failed(error))?;
+        head.map(|head| self.assemble(key, head)).transpose()
+    }
+
+    /// The whole value that begins with `head`. If parts follow, it must have been read with [`Self::batches`] held.
     fn assemble(&self, key: &[u8], head: sled::IVec) -> Result<Bytes> {
         self.settle(key, head.len());
         let parts = self.following(&head)?;
@@ -168,7 +177,7 @@ impl SledStorage {
         let file_path = path.join("db");
         let file =
             File::open(&file_path).map_err(|source| Error::File { what: "open", path: file_path.clone(), source })?;
-        let reader = Reader { path: path.to_owned(), database, visits: Arc::default() };
+        let reader = Reader { path: path.to_owned(), database, visits: Arc::default(), batches: Arc::default() };
         let storage = Self { reader, file, blobs: path.join("blobs") };
         // The file itself must survive a power loss too, not only what is in it.
         storage.sync()?;
@@ -202,8 +211,8 @@ impl SledStorage {
 
 impl Storage for SledStorage {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let head = self.reader.database.get(key).map_err(|error| self.reader.failed(error))?;
-        head.map(|head| self.reader.assemble(key, head)).transpose()
+        let _no_batch = self.reader.batches.read();
+        self.reader.read(key)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Records {
@@ -214,10 +223,16 @@ impl Storage for SledStorage {
                 Ok(record) => record,
                 Err(error) => return Some(Err(reader.failed(error))),
             };
-            if head.first() == Some(&IS_PART) {
-                return None;
-            }
-            Some(reader.assemble(&key, head).map(|value| (Bytes::from_owner(key), value)))
+            let value = match head.first() {
+                Some(&IS_PART) => return None,
+                // The iterator shows a page as it was when it came there: the value may have changed or gone since.
+                Some(&IS_HEAD) => {
+                    let _no_batch = reader.batches.read();
+                    reader.read(&key).transpose()?
+                }
+                _ => reader.assemble(&key, head),
+            };
+            Some(value.map(|value| (Bytes::from_owner(key), value)))
         }))
     }
 
@@ -244,7 +259,9 @@ impl Storage for SledStorage {
             let mark: &[u8] = if following == 0 { &[WHOLE] } else { &[IS_HEAD, high, low] };
             changes.insert(key, marked(mark, first));
         }
+        let no_reader = self.reader.batches.write();
         self.reader.database.apply_batch(changes).map_err(|error| self.reader.failed(error))?;
+        drop(no_reader);
         free_replaced(count);
         Ok(())
     }
@@ -263,6 +280,7 @@ impl Storage for SledStorage {
 
 impl Engine for SledStorage {
     fn floor(&self, key: &[u8]) -> Result<Option<(Bytes, Bytes)>> {
+        let _no_batch = self.reader.batches.read();
         let found = self.reader.database.range(..=key).next_back();
         let Some((found, head)) = found.transpose().map_err(|error| self.reader.failed(error))? else {
             return Ok(None);
@@ -270,7 +288,7 @@ impl Engine for SledStorage {
         if head.first() == Some(&IS_PART) {
             // The last part of the record that is looked for.
             let key = found.get(..found.len().saturating_sub(PART_KEY)).unwrap_or_default();
-            return Ok(self.get(key)?.map(|value| (Bytes::copy_from_slice(key), value)));
+            return Ok(self.reader.read(key)?.map(|value| (Bytes::copy_from_slice(key), value)));
         }
         let value = self.reader.assemble(&found, head)?;
         Ok(Some((Bytes::from_owner(found), value)))
@@ -328,6 +346,25 @@ mod tests {
         }
         storage.write(batch).expect("removed");
         assert_eq!(storage.reader.database.len(), 0, "no part is left behind");
+    }
+
+    #[test]
+    fn a_scan_meets_no_half_of_a_value_that_changes_meanwhile() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let storage = open(directory.path());
+        let mut batch = Batch::default();
+        for key in [b"a", b"b", b"c"] {
+            batch.put(*key, vec![1; PART + 1]);
+        }
+        storage.write(batch).expect("written");
+        let mut scan = storage.scan(Bound::Unbounded, Bound::Unbounded);
+        scan.next().expect("a").expect("readable");
+        let mut batch = Batch::default();
+        batch.remove(*b"b");
+        batch.put(*b"c", vec![2; PART + 1]);
+        storage.write(batch).expect("written");
+        let rest: Vec<_> = scan.collect::<Result<_>>().expect("no value lacks a part");
+        assert!(rest == [(Bytes::from("c"), Bytes::from(vec![2; PART + 1]))]);
     }
 
     #[test]

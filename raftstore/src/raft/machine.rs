@@ -195,10 +195,6 @@ impl Machine {
         let _maintenance = self.maintenance.lock();
         let mut permit = self.permit();
         let next = self.begin_state()?;
-        // A buffered write that reaches sled during the scan could remove the parts of a value whose head was just read.
-        if let Err(error) = permit.state().storage.sync() {
-            tracing::warn!(%error, "the database cannot be synced before it is defragmented");
-        }
         Self::copy(permit.state(), &next)?;
         self.adopt(&permit, &next)?;
         let state = State { storage: next.storage.clone(), ..permit.state().clone() };
