@@ -15,8 +15,9 @@ use tokio::time::Instant;
 
 use crate::raft::{Consensus, off_thread};
 
-/// However few they are, they are checkpointed after this time.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
+/// However few they are, they are checkpointed after this time. Each writes all the history that is not compacted yet, which is
+/// a good part of what an idle cluster writes.
+const CHECKPOINT_EVERY: Duration = Duration::from_secs(7_200);
 /// Steps of a compaction in one turn.
 const COMPACT_STEPS: usize = 64;
 
@@ -183,9 +184,9 @@ mod tests {
         assert!(checkpoints.is_due(at(3), 75, 40));
         assert!(checkpoints.is_due(at(4), 75, 51), "the disk was slow, and what came meanwhile is not in it");
         assert!(!checkpoints.is_due(at(5), 76, 75));
-        assert!(!checkpoints.is_due(at(304), 76, 75));
-        assert!(checkpoints.is_due(at(305), 76, 75), "however few they are");
-        assert!(!checkpoints.is_due(at(306), 76, 76));
+        assert!(!checkpoints.is_due(at(7_204), 76, 75));
+        assert!(checkpoints.is_due(at(7_205), 76, 75), "however few they are");
+        assert!(!checkpoints.is_due(at(7_206), 76, 76));
     }
 
     #[test]

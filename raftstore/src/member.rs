@@ -102,14 +102,15 @@ pub async fn start(options: Options, process: &Process) -> Result<Running, Error
     if let Some(founders) = founders.filter(|_| is_new) {
         consensus.initialize(founders).await?;
     }
-    start_roles(process, &options, &consensus, &leases)?;
+    let retention = retention(&options)?;
 
     // What was acknowledged before a restart must be visible before anybody asks.
     tokio::select! {
-        recovered = consensus.recovered() => recovered?,
+        recovered = recover(&consensus) => recovered?,
         cause = consensus.failed() => return Err(Error::Consensus(cause)),
-        () = process.shutdown.begun() => {}
+        () = process.shutdown.begun() => return Ok(Running { consensus, client_addresses: Vec::new() }),
     }
+    start_roles(process, &options, retention, &consensus, &leases);
     let limits = Limits { max_txn_ops: options.max_txn_ops, max_request_bytes: options.max_request_bytes as usize };
     let requests = Arc::new(Requests::new(consensus.clone(), leases, limits));
     let client_addresses = open_client_doors(&options, &requests, descriptors, &process.shutdown).await?;
@@ -138,8 +139,22 @@ impl Running {
     }
 }
 
-fn start_roles(process: &Process, options: &Options, consensus: &Arc<Consensus>, leases: &Leases) -> Result<(), Error> {
-    let retention = retention(options)?;
+async fn recover(consensus: &Consensus) -> Result<(), Error> {
+    consensus.recovered().await?;
+    while let Err(refusal) = crate::raft::skip_revisions(consensus).await {
+        tracing::warn!(%refusal, "cannot skip the revisions that a crash may have lost, trying again");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+fn start_roles(
+    process: &Process,
+    options: &Options,
+    retention: Retention,
+    consensus: &Arc<Consensus>,
+    leases: &Leases,
+) {
     let keeper_leases = leases.clone();
     let keeper =
         supervise(process, Spec::new("lease-keeper").mailbox_capacity(1), move || Keeper::new(keeper_leases.clone()));
@@ -152,17 +167,15 @@ fn start_roles(process: &Process, options: &Options, consensus: &Arc<Consensus>,
         tokio::spawn(async move {
             let mut ticks = tokio::time::interval(turn);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            loop {
-                tokio::select! {
-                    _ = ticks.tick() => {}
-                    () = shutdown.begun() => return,
+            keelson_process::supervised!("timer", async {
+                while shutdown.token().run_until_cancelled(ticks.tick()).await.is_some() {
+                    // A turn that is still under way makes the next one needless.
+                    let _ = inbox.try_send(());
                 }
-                // A turn that is still under way makes the next one needless.
-                let _ = inbox.try_send(());
-            }
+            })
+            .await
         });
     }
-    Ok(())
 }
 
 fn retention(options: &Options) -> Result<Retention, Error> {

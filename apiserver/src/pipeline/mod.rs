@@ -20,6 +20,7 @@ mod ownership;
 mod patch;
 mod read;
 pub(crate) mod refused;
+mod renewal;
 mod replicas;
 mod requests;
 mod rounds;

@@ -90,9 +90,11 @@ impl Pipeline {
         };
         let mut write = Write { key, expected, value: stored, guard, companions, lease };
         let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
+        let is_renewal = author.is_none()
+            && old.zip(value).is_some_and(|(old, new)| super::renewal::is_renewal(request, &write.key, old, new));
         let own_write = self.cache.own_write();
         for _ in 0..GUARD_ATTEMPTS {
-            match self.transact(request, &write, author.as_ref()).await? {
+            match self.transact(request, &write, author.as_ref(), is_renewal).await? {
                 Outcome::Committed { revision, is_certain } => {
                     if is_certain && write.companions.is_empty() {
                         own_write.committed(kind, namespace, name, write.value.as_ref(), revision);
@@ -128,7 +130,11 @@ impl Pipeline {
         request: &Request,
         write: &Write,
         author: Option<&Author>,
+        is_renewal: bool,
     ) -> Result<Outcome, StatusError> {
+        if is_renewal {
+            return Ok(self.store.commit_renewal(write).await?);
+        }
         if !request.kind.traced {
             return Ok(self.store.commit_by(write, author).await?);
         }

@@ -215,8 +215,21 @@ impl Store {
     }
 
     /// The same, and tells the history who made the write.
-    pub(crate) async fn commit_by(&self, write: &Write, mut author: Option<&author::Author>) -> Result<Outcome, Error> {
-        let mut request = write.to_request();
+    pub(crate) async fn commit_by(&self, write: &Write, author: Option<&author::Author>) -> Result<Outcome, Error> {
+        self.transact(write, write.to_request(), author).await
+    }
+
+    /// The same for the renewal of a Lease, which a power cut may undo.
+    pub(crate) async fn commit_renewal(&self, write: &Write) -> Result<Outcome, Error> {
+        self.transact(write, write.to_renewal(), None).await
+    }
+
+    async fn transact(
+        &self,
+        write: &Write,
+        mut request: keelson_wire::etcdserverpb::TxnRequest,
+        mut author: Option<&author::Author>,
+    ) -> Result<Outcome, Error> {
         let rules = self.encryption.rules();
         if let Some(rules) = &rules {
             encrypted::encrypt_transaction(rules, &mut request)?;

@@ -98,6 +98,12 @@ impl Write {
         TxnRequest { compare, success, failure }
     }
 
+    pub(crate) fn to_renewal(&self) -> TxnRequest {
+        let mut request = self.to_request();
+        request.failure.push(read(Bytes::from_static(keelson_wire::RENEWAL.as_bytes())));
+        request
+    }
+
     /// Reads the answer. `doubtful`: an earlier attempt of the same transaction may have committed unseen, so finding
     /// our own value (or, for a delete, nothing) means that it did.
     pub(crate) fn outcome(&self, response: TxnResponse, doubtful: bool) -> Result<Outcome, Error> {

@@ -31,6 +31,12 @@ pub mod etcdserverpb {
 /// may tell of one a moment later ([`store`]'s pipeline).
 pub const KNOWS_OWN_CHANGES: &str = "keelson-knows-own-changes";
 
+/// A read of this key, last in a transaction's failure branch, marks the renewal of a Kubernetes Lease: the store need not have
+/// it on the disk before it responds. To etcd, and to earlier releases, it is a read like any other.
+pub const RENEWAL: &str = "keelson.dev/renewal";
+/// Where the Leases are whose renewals can be marked.
+pub const RENEWED_PREFIXES: [&str; 2] = ["/registry/leases/kube-node-lease/", "/registry/leases/kube-system/"];
+
 /// The records and events of etcd's v3 API.
 pub mod mvccpb {
     tonic::include_proto!("mvccpb");

@@ -1,7 +1,9 @@
 //! A database behind a buffer in memory: writes are made in large batches, by a thread of their own.
 //!
-//! What is written is visible at once and goes to the database within [`DELAY`], or before the buffer holds more than it
-//! may. Batches keep their order and are never parted, so a crash leaves the database as it was after one of them; the log
+//! What is written is visible at once and goes to the database with the next sync, or when the buffer is full. So what is
+//! compacted before then, as most renewals of Leases are, is never written.
+//!
+//! Batches keep their order and are never parted, so a crash leaves the database as it was after one of them; the log
 //! has the rest. sled writes to its file and wakes a pool of threads for each batch that it is given, however small it is.
 
 use std::collections::BTreeMap;
@@ -15,11 +17,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{Batch, Error, Records, Result, Storage};
 
-/// How long a change waits at most, so that little must be applied again after a crash.
-const DELAY: Duration = Duration::from_millis(100);
 /// Bytes at which a buffer is written without delay. Of a megabyte that took up to a tick of the scheduler, for which whoever was
 /// woken on that core waited: the log's thread, or a client.
 const FULL: usize = 256 << 10;
+/// The same for a buffer that took longer than [`TRICKLE`] to fill. It has room for all history of an idle cluster.
+const TRICKLE_FULL: usize = 1 << 20;
+const TRICKLE: Duration = Duration::from_secs(30);
 /// Bytes at which a writer waits for the thread: memory has a bound.
 const TOO_FULL: usize = 8 << 20;
 
@@ -45,8 +48,7 @@ struct Buffers {
     open_bytes: usize,
     /// Since when the oldest change in `open` waits.
     since: Option<Instant>,
-    /// The thread has nothing to do, and does not look by itself.
-    is_asleep: bool,
+    is_full: bool,
     /// What the thread is writing now.
     leaving: Arc<Changes>,
     /// Somebody waits for all of it.
@@ -58,7 +60,7 @@ struct Buffers {
 
 impl Buffers {
     fn is_due(&self) -> bool {
-        self.ended || self.hurry || self.open_bytes >= FULL || self.since.is_some_and(|since| since.elapsed() >= DELAY)
+        self.ended || self.hurry || self.is_full
     }
 
     /// The change to this key, if one is on its way.
@@ -89,21 +91,10 @@ impl<Inner: Storage> Buffered<Inner> {
 impl<Inner: Storage> Shared<Inner> {
     fn run(&self) {
         let mut buffers = self.buffers.lock();
-        let mut is_busy = false;
         loop {
             while !buffers.is_due() {
-                match buffers.since {
-                    Some(since) => drop(self.work.wait_until(&mut buffers, since + DELAY)),
-                    // While there are writes, the next one need not wake it.
-                    None if is_busy => is_busy = !self.work.wait_for(&mut buffers, DELAY).timed_out(),
-                    None => {
-                        buffers.is_asleep = true;
-                        self.work.wait(&mut buffers);
-                        buffers.is_asleep = false;
-                    }
-                }
+                self.work.wait(&mut buffers);
             }
-            is_busy = true;
             if buffers.open.is_empty() {
                 buffers.hurry = false;
                 self.progress.notify_all();
@@ -120,7 +111,7 @@ impl<Inner: Storage> Shared<Inner> {
     fn write_out(&self, buffers: &mut MutexGuard<'_, Buffers>) {
         let changes = Arc::new(std::mem::take(&mut buffers.open));
         buffers.leaving = changes.clone();
-        (buffers.open_bytes, buffers.since) = (0, None);
+        (buffers.open_bytes, buffers.since, buffers.is_full) = (0, None, false);
         // Whoever found the buffer too full has room now, not only when the disk has all of it.
         self.progress.notify_all();
         let outcome = MutexGuard::unlocked(buffers, || {
@@ -177,11 +168,15 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
             buffers.failure()?;
         }
         for (key, value) in batch.changes {
-            buffers.open_bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-            buffers.open.insert(key, value);
+            let key_bytes = key.len();
+            let bytes = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
+            buffers.open_bytes += bytes(&value);
+            let replaced = buffers.open.insert(key, value);
+            buffers.open_bytes -= replaced.as_ref().map_or(0, bytes);
         }
-        buffers.since.get_or_insert_with(Instant::now);
-        if buffers.is_asleep || buffers.open_bytes >= FULL {
+        let is_trickle = buffers.since.get_or_insert_with(Instant::now).elapsed() > TRICKLE;
+        if buffers.open_bytes >= if is_trickle { TRICKLE_FULL } else { FULL } {
+            buffers.is_full = true;
             self.shared.work.notify_one();
         }
         Ok(())
@@ -336,22 +331,18 @@ mod tests {
     }
 
     #[test]
-    fn a_write_arrives_whether_the_thread_sleeps_or_not() {
+    fn a_trickle_waits_for_a_sync_and_a_flood_does_not() {
         let storage = Buffered::new(Slow::default()).expect("a buffer");
-        let arrives = |value: &str| {
-            storage.write(batch(&[("a", value)], &[])).expect("written");
-            while storage.shared.inner.get(b"a").expect("read").as_deref() != Some(value.as_bytes()) {
-                std::thread::yield_now();
-            }
-        };
-        let is_asleep = || storage.shared.buffers.lock().is_asleep;
-        for round in 0..2 {
-            while !is_asleep() {
-                std::thread::yield_now();
-            }
-            arrives(&format!("{round} asleep"));
-            // It has just written, and most likely looks for more by itself.
-            arrives(&format!("{round} awake"));
+        let value = "v".repeat(1 << 10);
+        for number in 0..2_000 {
+            storage
+                .write(batch(&[(&format!("{number:04}"), &value)], &[&format!("{:04}", number - 1)]))
+                .expect("written");
+        }
+        assert!(!storage.shared.buffers.lock().is_due() && all(&storage.shared.inner).is_empty());
+        storage.write(batch(&[("a", &"v".repeat(TRICKLE_FULL))], &[])).expect("written");
+        while storage.shared.inner.get(b"a").expect("read").is_none() {
+            std::thread::yield_now();
         }
     }
 

@@ -106,7 +106,24 @@ async fn accept<Doorstep, Welcome>(
     listener: Doorstep,
     shutdown: Shutdown,
     lanes: Arc<Lanes>,
-    welcome: impl Fn(Doorstep::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + 'static,
+    welcome: impl Fn(Doorstep::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + Sync + 'static,
+) where
+    Doorstep: Listener,
+    Welcome: Future<Output = ()> + Send + 'static,
+{
+    keelson_process::supervised!(
+        format!("{door}-listener"),
+        accept_all(door, &listener, &shutdown, &lanes, welcome.clone())
+    )
+    .await
+}
+
+async fn accept_all<Doorstep, Welcome>(
+    door: &'static str,
+    listener: &Doorstep,
+    shutdown: &Shutdown,
+    lanes: &Arc<Lanes>,
+    welcome: impl Fn(Doorstep::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + Sync + 'static,
 ) where
     Doorstep: Listener,
     Welcome: Future<Output = ()> + Send + 'static,

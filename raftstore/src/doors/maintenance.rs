@@ -69,7 +69,9 @@ impl maintenance_server::Maintenance for Maintenance {
 
     async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let consensus = self.0.consensus();
-        let leadership = consensus.leadership();
+        let has_quorum = consensus.has_quorum().await;
+        let mut leadership = consensus.leadership();
+        leadership.leader = leadership.leader.filter(|_| has_quorum);
         let state = self.0.machine().state();
         let on_disk = state.storage.size_on_disk().map_err(failed)?;
         let mut errors: Vec<String> = state

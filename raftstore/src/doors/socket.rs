@@ -29,7 +29,7 @@ pub enum Place {
 }
 
 /// Something that others connect to.
-pub trait Listener: Send + 'static {
+pub trait Listener: Send + Sync + 'static {
     type Socket: Socket;
 
     fn accept(&self) -> impl Future<Output = io::Result<Self::Socket>> + Send;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_process::supervised;
 use keelson_wire::raft as wire;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader, InitializeError, RaftError};
@@ -25,12 +26,14 @@ use super::watch;
 use crate::refusal::Refusal;
 
 /// How soon a failed disk ends the process. Whatever is proposed meanwhile is refused.
-const FAILURE_LOOK: Duration = Duration::from_millis(200);
+const FAILURE_LOOK: Duration = Duration::from_millis(500);
 /// How often it is looked whether another member is ready to lead.
 const READY_LOOK: Duration = Duration::from_millis(10);
 /// Between attempts of a command at this member, while it leads and a quorum has not heard of that: the first, the last.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const LAST_PAUSE: Duration = Duration::from_millis(128);
+/// The longest that a status waits to learn whether there is a quorum.
+const QUORUM_LOOK: Duration = Duration::from_secs(2);
 /// A member that ends tries this long to hand its leadership to each of the others.
 const HAND_ON: Duration = Duration::from_secs(2);
 
@@ -119,8 +122,8 @@ impl Consensus {
             let elected = raft.trigger().elect(false).await;
             elected.map_err(|error| crate::Error::Consensus(error.to_string()))?;
         }
-        let (proposer, proposed) = proposer::channel();
-        let (forwarder, forwarded) = forward::channel();
+        let (proposer, mut proposed) = proposer::channel();
+        let (forwarder, mut forwarded) = forward::channel();
         let (reads, waiters) = Gate::new();
         let following = Following::new(dialer.clone(), log.clone(), settings.election_timeout);
         let consensus = Arc::new(Self {
@@ -136,14 +139,16 @@ impl Consensus {
             reads,
             broken_off: Arc::default(),
         });
-        tokio::spawn(proposer::serve(consensus.raft.clone(), proposed));
-        tokio::spawn(forward::serve(consensus.clone(), forwarded));
+        let (raft, own) = (consensus.raft.clone(), consensus.clone());
+        tokio::spawn(async move { supervised!("proposer", proposer::serve(&raft, &mut proposed)).await });
+        tokio::spawn(async move { supervised!("forwarder", forward::serve(&own, &mut forwarded)).await });
         let asked = consensus.clone();
         tokio::spawn(gate::serve(waiters, move || {
             let asked = asked.clone();
             async move { asked.catch_up().await }
         }));
-        tokio::spawn(follow_leadership(consensus.clone()));
+        let own = consensus.clone();
+        tokio::spawn(async move { supervised!("leadership", follow_leadership(&own)).await });
         Ok(consensus)
     }
 
@@ -164,7 +169,8 @@ impl Consensus {
 
     /// From now on, a leader whose process has ended is replaced at once. By sight of the network itself: not simulated.
     pub fn heed_departures(self: &Arc<Self>) {
-        tokio::spawn(departure::serve(self.clone(), self.broken_off.clone()));
+        let own = self.clone();
+        tokio::spawn(async move { supervised!("leader-departure", departure::serve(&own, &own.broken_off)).await });
     }
 
     /// Somebody campaigns against the leader that this member follows: it looks for itself whether that one's process has
@@ -391,6 +397,18 @@ impl Consensus {
         passed.await.unwrap_or(Err(Refusal::Timeout))?
     }
 
+    /// Whether the leader that this member knows is followed by a quorum now. A leader stays one in its own eyes, and in those
+    /// of its last follower, until it hears of another.
+    pub async fn has_quorum(&self) -> bool {
+        let confirmed = async {
+            while self.leader_read_index().await.is_err() {
+                tokio::time::sleep(READY_LOOK).await
+            }
+        };
+        let limit = (5 * self.settings.election_timeout).min(QUORUM_LOOK);
+        self.leadership().leader.is_some() && tokio::time::timeout(limit, confirmed).await.is_ok()
+    }
+
     /// Waits until the state of this member holds everything that was committed before the call.
     async fn catch_up(&self) -> Result<(), Refusal> {
         self.machine.wait_applied(self.leader_read_index().await?).await;
@@ -543,6 +561,9 @@ impl Consensus {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }
+        if let Err(error) = self.log.write_deferred().await {
+            tracing::warn!(%error, "the last renewals of Leases are lost");
+        }
     }
 
     /// Resolves with the cause when openraft can go on no longer: its disk failed. Looked at now and then: openraft's
@@ -563,13 +584,15 @@ impl Consensus {
     }
 }
 
-async fn follow_leadership(consensus: Arc<Consensus>) {
+async fn follow_leadership(consensus: &Consensus) {
     let mut metrics = consensus.raft.server_metrics();
     loop {
         let now = {
             let metrics = metrics.borrow_watched();
             let is_only_member = metrics.membership_config.nodes().all(|(id, _)| *id == metrics.id);
             consensus.log.progress().solitude.set_only_member(is_only_member);
+            // Ticks are for heartbeats and elections. Eighty a second were most of what an idle cluster computed.
+            consensus.raft.runtime_config().tick(!(is_only_member && metrics.state == ServerState::Leader));
             consensus
                 .dialer
                 .set_places(metrics.membership_config.nodes().map(|(id, peer)| (*id, peer.clone())).collect());

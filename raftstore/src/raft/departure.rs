@@ -52,16 +52,16 @@ impl Drop for Line {
     }
 }
 
-pub(super) async fn serve(consensus: Arc<Consensus>, bell: Arc<Notify>) {
+pub(super) async fn serve(consensus: &Consensus, bell: &Notify) {
     loop {
         bell.notified().await;
-        let Some((vote, leader)) = followed(&consensus) else { continue };
+        let Some((vote, leader)) = followed(consensus) else { continue };
         let Some(peer) = consensus.peer(leader) else { continue };
         if !is_gone(&peer).await {
             continue;
         }
         tracing::info!(leader = format!("{leader:x}"), "the leader's process has ended");
-        if let Err(error) = succeed(&consensus, vote, leader).await {
+        if let Err(error) = succeed(consensus, vote, leader).await {
             tracing::debug!(%error, "this member has stopped");
             return;
         }

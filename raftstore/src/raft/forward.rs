@@ -35,7 +35,7 @@ pub fn channel() -> (Forwarder, mpsc::Receiver<Forwarded>) {
     mpsc::channel(QUEUE)
 }
 
-pub async fn serve(consensus: Arc<Consensus>, mut queue: mpsc::Receiver<Forwarded>) {
+pub async fn serve(consensus: &Arc<Consensus>, queue: &mut mpsc::Receiver<Forwarded>) {
     let calls = Arc::new(Semaphore::new(CALLS));
     let mut next = None;
     loop {

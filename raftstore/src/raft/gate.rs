@@ -38,6 +38,10 @@ impl<T> Gate<T> {
 
 /// Puts the question for whoever waits, again and again, until the gate is gone.
 pub async fn serve<T: Clone, F: Future<Output = T>>(mut waiters: Waiters<T>, question: impl Fn() -> F) {
+    keelson_process::supervised!("read-quorum", ask_in_rounds(&mut waiters, &question)).await
+}
+
+async fn ask_in_rounds<T: Clone, F: Future<Output = T>>(waiters: &mut Waiters<T>, question: &impl Fn() -> F) {
     let mut round = Vec::new();
     while waiters.recv_many(&mut round, MAX_WAITING).await > 0 {
         let answer = question().await;

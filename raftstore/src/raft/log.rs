@@ -12,8 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _, stream};
+use openraft::async_runtime::Oneshot;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::type_config::alias::OneshotOf;
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -21,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::codec;
 use super::log_writer::{Job, LogWriter, Progress, RUN_BYTES, Run};
+use super::renewals;
 use super::types::{Entry, LogId, Payload, TypeConfig, Vote};
 use crate::disk;
 use crate::failpoints::{Bug, Point, planted, reached};
@@ -48,6 +51,25 @@ struct Tail {
     purged: Option<LogId>,
     vote: Option<Vote>,
     committed: Option<LogId>,
+    /// The last entries, if they were acknowledged and not given to the writer: see [`renewals`].
+    deferred: Vec<Entry>,
+    /// The last membership that was appended has other members. It counts before openraft's metrics tell of it.
+    has_company: bool,
+}
+
+fn runs_of<'a>(entries: impl Iterator<Item = &'a Entry>) -> io::Result<Vec<Run>> {
+    let mut runs: Vec<Run> = Vec::new();
+    for entry in entries {
+        let encoded = codec::entry_to_wire(entry);
+        if runs.last().is_none_or(|run| run.entries.len() + encoded.encoded_len() > RUN_BYTES) {
+            runs.push(Run { first: entry.index(), ..Run::default() });
+        }
+        if let Some(run) = runs.last_mut() {
+            encoded.encode_length_delimited(&mut run.entries).map_err(io::Error::other)?;
+            run.count += 1;
+        }
+    }
+    Ok(runs)
 }
 
 fn weight(entry: &Entry) -> usize {
@@ -106,6 +128,21 @@ impl Log {
     /// See [`Journal::start_new_file`].
     pub async fn start_new_file(&self) -> io::Result<()> {
         self.durably(|done| Job::NewFile { done }).await
+    }
+
+    /// Returns when the renewals that waited in memory are on the disk.
+    pub async fn write_deferred(&self) -> io::Result<()> {
+        let (done, flushed) = <OneshotOf<TypeConfig> as Oneshot>::channel();
+        {
+            // Under the lock, so that no later entry reaches the writer first.
+            let mut tail = self.tail.lock();
+            if tail.deferred.is_empty() {
+                return Ok(());
+            }
+            let runs = runs_of(tail.take_deferred().iter())?;
+            self.writer.send(Job::Append { runs, flushed: IOFlushed::signal(done) })?;
+        }
+        flushed.await.map_err(|_| io::Error::other("the log's writer has ended"))?
     }
 
     async fn durably(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
@@ -251,26 +288,26 @@ impl RaftLogStorage<TypeConfig> for Log {
         I::IntoIter: OptionalSend,
     {
         reached(Point::BeforeAppend);
-        let mut runs: Vec<Run> = Vec::new();
-        {
-            let mut tail = self.tail.lock();
-            for entry in entries {
-                let encoded = codec::entry_to_wire(&entry);
-                if runs.last().is_none_or(|run| run.entries.len() + encoded.encoded_len() > RUN_BYTES) {
-                    runs.push(Run { first: entry.index(), ..Run::default() });
-                }
-                if let Some(run) = runs.last_mut() {
-                    encoded.encode_length_delimited(&mut run.entries).map_err(io::Error::other)?;
-                    run.count += 1;
-                }
-                tail.push(entry);
-            }
-            tail.shrink(self.progress.written.load(Ordering::Acquire));
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let written = self.progress.written.load(Ordering::Acquire);
+        let mut tail = self.tail.lock();
+        let may_wait = self.progress.solitude.is_only_member() && tail.may_defer(&entries, written);
+        let runs = if may_wait { Vec::new() } else { runs_of(tail.take_deferred().iter().chain(&entries))? };
+        if may_wait {
+            tail.deferred.extend(entries.iter().cloned());
+        }
+        entries.into_iter().for_each(|entry| tail.push(entry));
+        tail.shrink(written);
+        drop(tail);
+        if may_wait {
+            callback.io_completed(Ok(()));
+            return Ok(());
         }
         self.writer.send(Job::Append { runs, flushed: callback })
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.write_deferred().await?;
         let from = last.map_or(0, |last| last.index + 1);
         {
             let mut tail = self.tail.lock();
@@ -285,6 +322,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.write_deferred().await?;
         {
             let mut tail = self.tail.lock();
             tail.purged = tail.purged.max(Some(upto));
@@ -304,7 +342,23 @@ impl RaftLogStorage<TypeConfig> for Log {
 }
 
 impl Tail {
+    /// Acknowledgements are in order, so an entry can wait only when the writer has nothing left to do.
+    fn may_defer(&self, entries: &[Entry], written: u64) -> bool {
+        let first = self.deferred.first().or(entries.first());
+        first.is_some_and(|first| first.index() == written + 1)
+            && !self.has_company
+            && self.deferred.len() + entries.len() <= renewals::MAX_DEFERRED
+            && entries.iter().all(renewals::is_renewal)
+    }
+
+    fn take_deferred(&mut self) -> Vec<Entry> {
+        renewals::condensed(&std::mem::take(&mut self.deferred))
+    }
+
     fn push(&mut self, entry: Entry) {
+        if let Payload::Membership(membership) = &entry.payload {
+            self.has_company = membership.nodes().count() > 1;
+        }
         self.bytes += weight(&entry);
         self.last = Some(entry.log_id);
         self.entries.push_back(entry);

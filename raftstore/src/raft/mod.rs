@@ -19,6 +19,7 @@ mod network;
 pub(crate) mod off_thread;
 mod peer_door;
 mod proposer;
+mod renewals;
 mod snapshot;
 mod snapshot_receiver;
 mod snapshot_sender;
@@ -44,6 +45,7 @@ pub use machine::{Machine, WriterPermit};
 pub use network::Connect;
 pub use network::{Dialer, PeerChannel, PeerTls};
 pub use peer_door::PeerDoor;
+pub use renewals::skip_revisions;
 pub use snapshot::{FORMAT as SNAPSHOT_FORMAT, records as snapshot_records};
 #[cfg(test)]
 pub use types::Payload;

@@ -30,7 +30,7 @@ pub fn channel() -> (Proposer, mpsc::Receiver<Proposed>) {
 }
 
 /// Ends when openraft has; whoever still waits is told by its responder's end.
-pub async fn serve(raft: RaftHandle, mut queue: mpsc::Receiver<Proposed>) {
+pub async fn serve(raft: &RaftHandle, queue: &mut mpsc::Receiver<Proposed>) {
     let mut together = Vec::new();
     while queue.recv_many(&mut together, QUEUE).await > 0 {
         tokio::task::yield_now().await;

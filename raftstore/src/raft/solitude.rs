@@ -28,9 +28,13 @@ impl Solitude {
         self.is_only_member.store(is_only_member, Ordering::Relaxed);
     }
 
+    pub fn is_only_member(&self) -> bool {
+        self.is_only_member.load(Ordering::Relaxed)
+    }
+
     /// Of the moment: who comes next may wait.
     pub fn holds(&self) -> bool {
-        self.is_only_member.load(Ordering::Relaxed) && self.present.load(Ordering::Relaxed) <= 1
+        self.is_only_member() && self.present.load(Ordering::Relaxed) <= 1
     }
 }
 

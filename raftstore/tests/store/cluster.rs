@@ -454,3 +454,15 @@ async fn leadership_is_not_handed_to_a_member_that_is_down() {
     cluster.members[leader].kv().await.put(put("k", "v")).await.expect("a write");
     assert_eq!((cluster.leader().await, cluster.members[leader].term().await), (leader, term));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_without_a_quorum_does_not_call_itself_one() {
+    let mut cluster = Cluster::started(3);
+    cluster.ready().await;
+    let leader = cluster.leader().await;
+    (0..3).filter(|member| *member != leader).for_each(|member| cluster.members[member].kill());
+    let channel = cluster.members[leader].channel().await;
+    let mut maintenance = keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient::new(channel);
+    let status = maintenance.status(keelson_wire::etcdserverpb::StatusRequest {}).await.expect("a status").into_inner();
+    assert_eq!((status.leader, status.errors), (0, vec!["etcdserver: no leader".to_owned()]));
+}

@@ -8,6 +8,7 @@ mod durability;
 mod harness;
 mod interoperability;
 mod operators;
+mod renewals;
 mod retention;
 mod socket;
 mod space;
