@@ -126,27 +126,30 @@ impl Health {
         let health = self.clone();
         tokio::spawn(async move {
             let slots = Arc::new(Semaphore::new(CONNECTIONS));
-            loop {
-                let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
-                let stream = tokio::select! {
-                    accepted = listener.accept() => match accepted {
-                        Ok((stream, _)) => stream,
-                        Err(error) => {
-                            tracing::warn!(%error, "the health listener cannot accept a connection");
-                            tokio::time::sleep(Duration::from_millis(100)).await;
-                            continue;
-                        }
-                    },
-                    () = shutdown.begun() => return,
-                };
-                let health = health.clone();
-                let acceptor = acceptor.clone();
-                tokio::spawn(async move {
-                    let _slot = slot;
-                    // A peer that breaks off is its own affair.
-                    let _ = tokio::time::timeout(CONNECTION_TIME, health.converse(stream, acceptor)).await;
-                });
-            }
+            let accept = || async {
+                loop {
+                    let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+                    let stream = tokio::select! {
+                        accepted = listener.accept() => match accepted {
+                            Ok((stream, _)) => stream,
+                            Err(error) => {
+                                tracing::warn!(%error, "the health listener cannot accept a connection");
+                                tokio::time::sleep(Duration::from_millis(100)).await;
+                                continue;
+                            }
+                        },
+                        () = shutdown.begun() => return,
+                    };
+                    let health = health.clone();
+                    let acceptor = acceptor.clone();
+                    tokio::spawn(async move {
+                        let _slot = slot;
+                        // A peer that breaks off is its own affair.
+                        let _ = tokio::time::timeout(CONNECTION_TIME, health.converse(stream, acceptor)).await;
+                    });
+                }
+            };
+            crate::supervised!("health-listener", accept()).await
         });
         Ok(bound)
     }

@@ -35,6 +35,8 @@ pub fn run<Word: AsRef<OsStr>>(program: impl AsRef<OsStr>, arguments: &[Word], i
     let program = program.as_ref();
     let mut child = Command::new(program)
         .args(arguments)
+        // A cluster that this starts lets SIGUSR2 make its actors panic.
+        .env("KEELSON_TEST_PANICS", "1")
         .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -30,6 +30,7 @@ mod scraping;
 mod servers;
 mod services;
 mod sharing;
+mod steady;
 mod storage;
 mod tutorial;
 mod walk;
@@ -80,6 +81,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(years::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
+    scenarios.extend(steady::SCENARIOS);
     scenarios.extend(configuration::SCENARIOS);
     scenarios.extend(explain::SCENARIOS);
     scenarios.extend(joining::SCENARIOS);
@@ -89,5 +91,5 @@ pub fn all() -> Vec<Scenario<World>> {
 
 /// Those that `deploy/test` leaves out.
 pub fn long() -> Vec<Scenario<World>> {
-    servers::LONG.into_iter().chain(history::LONG).chain(explain::LONG).collect()
+    servers::LONG.into_iter().chain(history::LONG).chain(explain::LONG).chain(steady::LONG).collect()
 }

@@ -206,3 +206,59 @@ impl OwnWrites {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::ConfigMap;
+    use serde_json::{Value, json};
+
+    use super::super::cache::Change;
+    use super::super::held::hold;
+    use super::*;
+    use crate::ClientOptions;
+
+    fn target(resource: &str, name: &str) -> wire::Target {
+        wire::Target { resource: resource.into(), name: name.into(), ..wire::Target::default() }
+    }
+
+    fn response(code: i32, body: Value) -> CallResponse {
+        CallResponse { code, body: body.to_string().into(), warnings: Vec::new() }
+    }
+
+    #[tokio::test]
+    async fn a_writer_waits_until_its_cache_shows_what_it_wrote() {
+        // Nobody listens there.
+        let options = ClientOptions { endpoints: vec!["http://127.0.0.1:1".into()], ..ClientOptions::default() };
+        let (cache, client) = (Arc::new(Cache::new(Vec::new())), Client::new(options).expect("a client"));
+        let (progress, writes) = (Arc::<Progress>::default(), OwnWrites::default());
+        writes.follow(Freshness {
+            cache: cache.clone(),
+            progress: progress.clone(),
+            client,
+            target: target("configmaps", ""),
+        });
+        let is_visible = async || matches!(timeout(Duration::ZERO, writes.visible()).await, Ok(Ok(())));
+        let created = json!({"metadata": {"name": "a", "uid": "1", "resourceVersion": "7"}});
+
+        writes.note(Verb::Create, &target("secrets", ""), Some(&response(201, created.clone())));
+        writes.note(Verb::Create, &target("configmaps", ""), Some(&response(409, json!({}))));
+        assert!(is_visible().await, "another kind, and a write that was rejected");
+
+        writes.note(Verb::Create, &target("configmaps", ""), Some(&response(201, created.clone())));
+        progress.revision.send_replace(6);
+        assert!(!is_visible().await);
+        let object = hold(Arc::new(serde_json::from_value::<ConfigMap>(created).expect("a ConfigMap")));
+        cache.apply(vec![Change::Applied(object.clone())]);
+        progress.revision.send_replace(7);
+        assert!(is_visible().await);
+
+        let deleted = response(200, json!({"kind": "Status", "details": {"uid": "1"}}));
+        writes.note(Verb::Delete, &target("configmaps", "a"), Some(&deleted));
+        assert!(!is_visible().await);
+        cache.apply(vec![Change::Deleted(object)]);
+        assert!(is_visible().await);
+
+        writes.note(Verb::Create, &target("configmaps", ""), None);
+        assert!(writes.visible().await.is_err(), "after a lost response, only the server can tell");
+    }
+}

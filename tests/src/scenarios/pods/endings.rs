@@ -53,6 +53,7 @@ fn endings(world: &World) -> Result<()> {
     phase(&kubectl, "greedy", "Failed")?;
     shows(&kubectl, "greedy", &format!("{ENDED}/reason"), &json!("OOMKilled"))?;
     shows(&kubectl, "greedy", &format!("{ENDED}/exitCode"), &json!(137))?;
+    event(&kubectl, "greedy", "OOMKilled", "was killed because it ran out of memory")?;
     phase(&kubectl, "late", "Failed")?;
     shows(&kubectl, "late", "/status/reason", &json!("DeadlineExceeded"))?;
     shows(

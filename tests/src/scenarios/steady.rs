@@ -1,0 +1,213 @@
+//! Panics and stalls end no process, and what a small idle cluster costs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use super::{World, names};
+use crate::harness::{
+    Background, Kubectl, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run,
+};
+
+pub const SCENARIOS: [Scenario<World>; 1] =
+    [Scenario::apart("panics-and-stalls", || on_one_node(1, panics_and_stalls))];
+
+pub const LONG: [Scenario<World>; 3] = [
+    Scenario::apart("slow-disk", || [1, 3].into_iter().try_for_each(|members| on_one_node(members, slow_disk))),
+    Scenario::apart("at-rest", || on_one_node(1, at_rest)),
+    Scenario::apart("small-node", || on_one_node(1, small_node)),
+];
+
+const CONTROL_PLANE: [&str; 4] = ["raftstore-member-1", "apiserver", "controllers", "scheduler"];
+const NODE: [&str; 2] = ["nodeagent-node-1", "nodeproxy-node-1"];
+
+fn on_one_node(members: u8, story: fn(&mut World) -> Result<()>) -> Result<()> {
+    on_a_machine_of_its_own(|| {
+        let mut world = World::of(Shape { nodes: 1, members, network: Network::Host })?;
+        let whole = |world: &mut World| {
+            world.cluster.up(world.shape, &world.flags())?;
+            world.start_servers()?;
+            story(world)
+        };
+        catching(|| whole(&mut world)).map_err(|error| format!("{error}\n{}", world.report()).into())
+    })
+}
+
+fn pids(world: &World) -> Result<BTreeMap<String, i32>> {
+    world.cluster.processes()?.into_iter().map(|name| Ok((name.clone(), world.cluster.pid_of(&name)?))).collect()
+}
+
+fn signal(world: &World, process: &str, signal: Signal) -> Result<()> {
+    Ok(kill(Pid::from_raw(world.cluster.pid_of(process)?), signal)?)
+}
+
+/// Takes every process of the cluster.
+fn deploy(world: &World, kubectl: &Kubectl, name: &str, replicas: u32) -> Result<()> {
+    let create = format!("create deployment {name} --image={} --replicas={replicas}", world.image("nginx:1")?);
+    eventually("a Deployment is created", || {
+        kubectl.run(&create).or_else(|_| kubectl.run(&format!("get deployment {name}")))
+    })?;
+    eventually("it is rolled out", || kubectl.run(&format!("rollout status deployment/{name} --timeout=170s")))
+        .map(drop)
+}
+
+fn assert_undisturbed(world: &World, kubectl: &Kubectl, before: &BTreeMap<String, i32>, pods: usize) -> Result<()> {
+    assert_eq!(pids(world)?, *before, "no process was restarted");
+    let events = kubectl.run("get events --all-namespaces")?;
+    for reason in ["NodeNotReady", "TaintManagerEviction"] {
+        assert!(!events.contains(reason), "{events}");
+    }
+    let created = kubectl.run("get pods --no-headers")?;
+    assert_eq!(created.lines().count(), pods, "no pod was created twice:\n{created}");
+    assert!(!kubectl.run("get events")?.contains("Killing"), "{events}");
+    Ok(())
+}
+
+fn panics_and_stalls(world: &mut World) -> Result<()> {
+    let kubectl = world.namespace("steady")?;
+    deploy(world, &kubectl, "before", 1)?;
+    let before = pids(world)?;
+
+    for process in CONTROL_PLANE.into_iter().chain(NODE) {
+        signal(world, process, Signal::SIGUSR2)?;
+        eventually(&format!("every actor of {process} has panicked"), || {
+            let file = world.cluster.root().join(format!("run/keelson/processes/{process}.actors"));
+            let actors: BTreeMap<String, Value> = serde_json::from_slice(&std::fs::read(file)?)?;
+            let spared: Vec<_> = actors.iter().filter(|(_, actor)| actor["restarts"] == 0).collect();
+            if spared.is_empty() { Ok(()) } else { Err(format!("not {spared:?}").into()) }
+        })?;
+    }
+    deploy(world, &kubectl, "after-panics", 1)?;
+    let status = eventually("the cluster is healthy", || world.cluster.keelson("status", &[]))?.stdout;
+    for actor in [
+        "raftstore-member-1/proposer",
+        "apiserver/watch-cache",
+        "controllers/deployment-controller",
+        "scheduler/scheduler",
+        "nodeagent-node-1/pod-dispatcher",
+        "nodeproxy-node-1/dns-udp",
+    ] {
+        assert!(status.contains(actor), "status shows {actor}:\n{status}");
+    }
+
+    signal(world, "raftstore-member-1", Signal::SIGSTOP)?;
+    let have_stopped = eventually("both leaders have stopped acting", || {
+        ["controllers", "scheduler"].into_iter().try_for_each(|process| {
+            let log = std::fs::read_to_string(world.cluster.root().join(format!("var/log/keelson/{process}.log")))?;
+            if log.contains("standing for election again") { Ok(()) } else { Err(format!("{process} leads").into()) }
+        })
+    });
+    signal(world, "raftstore-member-1", Signal::SIGCONT)?;
+    have_stopped?;
+    deploy(world, &kubectl, "after-the-stall", 1)?;
+    assert_undisturbed(world, &kubectl, &before, 3)?;
+    // Services and their names, through the proxy whose actors were restarted.
+    names::services(world)
+}
+
+/// Each sync of each member takes two seconds, for longer than a node's grace period.
+fn slow_disk(world: &mut World) -> Result<()> {
+    let kubectl = world.namespace("slow")?;
+    deploy(world, &kubectl, "before", 1)?;
+    let before = pids(world)?;
+    let mut delays = Vec::new();
+    for (_, pid) in before.iter().filter(|(name, _)| name.starts_with("raftstore")) {
+        let (pid, inject) = (pid.to_string(), "--inject=fsync,fdatasync:delay_exit=2s");
+        let arguments = ["-f", "-qq", "--output=/dev/null", "--trace=fsync,fdatasync", inject, "-p", &pid];
+        delays.push(Background::start("strace", &arguments)?);
+    }
+    let begun = std::time::Instant::now();
+    deploy(world, &kubectl, "meanwhile", 1)?;
+    println!("{} member(s): a Deployment took {} s", world.shape.members, begun.elapsed().as_secs());
+    std::thread::sleep(Duration::from_secs(70).saturating_sub(begun.elapsed()));
+    drop(delays);
+    deploy(world, &kubectl, "after", 1)?;
+    assert_undisturbed(world, &kubectl, &before, 3)
+}
+
+fn number_from(variable: &str, default: u64) -> Result<u64> {
+    std::env::var(variable).map_or(Ok(default), |text| Ok(text.parse()?))
+}
+
+/// Bytes written, and nanoseconds of CPU time.
+fn usage(pid: i32) -> Result<(u64, u64)> {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
+    let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")).ok_or("no write_bytes")?.parse()?;
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let fields = stat.rsplit_once(") ").ok_or("no stat")?.1.split(' ');
+    let ticks: u64 = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    Ok((written, ticks * 10_000_000))
+}
+
+/// Prints what the control plane of an empty cluster writes and computes.
+fn at_rest(world: &mut World) -> Result<()> {
+    let seconds = number_from("AT_REST_SECONDS", 600)?;
+    let sample =
+        || CONTROL_PLANE.map(|process| usage(world.cluster.pid_of(process)?)).into_iter().collect::<Result<Vec<_>>>();
+    std::thread::sleep(Duration::from_secs(20));
+    let first = sample()?;
+    std::thread::sleep(Duration::from_secs(seconds));
+    let (mut all_bytes, mut all_cpu) = (0.0, 0.0);
+    for ((process, before), after) in CONTROL_PLANE.into_iter().zip(first).zip(sample()?) {
+        let megabytes = (after.0 - before.0) as f64 / 1e6 * 86_400.0 / seconds as f64;
+        let percent = (after.1 - before.1) as f64 / 1e7 / seconds as f64;
+        println!("{process:<20} {megabytes:>7.1} MB a day {percent:>6.2} % of a core");
+        (all_bytes, all_cpu) = (all_bytes + megabytes, all_cpu + percent);
+    }
+    println!("{:<20} {all_bytes:>7.1} MB a day {all_cpu:>6.2} % of a core", "total");
+    assert!(all_bytes < 50.0, "an idle cluster writes {all_bytes:.0} MB a day");
+    Ok(())
+}
+
+/// The control plane, containerd, the agent, the proxy and ten pods that serve requests, all in one cgroup with a memory limit.
+fn small_node(world: &mut World) -> Result<()> {
+    let limit = number_from("SMALL_NODE_MB", 256)? << 20;
+    let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
+    let (hierarchy, limit_file, usage_file, events_file) = match is_unified {
+        true => ("/sys/fs/cgroup", "memory.max", "memory.current", "memory.events"),
+        false => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "memory.oom_control"),
+    };
+    // The pods' cgroups are below this one anyway.
+    let group = Path::new(hierarchy).join(format!("keelson{}", world.cluster.slot()?));
+    world.cluster.keelson("down", &["--grace-period=0".to_owned()])?;
+    std::fs::create_dir_all(group.join("system"))?;
+    std::fs::write(group.join(limit_file), limit.to_string())?;
+    // Pages of the binaries count for whoever reads them first.
+    for binary in ["keelson", "raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy"] {
+        run("dd", &[format!("if={}", program(binary)?.display()), "iflag=nocache".into(), "count=0".into()], None)?;
+    }
+    let words = [group.join("system/cgroup.procs"), program("keelson")?, world.cluster.root().to_owned()];
+    let [procs, keelson, root] = words.map(|path| path.display().to_string());
+    let up = run("sh", &["-c", r#"echo $$ >"$0" && exec "$1" up --root "$2""#, &procs, &keelson, &root], None)?;
+    assert!(up.succeeded(), "{}{}", up.stdout, up.stderr);
+
+    let (kubectl, before) = (world.namespace("small")?, pids(world)?);
+    deploy(world, &kubectl, "web", 10)?;
+    let pods = kubectl.get("pods")?;
+    let addresses = pods["items"].as_array().into_iter().flatten().filter_map(|pod| pod["status"]["podIP"].as_str());
+    let requests: Vec<String> = addresses.map(|address| format!("http://{address}/?[1-200]")).collect();
+    for request in &requests {
+        let fetched = run("curl", &["--silent", "--fail", "--noproxy", "*", request], None)?;
+        assert!(fetched.succeeded(), "{request}: {}", fetched.stderr);
+    }
+    assert_undisturbed(world, &kubectl, &before, 10)?;
+    let read = |file: &str| std::fs::read_to_string(group.join(file));
+    assert!(read(events_file)?.lines().any(|line| line == "oom_kill 0"), "{}", read(events_file)?);
+    let used = read(usage_file)?.trim().parse::<u64>()?;
+    let anonymous = read("memory.stat")?;
+    let anonymous =
+        anonymous.lines().find_map(|line| line.strip_prefix(if is_unified { "anon " } else { "total_rss " }));
+    let anonymous: u64 = anonymous.ok_or("memory.stat lacks anonymous memory")?.parse()?;
+    println!(
+        "{} pods served; {} of {} MB used, {} MB not file cache",
+        requests.len(),
+        used >> 20,
+        limit >> 20,
+        anonymous >> 20
+    );
+    Ok(())
+}
