@@ -59,8 +59,11 @@ impl Counts {
     }
 
     /// By the disks' paths, such as `/dev/sda`.
-    pub(crate) fn by_disk(&self, count: Count) -> impl Iterator<Item = (String, u64)> {
-        self.of_disks.iter().filter(move |(of, ..)| *of == count).map(|(_, disk, value)| (path_of(disk), *value))
+    /// The kernel lists no disk of which it has counted nothing: then the result is a zero for the disk `usual`.
+    pub(crate) fn by_disk(&self, count: Count, usual: &str) -> Vec<(String, u64)> {
+        let listed = self.of_disks.iter().filter(|(of, ..)| *of == count);
+        let listed: Vec<_> = listed.map(|(_, disk, value)| (path_of(disk), *value)).collect();
+        if listed.is_empty() { self.get(count).map(|sum| (path_of(usual), sum)).into_iter().collect() } else { listed }
     }
 
     pub(super) fn read(cgroups: &Cgroups, group: &str) -> Counts {

@@ -57,8 +57,9 @@ pub fn of(look: &Look) -> String {
         containers(&mut text, look, (name, help), &|one| Some(one.counts.get(count)? as f64));
     }
     for (name, help, count) in OF_DISKS {
-        let of_disks =
-            |one: &Counted| one.counts.by_disk(count).map(|(disk, value)| (Some(disk), value as f64)).collect();
+        let of_disks = |one: &Counted| {
+            one.counts.by_disk(count, &look.disk).into_iter().map(|(disk, value)| (Some(disk), value as f64)).collect()
+        };
         by_device(&mut text, look, (name, help), &of_disks);
     }
     containers(&mut text, look, ("container_last_seen", "When it last ran."), &|_| Some(look.at.as_second() as f64));

@@ -21,6 +21,8 @@ pub struct Look {
     pub booted: Option<Timestamp>,
     pub machine: Machine,
     pub readings: Readings,
+    /// `MAJOR:MINOR` of the disk that holds the agent's directory.
+    pub disk: String,
     /// Processor time of the whole machine.
     pub node_busy: Duration,
     /// Bytes.
@@ -79,6 +81,7 @@ impl Look {
                 booted: booted(),
                 machine: Machine::read(&context.node.root_dir)?,
                 readings: Readings::read(&context.node.root_dir)?,
+                disk: disk_of(&context.node.root_dir)?,
                 node_busy: busy()?,
                 node_memory: usage::memory()?,
                 node_interfaces: interfaces_of("self"),
@@ -117,6 +120,11 @@ fn running(context: &Context, pods: &[Arc<Pod>], sandboxes: &[Sandbox], containe
         });
     }
     all.into_values().collect()
+}
+
+fn disk_of(path: &std::path::Path) -> std::io::Result<String> {
+    let device = std::os::unix::fs::MetadataExt::dev(&path.metadata()?);
+    Ok(format!("{}:{}", libc::major(device), libc::minor(device)))
 }
 
 fn booted() -> Option<Timestamp> {
