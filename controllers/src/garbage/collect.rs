@@ -23,6 +23,9 @@ use crate::context::Context;
 use crate::dynamic::ResourceType;
 use crate::workers::{Error, Reconciler};
 
+/// An owner that only a live read has shown may go before its watch ever shows it, and then no event tells of its end.
+const UNSEEN_OWNER: Duration = Duration::from_secs(30);
+
 impl fmt::Display for Work {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -132,18 +135,19 @@ impl Collector {
         self.client.resource(&kind.to_client(), namespace)
     }
 
-    async fn examine(&self, uid: &str) -> Result<(), Error> {
+    /// Returns when to examine it again.
+    async fn examine(&self, uid: &str) -> Result<Option<Duration>, Error> {
         let (object, known_owners) = {
             let known = self.known.lock();
             let Some(object) = known.graph.get(uid).cloned() else {
-                return Ok(());
+                return Ok(None);
             };
             // What leaves already is judged by its dependents alone.
             let references = object.owners.iter().filter(|_| !object.leaving);
             let known_owners: Vec<Option<Owner>> = references.map(|one| known.owner(&object, one)).collect();
             (object, known_owners)
         };
-        let mut owners = Vec::with_capacity(known_owners.len());
+        let (mut owners, mut again) = (Vec::with_capacity(known_owners.len()), None);
         for (reference, known_owner) in object.owners.iter().zip(known_owners) {
             let owner = match known_owner {
                 Some(owner) => Some(owner),
@@ -151,12 +155,16 @@ impl Collector {
             };
             let Some(owner) = owner else {
                 // The reference can never be resolved: it protects the object for good.
-                return Ok(());
+                return Ok(None);
             };
+            if known_owner.is_none() && owner != Owner::Absent {
+                again = Some(UNSEEN_OWNER);
+            }
             owners.push(owner);
         }
         let decision = decide::decide(&self.known.lock().graph, &object, &owners);
-        self.carry_out(&object, decision).await
+        self.carry_out(&object, decision).await?;
+        Ok(again)
     }
 
     /// Asks the API server for an owner; nothing if the reference points where an owner cannot be.
@@ -239,14 +247,17 @@ impl Collector {
 
     /// Lets go of an owner's dependents, then lets the owner go.
     async fn release(&self, uid: &str) -> Result<(), Error> {
-        let (owner, dependents) = {
+        let (owner, known_dependents, kinds) = {
             let known = self.known.lock();
             let owner = known.graph.get(uid).filter(|owner| owner.awaits_release_of_dependents()).cloned();
             let Some(owner) = owner else {
                 return Ok(());
             };
-            (owner, known.graph.dependents(uid).cloned().collect::<Vec<_>>())
+            (owner, known.graph.dependents(uid).cloned().collect::<Vec<_>>(), known.served.values().cloned().collect())
         };
+        let mut dependents = super::dependents::list(&self.client, kinds, &owner).await?;
+        let listed: BTreeSet<Arc<str>> = dependents.iter().map(|dependent| dependent.uid.clone()).collect();
+        dependents.extend(known_dependents.into_iter().filter(|known| !listed.contains(&known.uid)));
         for dependent in dependents {
             let rest: Vec<&OwnerReference> = dependent.owners.iter().filter(|one| one.uid != uid).collect();
             self.write(&dependent, json!({ "ownerReferences": rest })).await?;
@@ -282,7 +293,7 @@ impl Reconciler for Collector {
 
     async fn reconcile(&self, work: &Work) -> Result<Option<Duration>, Error> {
         match work {
-            Work::Examine(uid) => self.examine(uid).await?,
+            Work::Examine(uid) => return self.examine(uid).await,
             Work::Release(uid) => self.release(uid).await?,
             Work::Warn(uid) => self.warn(uid),
         }

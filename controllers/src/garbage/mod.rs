@@ -7,6 +7,7 @@
 mod absent;
 mod collect;
 pub mod decide;
+mod dependents;
 pub mod graph;
 pub mod identity;
 mod monitors;
