@@ -9,8 +9,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// After this long an order counts as lost.
-pub const EXPIRY: Duration = Duration::from_secs(5 * 60);
+/// After this long an order counts as lost. An informer that lists anew never shows a pod that has come and gone meanwhile.
+pub const EXPIRY: Duration = Duration::from_secs(10);
+
+/// When to reconcile again. Whoever could not plan must come back by itself, since no event tells that an expectation has expired.
+pub fn look_again(was_satisfied: bool, otherwise: Option<Duration>) -> Option<Duration> {
+    otherwise.into_iter().chain((!was_satisfied).then_some(EXPIRY)).min()
+}
 
 #[derive(Debug, Default)]
 struct Outstanding {

@@ -190,6 +190,7 @@ impl Reconciler for DaemonSets {
         self.history.delete(revisions::surplus(&history, is_live, spec.revision_history_limit)).await?;
         let min_ready = spec.min_ready_seconds.unwrap_or(0);
         let until_available = pods.iter().filter_map(|pod| pods::until_available(pod, min_ready, Timestamp::now()));
-        Ok(until_available.filter(|rest| !rest.is_zero()).chain(wait).min())
+        let next = until_available.filter(|rest| !rest.is_zero()).chain(wait).min();
+        Ok(crate::expectations::look_again(ready_to_plan, next))
     }
 }

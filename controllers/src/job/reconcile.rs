@@ -295,7 +295,10 @@ impl Jobs {
         self.count(memory, &view, &facts, end.as_ref(), job.clone(), status).await?;
         match after.failure {
             Some(failure) => Err(failure.into()),
-            None => Ok(plan::until_deadline(&view).into_iter().chain(after.wait).min()),
+            None => Ok(crate::expectations::look_again(
+                ready_to_plan,
+                plan::until_deadline(&view).into_iter().chain(after.wait).min(),
+            )),
         }
     }
 }

@@ -113,7 +113,7 @@ impl<O: Replicated> Reconciler for ReplicaSets<O> {
         }
         match failure {
             Some(error) => Err(error.into()),
-            None => Ok(plan::look_again(&set, &pods, now)),
+            None => Ok(crate::expectations::look_again(ready_to_plan, plan::look_again(&set, &pods, now))),
         }
     }
 }

@@ -278,6 +278,6 @@ impl Reconciler for StatefulSets {
                 || pods.iter().any(|pod| identity::revision(pod) == name)
         };
         self.history.delete(revisions::surplus(&history, is_live, spec.revision_history_limit)).await?;
-        Ok(look_again)
+        Ok(crate::expectations::look_again(ready_to_plan, look_again))
     }
 }
