@@ -26,6 +26,8 @@ mod courtesy;
 mod credentials;
 mod custom;
 pub mod doors;
+#[doc(hidden)]
+pub mod embedded;
 mod encryption;
 mod expiring;
 mod explain;

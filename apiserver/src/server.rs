@@ -191,14 +191,14 @@ pub(crate) async fn serve(
 }
 
 /// What is read from files before anything is started, so that a wrong path ends the process at once.
-struct Parts {
+pub(crate) struct Parts {
     authenticator: Authenticator,
     issuer: Option<Issuer>,
     trusted: Trusted,
 }
 
 impl Parts {
-    fn load(options: &Options, authentication: authentication::flags::Config) -> Result<Parts, Error> {
+    pub(crate) fn load(options: &Options, authentication: authentication::flags::Config) -> Result<Parts, Error> {
         let issuer_name = options.service_account_issuer.clone();
         let mut keys: Vec<PathBuf> = options.service_account_key_file.clone();
         if keys.is_empty() {
@@ -224,7 +224,7 @@ impl Parts {
         Ok(Parts { authenticator, issuer, trusted })
     }
 
-    fn assemble(
+    pub(crate) fn assemble(
         self,
         options: &Options,
         registry: Registry,

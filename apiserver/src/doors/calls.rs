@@ -40,7 +40,7 @@ use crate::{
 /// Watches of one thread that are told within this time are told of the same event.
 const SAME_EVENT: Duration = Duration::from_millis(1);
 
-pub(super) struct Door {
+pub(crate) struct Door {
     gate: Arc<Gate>,
     /// The response to a GET without a target.
     discovery: Derived<Bytes>,
@@ -69,6 +69,10 @@ impl Caller {
         let (user, peer) = (credentials::of_call(&call, &gate.pipeline)?, call.remote_addr());
         let (metadata, mut extensions, message) = call.into_parts();
         Ok((Caller { user, peer, metadata, _received: extensions.remove() }, message))
+    }
+
+    fn within_process(user: Arc<User>) -> Caller {
+        Caller { user, peer: None, metadata: MetadataMap::new(), _received: None }
     }
 
     fn header(&self, name: &str) -> Option<&str> {
@@ -262,33 +266,51 @@ impl Door {
     }
 }
 
-#[tonic::async_trait]
-impl Api for Door {
-    async fn call(&self, call: Call<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let (caller, call) = Caller::of(call, &self.gate)?;
+impl Door {
+    async fn respond(&self, caller: Caller, call: CallRequest) -> CallResponse {
         // Whoever is authenticated may know what is served.
         if call.verb() == WireVerb::Get && call.target.as_ref().is_some_and(|target| *target == WireTarget::default()) {
             self.gate.pipeline.kinds_settled().await;
             let discovery = self.discovery.of(&self.gate.pipeline.registry);
-            return Ok(Response::new(response(Answer::bytes(200, Bytes::clone(&discovery)))));
+            return response(Answer::bytes(200, Bytes::clone(&discovery)));
         }
         let failure = |error: StatusError| response(Answer::bytes(error.code(), error.status().to_bytes().into()));
         if let Some(target) = call.target.as_ref().filter(|target| advisers::is_meant(target)) {
             let taken = self.gate.explain.advisers.reply(&caller.user, &target.name, call.body);
-            return Ok(Response::new(taken.map_or_else(failure, |()| response(Answer::bytes(200, "{}".into())))));
+            return taken.map_or_else(failure, |()| response(Answer::bytes(200, "{}".into())));
         }
-        Ok(Response::new(self.call_target(&caller, call).await.unwrap_or_else(failure)))
+        self.call_target(&caller, call).await.unwrap_or_else(failure)
+    }
+
+    async fn stream(&self, caller: Caller, watch: WatchRequest) -> BoxStream<'static, WatchResponse> {
+        self.open_watch(&caller, watch).await.unwrap_or_else(|error| {
+            let failure = event(&WatchItem::Error(error.status().to_bytes().into()));
+            stream::iter([WatchResponse { events: vec![failure] }]).boxed()
+        })
+    }
+
+    /// A call that has not come through a listener.
+    pub async fn call_as(&self, user: Arc<User>, call: CallRequest) -> CallResponse {
+        self.respond(Caller::within_process(user), call).await
+    }
+
+    pub async fn watch_as(&self, user: Arc<User>, watch: WatchRequest) -> BoxStream<'static, WatchResponse> {
+        self.stream(Caller::within_process(user), watch).await
+    }
+}
+
+#[tonic::async_trait]
+impl Api for Door {
+    async fn call(&self, call: Call<CallRequest>) -> Result<Response<CallResponse>, Status> {
+        let (caller, call) = Caller::of(call, &self.gate)?;
+        Ok(Response::new(self.respond(caller, call).await))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
     async fn watch(&self, call: Call<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let (caller, watch) = Caller::of(call, &self.gate)?;
-        let events = self.open_watch(&caller, watch).await.unwrap_or_else(|error| {
-            let failure = event(&WatchItem::Error(error.status().to_bytes().into()));
-            stream::iter([WatchResponse { events: vec![failure] }]).boxed()
-        });
-        Ok(Response::new(events.map(Ok).boxed()))
+        Ok(Response::new(self.stream(caller, watch).await.map(Ok).boxed()))
     }
 }
 

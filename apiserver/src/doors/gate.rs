@@ -141,7 +141,7 @@ impl Gate {
     }
 
     /// Without the parts that need [`keep`](Self::keep).
-    pub(super) fn plain(pipeline: Arc<Pipeline>) -> Arc<Gate> {
+    pub(crate) fn plain(pipeline: Arc<Pipeline>) -> Arc<Gate> {
         Gate::new(pipeline, Config { has_flow_control: false, ..Config::default() })
     }
 

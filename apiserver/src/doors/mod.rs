@@ -6,7 +6,7 @@
 mod accept;
 mod aggregated;
 mod body;
-mod calls;
+pub(crate) mod calls;
 mod connection;
 mod credentials;
 mod discovery;

@@ -24,7 +24,10 @@ pub struct Endpoints {
     given: Vec<String>,
     tls: StoreTls,
     choice: Choice,
+    connector: Option<Connector>,
 }
+
+type Connector = Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>;
 
 /// A connection, and to which of the endpoints it goes.
 pub struct Connection {
@@ -51,7 +54,12 @@ impl Endpoints {
         let given: Vec<_> = servers.iter().map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()).collect();
         given.iter().try_for_each(|url| target(url, tls).map(drop))?;
         let choice = Choice::new(&given).ok_or(ConfigurationError::Empty)?;
-        Ok(Endpoints { given, tls: tls.clone(), choice })
+        Ok(Endpoints { given, tls: tls.clone(), choice, connector: None })
+    }
+
+    /// Replaces the network.
+    pub(crate) fn through(self, connector: Connector) -> Endpoints {
+        Endpoints { connector: Some(connector), ..self }
     }
 
     /// A fresh connection to the first endpoint that accepts one, beginning with the one that worked last.
@@ -77,6 +85,9 @@ impl Endpoints {
     /// With the certificates as they are now.
     pub(super) async fn dial(&self, url: &str) -> Result<Channel, String> {
         let target = target(url, &self.tls).map_err(|error| error.to_string())?;
+        if let Some(connector) = &self.connector {
+            return Ok(connector(&target));
+        }
         connect(url, &target).await.map_err(|error| causes(&error))
     }
 

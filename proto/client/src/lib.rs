@@ -37,6 +37,8 @@ pub use key::ObjectKey;
 pub use kubeconfig::{Kubeconfig, KubeconfigError};
 pub use object::{Cached, Object, PartialObject, Resource, is_later, key_of, reference, slim_metadata};
 pub use options::{ClientOptions, DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
+#[doc(hidden)]
+pub use transport::connect_through;
 pub use watch::{WatchEvent, WatchStream};
 
 /// The Lease that makes the caller a leader; each write can be made to depend on it.

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::error::Error as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use keelson_process::choice::Choice;
@@ -29,6 +29,15 @@ const MAX_ANSWER: usize = 256 << 20;
 /// A watcher that reads slowly holds at most this much of the connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
+
+type Connector = Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>;
+static CONNECTOR: OnceLock<Connector> = OnceLock::new();
+
+/// Replaces the network for all clients of the process, once. For `tests/simulation`; not a stable interface.
+#[doc(hidden)]
+pub fn connect_through(connector: Connector) {
+    CONNECTOR.get_or_init(|| connector);
+}
 
 pub(crate) struct Transport {
     pub(crate) choice: Choice,
@@ -75,7 +84,8 @@ impl Transport {
         }
         let runtime = lines.runtime.clone();
         let _within = runtime.enter();
-        let channel = endpoint(server, &lines.options)?.connect_lazy();
+        let endpoint = endpoint(server, &lines.options)?;
+        let channel = CONNECTOR.get().map_or_else(|| endpoint.connect_lazy(), |connect| connect(&endpoint));
         lines.open.insert(server.clone(), channel.clone());
         Ok(channel)
     }

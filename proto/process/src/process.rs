@@ -30,13 +30,23 @@ impl Process {
     /// A process frame inside an actor system that is already running (tests host several components in one).
     /// Must be called on a thread of an actix system.
     pub fn within_system(name: &'static str, shutdown: Shutdown) -> Self {
+        Self::with_arbiters(name, shutdown, Arbiters::start)
+    }
+
+    /// The same without threads for its actors. For `tests/simulation`; not a stable interface.
+    #[doc(hidden)]
+    pub fn on_this_thread(name: &'static str, shutdown: Shutdown) -> Self {
+        Self::with_arbiters(name, shutdown, |_| Arbiters::of_this_thread())
+    }
+
+    fn with_arbiters(name: &'static str, shutdown: Shutdown, arbiters: fn(&Metrics) -> Arbiters) -> Self {
         let metrics = Metrics::new(name);
         Self {
             name,
             version: crate::VERSION,
             shutdown,
             health: Health::new(metrics.clone()),
-            arbiters: Arbiters::start(&metrics),
+            arbiters: arbiters(&metrics),
             metrics,
         }
     }

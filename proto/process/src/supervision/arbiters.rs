@@ -30,6 +30,11 @@ impl Arbiters {
         Self { system: System::current(), handles: Arc::new(RwLock::new(handles)), next: Arc::default() }
     }
 
+    pub(crate) fn of_this_thread() -> Self {
+        let handles = Arc::new(RwLock::new(vec![Arbiter::current(); ARBITERS]));
+        Self { system: System::current(), handles, next: Arc::default() }
+    }
+
     /// The next arbiter in turn, by its place.
     pub(super) fn pick(&self) -> (usize, ArbiterHandle) {
         let place = self.next.fetch_add(1, Ordering::Relaxed) % ARBITERS;

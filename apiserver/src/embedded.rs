@@ -1,0 +1,69 @@
+//! The server without listeners, sockets or threads: its watch cache, and the whole way of a call on the gRPC port.
+//!
+//! For `tests/simulation`; not a stable interface.
+
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use keelson_process::Process;
+use keelson_wire::api::{CallRequest, CallResponse, WatchRequest, WatchResponse};
+use tonic::transport::{Channel, Endpoint};
+
+use crate::authorization::Modes;
+use crate::cache::Cache;
+use crate::doors::calls::Door;
+use crate::doors::gate::Gate;
+use crate::metrics::Metrics;
+use crate::pipeline::{Limits, Pipeline};
+use crate::registry::Registry;
+use crate::server::Parts;
+use crate::storage::{Endpoints, Store, StoreTls};
+use crate::user::User;
+use crate::{Error, Options, admission, basics, bootstrap, kinds};
+
+pub struct Server(Door);
+
+/// A user's name and group.
+type Caller<'a> = (&'a str, &'a str);
+
+impl Server {
+    /// Returns when the first objects of a cluster are there. `connect` leads to the store.
+    pub async fn start(
+        options: &Options,
+        process: &Process,
+        connect: Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>,
+    ) -> Result<Server, Error> {
+        let (metrics, registry) = (Metrics::new(&process.metrics), Registry::new(kinds::all()));
+        // Their tasks fail only by a panic, which the caller sees for itself.
+        let store = Store::start(Endpoints::new(&options.etcd_servers, &StoreTls::default())?.through(connect), drop);
+        let (filled, fill) = tokio::sync::oneshot::channel::<()>();
+        let cache =
+            Cache::start(&registry, &store, metrics.clone(), process.health.check("etcd"), || drop(filled), drop);
+        let authorizer = Modes::configured(Default::default(), &registry, &cache);
+        let ground = Parts::load(options, Default::default())?.assemble(options, registry, store, cache, authorizer);
+        let limits = Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight);
+        let pipeline = Arc::new(Pipeline { ground, admission: admission::chain(), metrics, limits });
+        let _ = fill.await;
+        let (made, making) = tokio::sync::oneshot::channel::<()>();
+        let cluster = pipeline.cluster();
+        tokio::select! {
+            _ = futures::future::join(bootstrap::keep(&pipeline, || drop(made)), basics::keep(&cluster)) => {}
+            _ = making => {}
+        }
+        // There are no CustomResourceDefinitions to wait for.
+        pipeline.registry.follows(i64::MAX);
+        Ok(Server(Door::new(Gate::plain(pipeline))))
+    }
+
+    pub async fn call(&self, caller: Caller<'_>, call: CallRequest) -> CallResponse {
+        self.0.call_as(user(caller), call).await
+    }
+
+    pub async fn watch(&self, caller: Caller<'_>, watch: WatchRequest) -> BoxStream<'static, WatchResponse> {
+        self.0.watch_as(user(caller), watch).await
+    }
+}
+
+fn user((name, group): Caller<'_>) -> Arc<User> {
+    Arc::new(User::new(name, &[group, User::AUTHENTICATED]))
+}
