@@ -60,7 +60,7 @@ impl NodeAuthorizer {
             return Err(format!("unknown node for user {:?}", asked.user.name));
         }
         match (asked.group, asked.resource) {
-            ("", "secrets") if gateway::watches_copies(asked, label_selector) => Ok(()),
+            ("", "secrets") if gateway::watches_copies(asked, info.label_selector) => Ok(()),
             ("", "secrets") => self.permit_secret(asked, node),
             ("", "configmaps")
                 if is_read(asked.verb) && (asked.namespace, asked.name) == (POOLS_NAMESPACE, POOLS_NAME) =>
