@@ -194,7 +194,8 @@ impl Archive {
     pub fn erase(&self, is_erased: impl Fn(i64, &Record) -> bool) -> io::Result<()> {
         let _writing = self.writing.lock();
         self.write_draft()?;
-        let (segments, keys) = (self.state.lock().segments.clone(), self.keys());
+        let keys = self.keys();
+        let segments = self.state.lock().segments.clone();
         for (index, segment) in segments.iter().enumerate() {
             if let Some(rewritten) = segment.erase(&keys, |record| is_erased(segment.start.revision, record))? {
                 self.state.lock().segments[index] = Arc::new(rewritten);

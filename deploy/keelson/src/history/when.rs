@@ -17,7 +17,8 @@ pub fn parse(text: &str, now: &Zoned) -> Result<Timestamp> {
         Some(if today <= *now { today } else { today.yesterday().ok()? }.timestamp())
     };
     let named = || (text == "now").then(|| now.timestamp());
-    let time = text.parse().ok().or_else(named).or_else(ago).or_else(unix).or_else(on_date).or_else(on_clock);
+    // In this order, since 14:05:10 is also a span.
+    let time = text.parse().ok().or_else(named).or_else(unix).or_else(on_date).or_else(on_clock).or_else(ago);
     time.ok_or_else(|| {
         Error::new(format!("invalid time {text:?}"))
             .hint("write how long ago (10m, 1h30m, 2d), a time (14:05, '2026-01-02 14:05', 2026-01-02T14:05:00Z), or @UNIX_SECONDS")
