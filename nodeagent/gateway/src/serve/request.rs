@@ -92,7 +92,9 @@ async fn handle(request: Request<Incoming>, record: &mut Record) -> Result<Respo
         headers::forward(&mut parts.headers, &peer, client, &authority);
         parts.uri = asked.uri(&uri, &rule, all_filters())?;
         for filters in all_filters() {
-            parts.headers.extend(filters.host.clone().map(|host| (header::HOST, host)));
+            if let Some(host) = &filters.host {
+                parts.headers.insert(header::HOST, host.clone());
+            }
             filters.request.iter().for_each(|edit| edit.apply(&mut parts.headers));
         }
         let body = Upload::new(body, settings.max_body_bytes);

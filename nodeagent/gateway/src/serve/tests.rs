@@ -125,6 +125,7 @@ async fn serve_echo(stream: Box<dyn dial::Stream>, own: SocketAddr, client: Sock
     let service = service_fn(move |request: Request<Incoming>| async move {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
+        assert_eq!(parts.headers.len(), parts.headers.keys_len(), "a header is there twice");
         let headers: Value =
             parts.headers.iter().map(|(name, value)| (name.as_str(), json!(value.to_str().ok()))).collect();
         let seen = json!({ "uri": parts.uri.to_string(), "headers": headers, "body": String::from_utf8_lossy(&body),
