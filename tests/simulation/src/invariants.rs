@@ -18,6 +18,8 @@ pub struct Invariants {
     ended: BTreeMap<(String, &'static str), BTreeSet<String>>,
     /// The names of the Jobs that CronJobs have ever had, which tell their scheduled times.
     runs: BTreeSet<String>,
+    /// Pods that served under a budget and were deleted without an eviction.
+    not_evicted: usize,
 }
 
 type Checked = Result<(), String>;
@@ -27,7 +29,7 @@ impl Invariants {
     pub fn check(&mut self, objects: &Objects, old: Option<&Value>, new: Option<&Value>) -> Checked {
         if let Some(old) = old.filter(|old| !old.is_terminating() && new.is_none_or(Object::is_terminating)) {
             owners_are_gone(objects, old)?;
-            budgets_hold(objects, old)?;
+            self.budgets_hold(objects, old)?;
         }
         let Some(object) = new.or(old) else { return Ok(()) };
         match object.kind() {
@@ -40,6 +42,20 @@ impl Invariants {
             _ => {}
         }
         Ok(())
+    }
+
+    /// As upstream's, a budget limits evictions only. A surplus pod that its ReplicaSet deletes counts as healthy until the budget's
+    /// controller sees that, so each of those may cost one more.
+    fn budgets_hold(&mut self, objects: &Objects, deleted: &Value) -> Checked {
+        let app = deleted.label("app");
+        let budget = objects.named("PodDisruptionBudget", app).filter(|_| deleted.is_serving());
+        let Some(needed) = budget.map(|budget| budget.number("spec.minAvailable")) else { return Ok(()) };
+        self.not_evicted += usize::from(!deleted.has_condition("DisruptionTarget"));
+        let left = objects.pods_of(app).filter(|pod| pod.is_serving()).count();
+        match left + self.not_evicted < needed {
+            true => Err(format!("a budget is broken: {app} has {left} of {needed} pods")),
+            false => Ok(()),
+        }
     }
 
     fn note_end(&mut self, pod: &Value, is_removed: bool) {
@@ -88,17 +104,6 @@ fn owners_are_gone(objects: &Objects, deleted: &Value) -> Checked {
         true => Err(format!("{} is collected although an owner lives, or it has none", deleted.name())),
         false => Ok(()),
     }
-}
-
-/// In the scenarios, only evictions take a pod that serves from under a budget.
-fn budgets_hold(objects: &Objects, deleted: &Value) -> Checked {
-    let app = deleted.label("app");
-    let Some(budget) = objects.named("PodDisruptionBudget", app).filter(|_| deleted.is_serving()) else {
-        return Ok(());
-    };
-    let (left, needed) =
-        (objects.pods_of(app).filter(|pod| pod.is_serving()).count(), budget.number("spec.minAvailable"));
-    if left < needed { Err(format!("a budget is broken: {app} has {left} of {needed} pods")) } else { Ok(()) }
 }
 
 fn is_given_once(objects: &Objects, kind: &str, field: &str) -> Checked {
