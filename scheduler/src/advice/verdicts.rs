@@ -7,7 +7,7 @@ use keelson_questions::scheduler::{Verdict, Verdicts};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::decide::{Refusals, survey};
-use crate::filters::{Plugin, Rejection, tolerates};
+use crate::filters::{Plugin, Rejection, devices, tolerates};
 
 const MOST_NODES: usize = 10;
 
@@ -64,6 +64,10 @@ fn verdict(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> Verdict {
                 "use another hostPort or a Service, or add a node".to_owned(),
             )
         }
+        _ if devices::is_own(rejection) => (
+            recorded(),
+            "compare the pod's ResourceClaims with the devices in: kubectl get resourceslices -o yaml".to_owned(),
+        ),
         Plugin::NodeResourcesFit => lack_of_room(pod, node, rejection),
         Plugin::InterPodAffinity => {
             (recorded(), "make the pod's affinity or anti-affinity a preferred one, or add a node".to_owned())

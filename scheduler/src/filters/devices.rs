@@ -14,6 +14,12 @@ fn reject(why: String) -> Rejection {
     Rejection::new(PLUGIN, why, false)
 }
 
+/// Tells this filter's rejections from those for other resources, which have the same plugin.
+pub(crate) fn is_own(rejection: &Rejection) -> bool {
+    let is_of_fit = |reason: &String| reason.starts_with("Insufficient ") || reason == "Too many pods";
+    rejection.plugin == PLUGIN && !rejection.reasons.iter().any(is_of_fit)
+}
+
 pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Prepared {
     Demand::of(cluster, pod).map_err(reject)
 }
