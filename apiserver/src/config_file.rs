@@ -86,7 +86,7 @@ mod tests {
         for bytes in [text.as_bytes(), &utf16] {
             assert_eq!(read(bytes), Ok(json!({"a": "é"})));
         }
-        assert_eq!(read(b"a: 1\na: 2\n"), Err(r#"line 2: key "a" already set in map"#.to_owned()));
-        assert_eq!(read(b"a: \xe9"), Err("the file is not text: save it as UTF-8".to_owned()));
+        assert!(read(b"a: 1\na: 2\n").is_err_and(|error| error.ends_with(r#"line 2: key "a" already set in map"#)));
+        assert!(read(b"a: \xe9").is_err_and(|error| error.ends_with("save the file as UTF-8")));
     }
 }

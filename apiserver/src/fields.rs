@@ -171,9 +171,12 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn absent_and_empty_are_the_same() {
+    fn only_null_and_an_empty_list_are_the_same_as_absence() {
         assert!(same(&json!({"a": 1, "b": []}), &json!({"a": 1})));
-        assert!(same(&json!({"a": {"b": null}}), &json!({})));
+        assert!(same(&json!({"a": {"b": null}}), &json!({"a": {}})));
+        for zero in [json!(false), json!(0), json!(""), json!({})] {
+            assert!(!same(&json!({"a": zero}), &json!({})), "{zero}");
+        }
         assert!(!same(&json!({"a": [1]}), &json!({"a": []})));
         assert!(!same(&json!({"a": 1}), &json!({"a": 1, "b": 2})));
         assert!(!same(&json!({"a": ""}), &json!({"a": "x"})));

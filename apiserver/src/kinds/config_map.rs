@@ -3,7 +3,7 @@
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
-use crate::fields::{Fields, same};
+use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, names};
@@ -75,7 +75,8 @@ pub fn validate_immutable(new: &Value, old: &Value, fields: &[&str], errors: &mu
         errors.forbidden(&Path::root("immutable"), SET_IN_STONE);
     }
     for field in fields {
-        if !same(new.sub(field), old.sub(field)) {
+        let [new, old] = [new, old].map(|object| object.map(field).filter(|entries| !entries.is_empty()));
+        if new != old {
             errors.forbidden(&Path::root(field), SET_IN_STONE);
         }
     }

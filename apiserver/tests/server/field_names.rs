@@ -8,7 +8,9 @@ use keelson_objects::schema::{SchemaRef, Shape, builtin};
 use regex::Regex;
 
 /// Keys of maps, and the members of JSON that is no built-in type.
-const NOT_FIELDS: &[&str] = &["storage", "username", "password"];
+const NOT_FIELDS: &[&str] = &["storage", "username", "password", "plugins"];
+/// Files of one kind that read other kinds too.
+const SHARED: &[&str] = &["pod/legacy_volumes.rs", "pod/template.rs", "component_status.rs"];
 
 /// The shapes that fields of each name have.
 #[derive(Default)]
@@ -98,6 +100,7 @@ fn every_field_that_a_rule_names_is_in_the_schema() {
         let home = source.clone() + &without_tests(&file.with_file_name("mod.rs"));
         let kinds = declared.captures_iter(&home).filter_map(|kind| builtin().kind(&kind[1], &kind[2], &kind[3]));
         let own = Some(Fields::below(kinds)).filter(|own| !own.types.is_empty() && !home.contains(".translation("));
+        let own = own.filter(|_| !SHARED.iter().any(|shared| file.ends_with(shared)));
         for (method, name) in uses(&source) {
             checked += 1;
             if !own.as_ref().unwrap_or(&of_all_kinds).allow(method, name) {

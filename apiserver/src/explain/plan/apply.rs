@@ -11,7 +11,7 @@ use super::workloads::{Tracked, is_workload};
 use super::world::World;
 use crate::caller::Access;
 use crate::explain::objects::{Ref, group_and_kind};
-use crate::fields::{Fields, FieldsMut, same};
+use crate::fields::{Fields, FieldsMut, is_empty, same};
 use crate::registry::{Kind, Verb};
 use crate::request::{APPLY, Body, Request};
 
@@ -150,7 +150,8 @@ fn is_within(wanted: &Value, stored: &Value) -> bool {
         (Value::Array(items), Value::Array(all)) => {
             items.iter().all(|item| all.iter().any(|other| is_within(item, other)))
         }
-        _ => same(wanted, stored),
+        // A zero value is not stored unless its field is a pointer.
+        _ => same(wanted, stored) || (stored.is_null() && is_empty(wanted)),
     }
 }
 

@@ -224,9 +224,12 @@ fn an_update_does_not_make_a_container_root() {
 }
 
 fn update_errors(change: fn(&mut Value)) -> Vec<String> {
-    let old = good();
+    let mut old = good();
     let mut new = old.clone();
     change(&mut new["spec"]);
+    // As the pipeline does.
+    let schema = keelson_objects::schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
+    keelson_objects::schema::respell(&mut old, &new, schema);
     let mut errors = Errors::new();
     update::validate_spec(&new, &old, &mut errors);
     texts(errors)
