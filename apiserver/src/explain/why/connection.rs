@@ -22,8 +22,8 @@ const MOST_BACKENDS: usize = 100;
 
 struct End {
     pod: Value,
-    /// None if the caller may not read them.
-    namespace_labels: Option<Value>,
+    /// None if the caller may not read it.
+    namespace: Option<Value>,
 }
 
 struct Connection<'a> {
@@ -74,9 +74,8 @@ pub fn between(
         return Ok((Finding::new(format!("{title}, which {}", finding.state), finding.causes), None));
     };
     let end = |pod: &Value| {
-        let labels =
-            inquiry.get(NAMESPACES, "", meta::namespace(pod)).found().map(|it| it.at(&["metadata", "labels"]).clone());
-        End { pod: pod.clone(), namespace_labels: labels }
+        let namespace = inquiry.get(NAMESPACES, "", meta::namespace(pod)).found();
+        End { pod: pod.clone(), namespace }
     };
     let (source, protocol_name) = (end(pod), port.text("protocol"));
     let protocol = Protocol::parse(Some(protocol_name)).unwrap_or(Protocol::Tcp);
@@ -116,8 +115,8 @@ fn name_resolution(inquiry: &Inquiry, source: &End) -> Result<Option<Cause>, Sta
         "metadata": { "namespace": "kube-system", "labels": { "k8s-app": "kube-dns" } },
         "spec": { "containers": [{ "ports": ports }] }, "status": { "podIP": address },
     });
-    let labels = inquiry.get_unchecked(NAMESPACES, "", "kube-system").map(|it| it.at(&["metadata", "labels"]).clone());
-    let target = End { pod, namespace_labels: Some(labels.unwrap_or_default()) };
+    let namespace = inquiry.get_unchecked(NAMESPACES, "", "kube-system");
+    let target = End { pod, namespace: Some(namespace.unwrap_or_default()) };
     let connection = Connection { source, target: &target, protocol: Protocol::Udp, protocol_name: "UDP", port: 53 };
     let Verdict::Denied(policies) = connection.verdict(inquiry, Direction::Egress)? else { return Ok(None) };
     let message =
@@ -154,9 +153,7 @@ impl Connection<'_> {
         let mut isolating = Vec::new();
         for policy in inquiry.list(POLICIES, meta::namespace(pod)) {
             let rules = Rules::new(meta::namespace(pod), policy.sub("spec"));
-            let Some(admissions) =
-                rules.admissions(direction).filter(|_| rules.pods.matches(pod.at(&["metadata", "labels"])))
-            else {
+            let Some(admissions) = rules.admissions(direction).filter(|_| rules.pods.matches(pod)) else {
                 continue;
             };
             for (number, admission) in (1..).zip(admissions) {
@@ -194,14 +191,10 @@ impl Connection<'_> {
                 Peer::Block(block) => {
                     address.is_some_and(|it| block.ranges().iter().any(|(first, last)| (*first..=*last).contains(&it)))
                 }
-                Peer::Pods { pods, .. }
-                    if is_on_host(&peer.pod) || !pods.matches(peer.pod.at(&["metadata", "labels"])) =>
-                {
-                    false
-                }
+                Peer::Pods { pods, .. } if is_on_host(&peer.pod) || !pods.matches(&peer.pod) => false,
                 Peer::Pods { namespaces: Namespaces::One(own), .. } => **own == *namespace,
-                Peer::Pods { namespaces: Namespaces::Selected(selector), .. } => match &peer.namespace_labels {
-                    Some(labels) => selector.matches(labels),
+                Peer::Pods { namespaces: Namespaces::Selected(selector), .. } => match &peer.namespace {
+                    Some(namespace) => selector.matches(namespace),
                     None => inquiry.require(Access::get("", NAMESPACES.1, "", namespace)).map(|()| false)?,
                 },
             };

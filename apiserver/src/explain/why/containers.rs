@@ -231,14 +231,11 @@ impl Container<'_> {
         if end.text("reason") == "StartError" {
             return Some(self.cannot_start(end.text("message")));
         }
-        if self
-            .event("FailedPostStartHook", "")
-            .is_some_and(|event| event.text("lastTimestamp") >= end.text("startedAt"))
-        {
-            return Some(self.cannot_start("PostStartHook failed"));
-        }
         // Repeated events are thinned out, so the one for this instance may be missing if it has ended by a signal.
         let since = if matches!(code, 137 | 143) { "" } else { end.text("startedAt") };
+        if self.event("FailedPostStartHook", "").is_some_and(|event| event.text("lastTimestamp") >= since) {
+            return Some(self.cannot_start("PostStartHook failed"));
+        }
         let cause = if end.text("reason") == "OOMKilled" {
             let limit = self.spec.at(&["resources", "limits"]).text("memory");
             let bound = if limit.is_empty() {

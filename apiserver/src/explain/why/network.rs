@@ -92,8 +92,7 @@ fn selects_nothing(inquiry: &Inquiry, service: &Value) -> Vec<Cause> {
     let workloads = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS]
         .map(|resource| inquiry.entries_if_allowed(resource, &this.namespace))
         .concat();
-    let meant: Vec<Value> =
-        parsed(&workloads).filter(|it| selector.matches(it.at(&["spec", "template", "metadata", "labels"]))).collect();
+    let meant: Vec<Value> = parsed(&workloads).filter(|it| selector.matches(it.at(&["spec", "template"]))).collect();
     if !meant.is_empty() {
         return inquiry.causes_of(meant);
     }

@@ -28,16 +28,22 @@ pub fn autoscaler(inquiry: &Inquiry, autoscaler: &Value) -> Finding {
     );
     let reference = spec.sub("scaleTargetRef");
     let target = Ref::new(reference.text("kind"), &this.namespace, reference.text("name"));
-    let mut causes = Vec::new();
+    let (mut causes, mut has_target) = (Vec::new(), false);
     if let Some(kind) = inquiry.kind_named(meta::split_api_version(reference.text("apiVersion")).0, &target.kind) {
         let resource = (&*kind.group, &*kind.resource);
         match inquiry.get(resource, &this.namespace, &target.name) {
             Lookup::Missing => return Finding::new(state, [missing(inquiry, resource, target, &this.to_string())]),
-            found => causes = inquiry.causes_of(found.found()),
+            Lookup::Found(found) => (causes, has_target) = (inquiry.follow(&found).causes, true),
+            Lookup::Hidden => {}
         }
     }
     let failing = ["AbleToScale", "ScalingActive"].into_iter().find_map(|kind| condition_if(autoscaler, kind, "False"));
-    if let Some(failing) = failing.filter(|failing| failing.text("reason") != "ScalingDisabled") {
+    // The target may have been created since the controller last looked.
+    let is_outdated =
+        |it: &Value| has_target && it.text("reason") == "FailedGetScale" && it.text("message").ends_with("not found");
+    if let Some(failing) =
+        failing.filter(|failing| failing.text("reason") != "ScalingDisabled" && !is_outdated(failing))
+    {
         let recorded = failing.text("message");
         let cannot = |reason, next: String| {
             Cause::new(reason, this.clone(), format!("{this} cannot scale {target}: {recorded}"), next)

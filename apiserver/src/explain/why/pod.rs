@@ -191,19 +191,22 @@ fn not_started(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {
         );
         return vec![cause.keyed(inquiry.workload_of(pod).to_string())];
     }
-    if condition_if(pod, "PodReadyToStartContainers", "True").is_some() {
+    // Sandbox, images and volumes are prepared side by side, and only a container that has started shows that all went well.
+    let mut statuses =
+        ["initContainerStatuses", "containerStatuses"].into_iter().flat_map(|list| pod.sub("status").items(list));
+    if statuses.any(|status| !status.sub("state").present("waiting") || status.sub("lastState").present("terminated")) {
         return Vec::new();
     }
+    let has_sandbox = condition_if(pod, "PodReadyToStartContainers", "True").is_some();
     let of_claims = of_claims(inquiry, pod);
     if !of_claims.is_empty() {
         return of_claims;
     }
     let events = inquiry.events(pod);
-    let is_setup = |event: &&Value| {
-        matches!(
-            event.text("reason"),
-            "FailedMount" | "FailedAttachVolume" | "FailedCreatePodSandBox" | "NetworkNotReady"
-        )
+    let is_setup = |event: &&Value| match event.text("reason") {
+        "FailedMount" | "FailedAttachVolume" => true,
+        "FailedCreatePodSandBox" | "NetworkNotReady" => !has_sandbox,
+        _ => false,
     };
     let mut causes = Vec::new();
     for event in events.iter().filter(is_setup) {

@@ -118,7 +118,7 @@ fn lines(report: &Report) -> Vec<String> {
         Some(object) => in_full(object, report),
         None if report.causes.is_empty() => vec![format!("Nothing is wrong in {}.", report.state)],
         None => {
-            let width = report.causes.iter().map(|cause| cause.object.namespace.len().max(1)).max().unwrap_or(0);
+            let width = report.causes.iter().map(|cause| namespace(cause).len()).max().unwrap_or(0);
             report.causes.iter().map(|cause| in_one_line(cause, width)).collect()
         }
     };
@@ -134,8 +134,14 @@ fn in_one_line(cause: &Cause, width: usize) -> String {
         [first, second, third, _, ..] => format!(" (affects {first}, {second}, {third} and {} more)", others.len() - 3),
         few => format!(" (affects {})", few.join(", ")),
     };
-    let namespace = if cause.object.namespace.is_empty() { "-" } else { &cause.object.namespace };
-    format!("{namespace:<width$}  {}{affects}", cause.message)
+    format!("{:<width$}  {}{affects}", namespace(cause), cause.message)
+}
+
+/// Of a cause outside any namespace, the one in which it is felt, if that is one.
+fn namespace(cause: &Cause) -> &str {
+    let mut all =
+        [&cause.object].into_iter().chain(&cause.affected).map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());
+    all.next().filter(|first| all.all(|other| other == *first)).unwrap_or("-")
 }
 
 fn in_full(object: &Ref, report: &Report) -> Vec<String> {
