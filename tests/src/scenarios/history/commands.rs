@@ -48,7 +48,7 @@ pub fn of_objects(world: &World) -> Result<()> {
     kubectl.run("--as=annika delete configmap c")?;
     has(
         &run("history cm/c")?,
-        &["created by kubernetes-admin", r"green -> red\u{1b}[2J", "deleted by annika (kubectl/"],
+        &["created by kubernetes-admin", r"green -> red\u{1b}[2J", "deleted by annika (kubectl"],
     );
     let recent = run("history --since=1h --as=annika")?;
     has(&recent, &["configmap/c in history updated by annika", "secret/s in history updated"]);
