@@ -1,6 +1,6 @@
 #!/bin/sh
 # runsc as runc's containerd shim expects it; see gvisor.rs. The agent fills in its path and flags.
-runsc() { RUNSC "$@"; }
+runsc() { command RUNSC "$@"; }
 
 previous='' verb='' root='' log='' bundle='' pid_file='' id=''
 for argument; do
