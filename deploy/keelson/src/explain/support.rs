@@ -156,8 +156,8 @@ fn scrubbed(text: &str) -> String {
         r"(?i)((?:bearer|basic) )[\w.~+/=-]{8,}",
         r"(://)[^/\s]+(?:@)",
         r#"(?i)((?:password|passphrase|secret|token|access[-_]?key|credentials?)"?(?:=|": ?)"?)[^\s"/][^\s"]*"#,
-        // A row of `keelson config`. A path is no secret.
-        r"(?im)^(\S*(?:password|passphrase|secret|token|key|credentials?) +)[^\s/]\S*",
+        // A row of `keelson config` for a component's flag. A path is no secret.
+        r"(?im)^(\S+[.-](?:password|passphrase|secret|token|key|credentials?) +)[^\s/]\S*",
     ];
     static PATTERNS: LazyLock<[Regex; 7]> =
         LazyLock::new(|| SECRETS.map(|pattern| Regex::new(pattern).expect("a constant pattern")));
