@@ -128,8 +128,9 @@ pub fn status_patch(known: &NodeStatus, wanted: &NodeStatus) -> Option<Patch> {
         _ => serde_json::Map::new(),
     };
     let known = fields(known);
-    let mut changed: serde_json::Map<String, Value> =
-        fields(wanted).into_iter().filter(|(name, value)| known.get(name) != Some(value)).collect();
+    // The API server leaves out an empty list.
+    let differs = |(name, value): &(String, Value)| *value != *known.get(name).unwrap_or(&json!([]));
+    let mut changed: serde_json::Map<String, Value> = fields(wanted).into_iter().filter(differs).collect();
     // A patch adds to a map: what has left the capacity has to be named.
     if let (Some(Value::Object(before)), Some(Value::Object(now))) =
         (known.get("allocatable"), changed.get_mut("allocatable"))
@@ -188,8 +189,10 @@ mod tests {
 
     #[test]
     fn only_changed_fields_are_patched() {
-        let known = NodeStatus { phase: Some("x".to_owned()), ..NodeStatus::default() };
+        let without_images = NodeStatus { phase: Some("x".to_owned()), ..NodeStatus::default() };
+        let known = NodeStatus { images: Some(vec![Default::default()]), ..without_images.clone() };
         let wanted = NodeStatus { images: Some(Vec::new()), ..known.clone() };
+        assert!(status_patch(&without_images, &wanted).is_none());
         assert!(status_patch(&known, &known.clone()).is_none());
         match status_patch(&known, &wanted) {
             Some(Patch::Strategic(patch)) => assert_eq!(patch, json!({"status": {"images": []}})),
