@@ -1,6 +1,8 @@
 //! The way to a store's members.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -22,9 +24,32 @@ const STAGGER: Duration = Duration::from_millis(50);
 const CONNECT: Duration = Duration::from_secs(3);
 const ANSWER: Duration = Duration::from_secs(5);
 
+/// By URL, the connections whose last request succeeded. The supervisor asks the store every few seconds, and a TLS handshake for
+/// each request would be a large part of what an idle store does.
+static IDLE: Mutex<BTreeMap<String, (Option<Credentials>, Channel)>> = Mutex::new(BTreeMap::new());
+
+/// In PEM.
+#[derive(Clone, PartialEq)]
+struct Credentials {
+    ca: Vec<u8>,
+    certificate: Vec<u8>,
+    key: Vec<u8>,
+}
+
+impl Credentials {
+    fn read(ca: &Path, certificate: &Path, key: &Path) -> Result<Self> {
+        Ok(Self { ca: read(ca)?, certificate: read(certificate)?, key: read(key)? })
+    }
+
+    fn config(&self) -> ClientTlsConfig {
+        let identity = Identity::from_pem(&self.certificate, &self.key);
+        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&self.ca)).identity(identity)
+    }
+}
+
 pub struct Access {
     endpoints: Vec<String>,
-    tls: Option<ClientTlsConfig>,
+    tls: Option<Credentials>,
     /// The user named the endpoints, and means no others.
     is_given: bool,
 }
@@ -54,7 +79,7 @@ impl Access {
         if !given.endpoints.is_empty() {
             let tls = match (&given.cacert, &given.cert, &given.key) {
                 (None, None, None) => None,
-                (Some(ca), Some(certificate), Some(key)) => Some(tls(ca, certificate, key)?),
+                (Some(ca), Some(certificate), Some(key)) => Some(Credentials::read(ca, certificate, key)?),
                 _ => return Err(Error::new("--cacert, --cert and --key belong together").hint("give all three")),
             };
             let whole = |url: String| if url.contains("://") { url } else { format!("http://{url}") };
@@ -67,7 +92,7 @@ impl Access {
         let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
         let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
         let (certificate, key) = (layout.pki_file("operator", "crt"), layout.pki_file("operator", "key"));
-        Ok(Self { endpoints, tls: Some(tls(&layout.pki_file("ca", "crt"), &certificate, &key)?), is_given: false })
+        Ok(Self { endpoints, tls: Some(Credentials::read(&layout.pki_file("ca", "crt"), &certificate, &key)?), is_given: false })
     }
 
     pub async fn connect(&self, url: &str) -> Result<Channel> {
@@ -77,11 +102,27 @@ impl Access {
         let endpoint = endpoint.http2_keep_alive_interval(ANSWER);
         let endpoint = match &self.tls {
             Some(tls) if url.starts_with("https://") => {
-                endpoint.tls_config(tls.clone()).map_err(|error| failed(&error))?
+                endpoint.tls_config(tls.config()).map_err(|error| failed(&error))?
             }
             _ => endpoint,
         };
         in_time(&format!("reach {url}"), CONNECT, endpoint.connect()).await
+    }
+
+    /// Makes a request over the idle connection to `url`, or a new one. A connection is kept only if its request succeeds.
+    async fn request<T, F>(&self, url: &str, send: impl FnOnce(Channel) -> F) -> Result<(Channel, T)>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let idle = || IDLE.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = idle().remove(url).filter(|(credentials, _)| *credentials == self.tls);
+        let channel = match kept {
+            Some((_, channel)) => channel,
+            None => self.connect(url).await?,
+        };
+        let response = send(channel.clone()).await?;
+        idle().insert(url.to_owned(), (self.tls.clone(), channel.clone()));
+        Ok((channel, response))
     }
 
     /// The first member that answers, if possible one that is in touch with a leader.
@@ -111,13 +152,14 @@ impl Access {
         for (place, url) in (0..).zip(&self.endpoints) {
             answers.push(async move {
                 tokio::time::sleep(STAGGER * place).await;
-                let channel = self.connect(url).await?;
-                let mut client = ClusterClient::new(channel.clone());
-                let listed = async {
-                    let listed = client.member_list(MemberListRequest { linearizable }).await;
-                    listed.map_err(|status| status.message().to_owned())
+                let list = |channel| async move {
+                    let listed = async {
+                        let listed = ClusterClient::new(channel).member_list(MemberListRequest { linearizable }).await;
+                        listed.map_err(|status| status.message().to_owned())
+                    };
+                    Ok(in_time(&format!("ask {url}"), ANSWER, listed).await?.into_inner().members)
                 };
-                Result::Ok((channel, in_time(&format!("ask {url}"), ANSWER, listed).await?.into_inner().members))
+                self.request(url, list).await
             });
         }
         let mut reasons = Vec::new();
@@ -165,11 +207,13 @@ impl Access {
     }
 
     pub async fn status(&self, url: &str) -> Result<StatusResponse> {
-        let mut client = MaintenanceClient::new(self.connect(url).await?);
-        // One that has stopped takes the call and says nothing.
-        let answer = tokio::time::timeout(ANSWER, client.status(StatusRequest {})).await;
-        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
-        answer.map(tonic::Response::into_inner).map_err(|status| refused("ask the member", &status))
+        let ask = |channel| async move {
+            // One that has stopped takes the call and says nothing.
+            let answer = tokio::time::timeout(ANSWER, MaintenanceClient::new(channel).status(StatusRequest {})).await;
+            let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
+            answer.map(tonic::Response::into_inner).map_err(|status| refused("ask the member", &status))
+        };
+        Ok(self.request(url, ask).await?.1)
     }
 
     /// The endpoint that leads.
@@ -180,11 +224,6 @@ impl Access {
         Err(Error::new("none of the endpoints leads")
             .hint("name all members in --endpoints; without a quorum there is no leader: start the other members"))
     }
-}
-
-fn tls(ca: &Path, certificate: &Path, key: &Path) -> Result<ClientTlsConfig> {
-    let identity = Identity::from_pem(read(certificate)?, read(key)?);
-    Ok(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(ca)?)).identity(identity))
 }
 
 /// What the store said, with what a person can do about it.
