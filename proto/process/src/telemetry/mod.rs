@@ -3,6 +3,7 @@
 //! Only spans of the target [`TRACE`] become traces ([`traced!`](crate::traced)); whether a span is made at all is
 //! decided where the work begins, so an untraced request costs nothing here.
 
+mod batches;
 mod context;
 mod options;
 mod span_file;

@@ -1,26 +1,21 @@
 //! Puts the layers together once a process.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::WithExportConfig;
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, SdkTracerProvider};
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
+use super::batches::Batches;
 use super::span_file::SpanFile;
 use super::{LogFormat, Options, TRACE};
 use crate::terminal::LogLines;
 
-/// Spans that wait for a file or a collector; more are dropped, and the exporter logs how many. The queue's memory
-/// (near 400 bytes a span) is resident from the start.
-const QUEUE: usize = 2048;
-/// A trace can be read this long after its last span ended.
-const DELAY: Duration = Duration::from_millis(200);
 /// The level of [`traced!`](crate::traced).
 const SPANS: LevelFilter = LevelFilter::INFO;
 
@@ -78,18 +73,17 @@ fn tracer_provider(process: &'static str, options: &Options) -> Result<Option<Sd
     if options.trace_dir.is_none() && options.otlp_endpoint.is_none() {
         return Ok(None);
     }
-    let batches = || BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(DELAY).build();
-    let mut provider =
-        SdkTracerProvider::builder().with_resource(Resource::builder().with_service_name(process).build());
+    let resource = Resource::builder().with_service_name(process).build();
+    let mut provider = SdkTracerProvider::builder().with_resource(resource.clone());
     if let Some(directory) = &options.trace_dir {
         let file = SpanFile::create(directory, process)
             .map_err(|source| Error::SpanFile { path: directory.clone(), source })?;
-        provider = provider.with_span_processor(BatchSpanProcessor::builder(file).with_batch_config(batches()).build());
+        provider = provider.with_span_processor(Batches::start(file, &resource));
     }
     if let Some(endpoint) = &options.otlp_endpoint {
         let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(endpoint).build()?;
         provider =
-            provider.with_span_processor(BatchSpanProcessor::builder(exporter).with_batch_config(batches()).build());
+            provider.with_span_processor(Batches::start(exporter, &resource));
     }
     Ok(Some(provider.build()))
 }
