@@ -42,7 +42,7 @@ struct Options {
     /// (`history`, likewise: what it costs a write and the disk, and its queries)
     #[arg(long)]
     only: Vec<String>,
-    /// Nodes that the groups `placing`, `full` and `explain` play; each of these runs only if named, and alone
+    /// Nodes that the groups `placing`, `full`, `heartbeats` and `explain` play; each of these runs only if named, and alone
     #[arg(long, default_value_t = 5000)]
     nodes: usize,
     /// Use the cluster below this directory instead of a new one

@@ -92,6 +92,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
             "definitions" => custom::definitions(cluster, &server, seconds, &mut table).await?,
             "placing" => scale::placing(cluster, &server, nodes, &mut table).await?,
             "full" => scale::at_rest(cluster, &server, nodes, &mut table).await?,
+            "heartbeats" => scale::heartbeats(cluster, &server, nodes, &mut table).await?,
             "explain" => scale::explain(&server, nodes, &mut table).await?,
             "gateway" => gateway::measure(cluster, &server, nodes, seconds, &mut table).await?,
             "join" => servers::join(&mut table)?,

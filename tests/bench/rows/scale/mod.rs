@@ -50,7 +50,17 @@ pub async fn at_rest(cluster: &Cluster, server: &Server, count: usize, table: &m
     .await?;
     let what = format!("{pods} pods on {count} nodes");
     table.add(format!("{what}, made and reported running"), format!("{:.0} s", begin.elapsed().as_secs_f64()));
-    // Who follows the pods catches up first.
+    usage(cluster, &what, table).await
+}
+
+/// What the renewals of the nodes' Leases take, without pods.
+pub async fn heartbeats(cluster: &Cluster, server: &Server, count: usize, table: &mut Table) -> Result<()> {
+    let _nodes = Nodes::start(server, 0..count).await?;
+    usage(cluster, &format!("{count} nodes"), table).await
+}
+
+async fn usage(cluster: &Cluster, what: &str, table: &mut Table) -> Result<()> {
+    // The watchers catch up first.
     tokio::time::sleep(AT_REST).await;
     let before = CONTROL_PLANE.map(|process| processor_time(cluster, process));
     tokio::time::sleep(AT_REST).await;
