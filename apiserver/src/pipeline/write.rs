@@ -91,7 +91,9 @@ impl Pipeline {
         let mut write = Write { key, expected, value: stored, guard, companions, lease };
         let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
         let is_renewal = author.is_none()
-            && old.zip(value).is_some_and(|(old, new)| super::renewal::is_renewal(request, &write.key, old, new));
+            && old
+                .zip(value)
+                .is_some_and(|(old, new)| super::heartbeat::is_renewal(request, kind, &write.key, old, new));
         let own_write = self.cache.own_write();
         for _ in 0..GUARD_ATTEMPTS {
             match self.transact(request, &write, author.as_ref(), is_renewal).await? {
