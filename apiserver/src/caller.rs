@@ -11,7 +11,7 @@ use crate::authorization;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::registry::Kind;
-use crate::request_info::RequestInfo;
+use crate::request_info::{RequestInfo, namespace_of};
 use crate::user::User;
 
 /// Where Keelson's own API begins.
@@ -24,44 +24,17 @@ pub(crate) struct Caller {
     pub user: Arc<User>,
 }
 
-/// What a user may or may not do. An empty namespace is the whole cluster, and an empty name is every object.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Access<'a> {
-    pub verb: &'a str,
-    pub group: &'a str,
-    pub resource: &'a str,
-    pub subresource: &'a str,
-    pub namespace: &'a str,
-    pub name: &'a str,
-}
-
-impl<'a> Access<'a> {
-    pub fn get(group: &'a str, resource: &'a str, namespace: &'a str, name: &'a str) -> Access<'a> {
-        Access { verb: "get", group, resource, subresource: "", namespace, name }
-    }
-
-    pub fn list(group: &'a str, resource: &'a str, namespace: &'a str) -> Access<'a> {
-        Access { verb: "list", group, resource, namespace, ..Access::default() }
-    }
-
-    fn info(self) -> RequestInfo<'a> {
-        let Access { verb, group, resource, subresource, namespace, name } = self;
-        // As for any request, a namespace is in itself.
-        let namespace = if group.is_empty() && resource == "namespaces" { name } else { namespace };
-        RequestInfo { verb, group, resource, subresource, namespace, name: name.into(), ..RequestInfo::default() }
-    }
-}
-
 impl Caller {
     /// Asks all authorizers, webhooks included.
-    pub async fn may(&self, access: Access<'_>) -> bool {
+    pub async fn may(&self, access: RequestInfo<'_>) -> bool {
         self.require(access).await.is_ok()
     }
 
     /// # Errors
     /// The 403 that the request itself would get.
-    pub async fn require(&self, access: Access<'_>) -> Result<(), StatusError> {
-        let info = access.info();
+    pub async fn require(&self, access: RequestInfo<'_>) -> Result<(), StatusError> {
+        let namespace = namespace_of(access.verb, (access.group, access.resource), access.namespace, &access.name);
+        let info = RequestInfo { namespace, ..access.clone() };
         let outcome = self.cluster.evaluate(&self.user, &info).await;
         if outcome.is_allowed() {
             return Ok(());
@@ -71,8 +44,8 @@ impl Caller {
 
     /// Whether the user may see this object, by a `get` or in a `list`.
     pub async fn may_read(&self, group: &str, resource: &str, namespace: &str, name: &str) -> bool {
-        self.may(Access::list(group, resource, namespace)).await
-            || self.may(Access::get(group, resource, namespace, name)).await
+        self.may(RequestInfo::list(group, resource, namespace)).await
+            || self.may(RequestInfo::get(group, resource, namespace, name)).await
     }
 
     /// The kind of a resource, in its preferred version.
@@ -94,7 +67,7 @@ impl Caller {
         {
             return Err(StatusError::bad_request("an object is named by a namespace and a name, each without a slash"));
         }
-        self.require(Access::get(&kind.group, &kind.resource, namespace, name)).await?;
+        self.require(RequestInfo::get(&kind.group, &kind.resource, namespace, name)).await?;
         let found = self.cluster.cache().get(kind, namespace, name);
         found.ok_or_else(|| StatusError::not_found(&GroupResource::new(&kind.group, &kind.resource), name))
     }

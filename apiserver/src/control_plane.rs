@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use keelson_objects::status::StatusError;
 use serde::Serialize;
 
-use crate::caller::{Access, Caller};
+use crate::caller::Caller;
+use crate::request_info::RequestInfo;
 use crate::storage::members::MemberStatus;
 
 #[derive(Serialize)]
@@ -18,7 +19,7 @@ pub(crate) struct ControlPlane {
 }
 
 pub(crate) async fn describe(caller: &Caller) -> Result<ControlPlane, StatusError> {
-    caller.require(Access::list("", "componentstatuses", "")).await?;
+    caller.require(RequestInfo::list("", "componentstatuses", "")).await?;
     let (cluster, settings) = (&caller.cluster, caller.cluster.settings());
     let responding = SocketAddr::new(settings.advertise_address, settings.secure_port);
     let mut servers = crate::fellows::published(cluster);

@@ -64,11 +64,8 @@ pub(crate) struct RequestInfo<'a> {
 
 impl<'a> RequestInfo<'a> {
     pub fn new(verb: &'a str, target: Target<'a>, options: &'a Options) -> RequestInfo<'a> {
-        let Target { group, version, resource, subresource, mut namespace, name } = target;
-        // A namespace is in itself: a Role there may allow it.
-        if group.is_empty() && resource == "namespaces" && verb != "create" {
-            namespace = name;
-        }
+        let Target { group, version, resource, subresource, namespace, name } = target;
+        let namespace = namespace_of(verb, (group, resource), namespace, name);
         let mut info = RequestInfo {
             verb,
             group,
@@ -101,6 +98,15 @@ impl<'a> RequestInfo<'a> {
         RequestInfo::new(request.verb.name(), target, &request.options)
     }
 
+    /// An empty namespace is the whole cluster.
+    pub fn get(group: &'a str, resource: &'a str, namespace: &'a str, name: &'a str) -> RequestInfo<'a> {
+        RequestInfo { verb: "get", group, resource, namespace, name: name.into(), ..RequestInfo::default() }
+    }
+
+    pub fn list(group: &'a str, resource: &'a str, namespace: &'a str) -> RequestInfo<'a> {
+        RequestInfo { verb: "list", group, resource, namespace, ..RequestInfo::default() }
+    }
+
     pub fn of_path(method: &'a str, path: &'a str) -> RequestInfo<'a> {
         RequestInfo { verb: method, path, ..RequestInfo::default() }
     }
@@ -122,6 +128,11 @@ impl<'a> From<&Attributes<'a>> for RequestInfo<'a> {
         let name = Cow::Borrowed(name);
         RequestInfo { verb, group, resource, subresource, namespace, name, path, ..RequestInfo::default() }
     }
+}
+
+/// A namespace is in itself: a Role there may allow what is done to it.
+pub(crate) fn namespace_of<'a>(verb: &str, resource: (&str, &str), namespace: &'a str, name: &'a str) -> &'a str {
+    if resource == ("", "namespaces") && verb != "create" { name } else { namespace }
 }
 
 /// The name in `metadata.name=x`, if the selector insists on one.

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::objects::node_of;
 use super::view::View;
-use crate::caller::Access;
+use crate::request_info::RequestInfo;
 use crate::streams;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,8 +21,11 @@ const MOST_BYTES: usize = 16 << 10;
 const LONGEST_LINE: usize = 300;
 
 fn may_look_inside(view: &View, pod: &Value) -> bool {
-    view.require(Access { subresource: "log", ..Access::get("", "pods", meta::namespace(pod), meta::name(pod)) })
-        .is_ok()
+    view.require(RequestInfo {
+        subresource: "log",
+        ..RequestInfo::get("", "pods", meta::namespace(pod), meta::name(pod))
+    })
+    .is_ok()
 }
 
 /// The last lines of a container's log, or of that of its instance before.

@@ -21,9 +21,10 @@ use tokio::sync::Semaphore;
 use super::advisers::{Adviser, Advisers};
 use super::objects::{EVENTS, PODS, Ref, Resource, mentions, seconds_since};
 use crate::cache::Entry;
-use crate::caller::{Access, Caller};
+use crate::caller::Caller;
 use crate::fields::Fields;
 use crate::registry::Kind;
+use crate::request_info::RequestInfo;
 
 /// Of the work itself. It goes on when its client has left, and others wait for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -97,21 +98,22 @@ impl View {
         self.runtime.block_on(self.advisers.ask(adviser, question, limit.min(self.time_left())))
     }
 
-    pub fn require(&self, access: Access<'_>) -> Result<(), StatusError> {
+    pub fn require(&self, access: RequestInfo<'_>) -> Result<(), StatusError> {
         self.runtime.block_on(self.caller.require(access))
     }
 
     pub fn may_list(&self, (group, resource): Resource, namespace: &str) -> bool {
         let within = |namespace: &str| {
             let mut rights = self.rights.borrow_mut();
-            let decide = || self.require(Access::list(group, resource, namespace)).is_ok();
+            let decide = || self.require(RequestInfo::list(group, resource, namespace)).is_ok();
             *rights.entry([group, resource, namespace].map(str::to_owned)).or_insert_with(decide)
         };
         within("") || (!namespace.is_empty() && within(namespace))
     }
 
     pub fn may_read(&self, resource: Resource, namespace: &str, name: &str) -> bool {
-        self.may_list(resource, namespace) || self.require(Access::get(resource.0, resource.1, namespace, name)).is_ok()
+        self.may_list(resource, namespace)
+            || self.require(RequestInfo::get(resource.0, resource.1, namespace, name)).is_ok()
     }
 
     /// Something that the report says beside its findings.

@@ -10,9 +10,10 @@ use serde_json::Value;
 use super::files::{Found, View, When, time_text};
 use super::names::{Name, ROOT};
 use super::{History, past, rights};
-use crate::caller::{Access, Caller};
+use crate::caller::Caller;
 use crate::explain::Parameters;
 use crate::kinds::custom_resource_definition as definition;
+use crate::request_info::RequestInfo;
 
 /// The revisions of an object that are searched, from its newest.
 const DEPTH: usize = 10_000;
@@ -99,7 +100,7 @@ pub(crate) async fn last(
     if !has_contents {
         return Ok(Deleted { time, object, contents: Vec::new(), is_partial: false });
     }
-    let is_partial = !caller.may(Access::list("*", "*", "")).await;
+    let is_partial = !caller.may(RequestInfo::list("*", "*", "")).await;
     Ok(Deleted { time, object, contents: contents(history, caller, &view, name, revision).await?, is_partial })
 }
 

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::History;
 use super::files::{self, When};
 use super::names::{Name, is_within};
-use crate::caller::{Access, Caller};
+use crate::caller::Caller;
 use crate::cluster::Cluster;
 use crate::explain::Parameters;
+use crate::request_info::RequestInfo;
 use crate::storage::{Outcome, Store, Write};
 
 pub(super) const KEY: &str = "/registry/forgotten";
@@ -49,7 +50,10 @@ pub(crate) async fn request(
 ) -> Result<Forgotten, StatusError> {
     let name = Name::from(parameters);
     caller
-        .require(Access { verb: VERB, ..Access::get(&name.group, &name.resource, &name.namespace, &name.name) })
+        .require(RequestInfo {
+            verb: VERB,
+            ..RequestInfo::get(&name.group, &name.resource, &name.namespace, &name.name)
+        })
         .await?;
     let (key, store) = (history.names.key(&name)?, caller.cluster.store());
     for _ in 0..ATTEMPTS {

@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use keelson_objects::status::{GroupResource, StatusError};
 
 use super::names::{Name, ROOT};
-use crate::caller::{Access, Caller};
+use crate::caller::Caller;
+use crate::request_info::RequestInfo;
 
 /// The first revision that the caller may see, with the verb `get`, `list` or `watch`.
 ///
@@ -19,12 +20,12 @@ pub(super) async fn horizon(caller: &Caller, verb: &str, name: &Name) -> Result<
     }
     let Name { group, resource, .. } = name;
     let is_namespace = name.is("", "namespaces");
-    let everywhere =
-        Access { verb, name: if is_namespace { "" } else { &name.name }, ..Access::list(group, resource, "") };
+    let named = if is_namespace { "" } else { &name.name };
+    let everywhere = RequestInfo { verb, ..RequestInfo::get(group, resource, "", named) };
     if caller.may(everywhere).await {
         return Ok(0);
     }
-    caller.require(Access { namespace: &name.namespace, name: &name.name, ..everywhere }).await?;
+    caller.require(RequestInfo { verb, ..RequestInfo::get(group, resource, &name.namespace, &name.name) }).await?;
     let namespace = if is_namespace { &name.name } else { &name.namespace };
     let (stored, _) = caller.cluster.store().get(&format!("{ROOT}namespaces/{namespace}")).await?;
     Ok(stored.map_or(i64::MAX, |stored| stored.create_revision))

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use super::effects::{Effect, Type};
 use super::workloads::{Tracked, is_workload};
 use super::world::World;
-use crate::caller::Access;
 use crate::explain::objects::{Ref, group_and_kind};
 use crate::fields::{Fields, FieldsMut, is_empty, same};
 use crate::registry::{Kind, Verb};
 use crate::request::{APPLY, Body, Request};
+use crate::request_info::RequestInfo;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
@@ -65,7 +65,7 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<(), Status
     {
         return Err(StatusError::bad_request("an object needs a name and a namespace, each without a slash"));
     }
-    view.require(Access::get(&kind.group, &kind.resource, &this.namespace, &this.name))?;
+    view.require(RequestInfo::get(&kind.group, &kind.resource, &this.namespace, &this.name))?;
     let stored =
         view.caller.cluster.cache().get(kind, &this.namespace, &this.name).map(|entry| entry.value()).transpose()?;
     let last: Option<Value> =

@@ -10,20 +10,20 @@ use serde_json::{Value, json};
 use super::effects::{Effect, Type};
 use super::workloads::owner_of;
 use super::world::{End, TIMEOUT, World};
-use crate::caller::Access;
 use crate::explain::advisers::Adviser;
 use crate::explain::objects::{
     NODES, PODS, Ref, VOLUMES, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
 };
 use crate::explain::view::parsed;
 use crate::fields::{Fields, FieldsMut};
+use crate::request_info::RequestInfo;
 use crate::subresources::eviction::surge::{self, Surge};
 
 const SERVER: &str = "node-role.kubernetes.io/control-plane";
 
 /// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
 pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
-    world.view.require(Access::list(PODS.0, PODS.1, ""))?;
+    world.view.require(RequestInfo::list(PODS.0, PODS.1, ""))?;
     let mut pods = world.view.pods_on_unchecked(meta::name(node));
     pods.retain(|pod| !has_ended(pod) && !is_leaving(pod));
     Ok(pods)

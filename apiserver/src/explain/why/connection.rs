@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
 use super::network::{self, named_port, port_of, serves, target_port};
-use crate::caller::Access;
 use crate::explain::Parameters;
 use crate::explain::objects::{NAMESPACES, PODS, Ref, Resource, SERVICES, listed, node_of};
 use crate::explain::view::{parsed, selector_of};
 use crate::fields::Fields;
+use crate::request_info::RequestInfo;
 
 const POLICIES: Resource = ("networking.k8s.io", "networkpolicies");
 const MOST_BACKENDS: usize = 100;
@@ -51,9 +51,9 @@ pub fn between(
     }
     let (name, own) = (parameters.get("to"), meta::namespace(pod));
     let namespace = Some(parameters.get("toNamespace")).filter(|given| !given.is_empty()).unwrap_or(own);
-    inquiry.require(Access::get("", SERVICES.1, namespace, name))?;
+    inquiry.require(RequestInfo::get("", SERVICES.1, namespace, name))?;
     for ((group, resource), namespace) in [(PODS, namespace), (POLICIES, namespace), (POLICIES, own)] {
-        inquiry.require(Access::list(group, resource, namespace))?;
+        inquiry.require(RequestInfo::list(group, resource, namespace))?;
     }
     let service = inquiry.get(SERVICES, namespace, name).found();
     let service = service.ok_or_else(|| StatusError::not_found(&GroupResource::new("", SERVICES.1), name))?;
@@ -195,7 +195,7 @@ impl Connection<'_> {
                 Peer::Pods { namespaces: Namespaces::One(own), .. } => **own == *namespace,
                 Peer::Pods { namespaces: Namespaces::Selected(selector), .. } => match &peer.namespace {
                     Some(namespace) => selector.matches(namespace),
-                    None => inquiry.require(Access::get("", NAMESPACES.1, "", namespace)).map(|()| false)?,
+                    None => inquiry.require(RequestInfo::get("", NAMESPACES.1, "", namespace)).map(|()| false)?,
                 },
             };
             if is_meant {

@@ -14,7 +14,6 @@ use super::finding::Finding;
 use super::inquiry::{Inquiry, is_suspect};
 use super::{terminating, workloads};
 use crate::cache::Entry;
-use crate::caller::Access;
 use crate::explain::Parameters;
 use crate::explain::objects::{
     CLAIMS, DAEMON_SETS, DEPLOYMENTS, EVENTS, JOBS, NODES, PODS, REPLICA_SETS, Ref, Resource, SERVICES, STATEFUL_SETS,
@@ -22,6 +21,7 @@ use crate::explain::objects::{
 };
 use crate::explain::view::parsed;
 use crate::fields::Fields;
+use crate::request_info::RequestInfo;
 
 /// Pods that are followed. Those of one ReplicaSet or Job beyond [`SIBLINGS`] are not.
 const MOST_PODS: usize = 5000;
@@ -104,7 +104,7 @@ pub fn everything(inquiry: &Inquiry, parameters: &Parameters) -> Result<Finding,
         "" if !inquiry.may_list(PODS, "") => parameters.get("fallbackNamespace"),
         namespace => namespace,
     };
-    inquiry.require(Access::list(PODS.0, PODS.1, namespace))?;
+    inquiry.require(RequestInfo::list(PODS.0, PODS.1, namespace))?;
     Ok(within(inquiry, namespace))
 }
 
