@@ -35,13 +35,14 @@ impl Exchange for Evict {
         }
         let mut warnings = cluster.admit(request, &mut body).await?;
         let eviction = Eviction::new(cluster, request, body.sub("deleteOptions"));
-        let note = eviction.surge(surge::is_requested_by(&body)).await?;
+        let mut pod = eviction.pod().await?;
+        let note = eviction.surge(&pod, surge::is_requested_by(&body)).await?;
         warnings.extend(note.clone());
         let mut attempts = 0;
         loop {
             attempts += 1;
-            match eviction.attempt().await {
-                Err(Held::Changed(_)) if attempts < ATTEMPTS => {}
+            match eviction.attempt(&pod).await {
+                Err(Held::Changed(_)) if attempts < ATTEMPTS => pod = eviction.pod().await?,
                 Err(Held::Changed(error) | Held::Refused(error)) => return Err(error),
                 Ok(()) => return Ok(Answer { warnings, ..super::created_with(note) }),
             }
@@ -85,22 +86,27 @@ impl Eviction<'_> {
         self.options.sub("preconditions").text("resourceVersion")
     }
 
+    async fn pod(&self) -> Result<Value, StatusError> {
+        let Request { namespace, name, .. } = &self.request;
+        let missing = || StatusError::not_found(&GroupResource::new("", "pods"), name);
+        self.cluster.current("", "pods", namespace, name).await?.ok_or_else(missing)?.value()
+    }
+
     /// Fails while the pod has to wait for its replacement. Returns why it cannot have one, if that is so.
-    async fn surge(&self, is_requested: bool) -> Result<Option<String>, StatusError> {
+    async fn surge(&self, pod: &Value, is_requested: bool) -> Result<Option<String>, StatusError> {
         let Request { namespace, name, kind, .. } = &self.request;
-        let Some(pod) = self.cluster.current("", "pods", namespace, name).await? else { return Ok(None) };
-        let (pod, uid) = (pod.value()?, self.options.sub("preconditions").text("uid"));
+        let uid = self.options.sub("preconditions").text("uid");
         // A dry run would wait for ever. A precondition that fails is reported by the attempt.
-        let applies = !self.request.options.dry_run && self.version().is_empty() && check(&pod, uid, "").is_ok();
-        if !applies || !is_ready(&pod) || pod.sub("metadata").present("deletionTimestamp") {
+        let applies = !self.request.options.dry_run && self.version().is_empty() && check(pod, uid, "").is_ok();
+        if !applies || !is_ready(pod) || pod.sub("metadata").present("deletionTimestamp") {
             return Ok(None);
         }
-        match surge::decide(self.cluster, &pod, is_requested) {
+        match surge::decide(self.cluster, pod, is_requested) {
             Surge::Proceed => Ok(None),
             Surge::Impossible(why) => Ok(Some(format!("pod {name} is evicted before it is replaced, because {why}"))),
             Surge::Wait(state) => {
-                if surge::needs_mark(&pod) {
-                    let mark = |present: &mut Value| check(present, meta::uid(&pod), "").map(|()| surge::mark(present));
+                if surge::needs_mark(pod) {
+                    let mark = |present: &mut Value| check(present, meta::uid(pod), "").map(|()| surge::mark(present));
                     self.cluster.modify(&self.request, kind, namespace, name, mark).await?;
                 }
                 Err(surge::too_early(&state))
@@ -108,11 +114,9 @@ impl Eviction<'_> {
         }
     }
 
-    async fn attempt(&self) -> Result<(), Held> {
+    async fn attempt(&self, pod: &Value) -> Result<(), Held> {
         let Request { namespace, name, .. } = &self.request;
-        let missing = || StatusError::not_found(&GroupResource::new("", "pods"), name);
-        let pod = self.cluster.current("", "pods", namespace, name).await?.ok_or_else(missing)?.value()?;
-        let version = Some(meta::resource_version(&pod)).filter(|_| self.version().is_empty());
+        let version = Some(meta::resource_version(pod)).filter(|_| self.version().is_empty());
         let is_leaving = pod.sub("metadata").present("deletionTimestamp");
         match pod.sub("status").text("phase") {
             // No loss to anybody.
@@ -123,14 +127,14 @@ impl Eviction<'_> {
         }
         let budgets = self.cluster.snapshot(GROUP, BUDGETS);
         let budgets = budgets.iter().flat_map(|all| all.in_namespace(namespace)).filter_map(|entry| entry.value().ok());
-        let covering: Vec<Value> = budgets.filter(|budget| budget::covers(budget, &pod)).take(2).collect();
+        let covering: Vec<Value> = budgets.filter(|budget| budget::covers(budget, pod)).take(2).collect();
         let budget = match covering.as_slice() {
             [] => return Ok(self.delete(None).await?),
             [budget] => budget,
             _ => return Err(ambiguous().into()),
         };
         let budget_name = meta::name(budget);
-        if !is_ready(&pod) && budget::gives_up_unready(budget) {
+        if !is_ready(pod) && budget::gives_up_unready(budget) {
             // It may have become ready meanwhile.
             return self.delete(version).await.map_err(|error| match self.changed(error) {
                 Held::Changed(_) => budget::unsettled(budget_name).into(),
