@@ -20,6 +20,7 @@ mod caller;
 mod certificates;
 pub mod cluster;
 mod command_line;
+mod conditions;
 mod config_file;
 mod control_plane;
 mod courtesy;

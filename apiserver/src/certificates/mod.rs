@@ -8,6 +8,7 @@ pub use authority::Authority;
 pub use request::{SigningRequest, expiry};
 use serde_json::Value;
 
+pub use crate::conditions::condition;
 use crate::{cluster::Cluster, fields::Fields, registry::Kind, request_info::RequestInfo, user::User};
 
 pub const GROUP: &str = "certificates.k8s.io";
@@ -15,11 +16,6 @@ pub const RESOURCE: &str = "certificatesigningrequests";
 
 pub fn is_request(kind: &Kind) -> bool {
     kind.group == GROUP && kind.resource == RESOURCE
-}
-
-/// The condition of this type: Approved, Denied, Failed.
-pub fn condition<'r>(request: &'r Value, of_type: &str) -> Option<&'r Value> {
-    request.sub("status").items("conditions").iter().find(|condition| condition.text("type") == of_type)
 }
 
 /// Whether the user may `approve` or `sign` for the request's signer, or for all of its domain; else why not.

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::cache::Entry;
+pub use crate::conditions::{condition, condition_if, is_ready};
 use crate::fields::Fields;
 
 /// Group and resource.
@@ -62,19 +63,6 @@ impl Display for Ref {
 /// The group and the kind: a custom kind may have the name of a built-in one.
 pub fn group_and_kind(object: &Value) -> (&str, &str) {
     (meta::split_api_version(meta::api_version(object)).0, meta::kind(object))
-}
-
-pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
-    object.sub("status").items("conditions").iter().find(|condition| condition.text("type") == kind)
-}
-
-/// The condition, if it has that status.
-pub fn condition_if<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
-    condition(object, kind).filter(|condition| condition.text("status") == status)
-}
-
-pub fn is_ready(object: &Value) -> bool {
-    condition_if(object, "Ready", "True").is_some()
 }
 
 pub fn phase(object: &Value) -> &str {

@@ -3,6 +3,7 @@
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
+use crate::conditions::condition;
 use crate::fields::{Fields, FieldsMut, same};
 use crate::flow_control::defaults;
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
@@ -16,11 +17,8 @@ const SUBJECTS: [(&str, &str); 3] = [("ServiceAccount", "serviceAccount"), ("Use
 
 pub fn kind() -> Kind {
     let method = |schema: &Value, _| cells::or_none(schema.at(&["spec", "distinguisherMethod"]).text("type"));
-    let dangles = |schema: &Value, _| {
-        let found =
-            schema.sub("status").items("conditions").iter().find(|condition| condition.text("type") == "Dangling");
-        found.map_or("?", |condition| condition.text("status")).into()
-    };
+    let dangles =
+        |schema: &Value, _| condition(schema, "Dangling").map_or("?", |condition| condition.text("status")).into();
     Kind::new("flowcontrol.apiserver.k8s.io", "v1", "FlowSchema", "flowschemas")
         .cluster_scoped()
         .with_generation()

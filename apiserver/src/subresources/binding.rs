@@ -4,8 +4,8 @@ use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::{Value, json};
 
-use super::conditions;
 use crate::cluster::Cluster;
+use crate::conditions;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Exchange;
 use crate::request::{Answer, Request};

@@ -1,7 +1,6 @@
 //! Subresources that are more than another view of their object: one object in, one out.
 
 pub mod binding;
-mod conditions;
 pub mod eviction;
 pub mod token;
 

@@ -13,6 +13,7 @@ mod version;
 use keelson_objects::{field::FieldError, meta, structural as model};
 use serde_json::{Value, json};
 
+pub use crate::conditions::condition;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
@@ -165,11 +166,6 @@ pub fn set_condition(definition: &mut Value, kind: &str, status: &str, reason: &
         None => all.push(condition),
     }
     conditions.put("conditions", all);
-}
-
-pub fn condition<'d>(definition: &'d Value, kind: &str) -> Option<&'d Value> {
-    let conditions = definition.sub("status").items("conditions");
-    conditions.iter().find(|condition| condition.text("type") == kind)
 }
 
 pub fn is_true(definition: &Value, kind: &str) -> bool {

@@ -4,8 +4,8 @@
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::{Value, json};
 
+use crate::conditions;
 use crate::fields::{Fields, FieldsMut};
-use crate::subresources::conditions;
 use crate::validation::selectors;
 
 const RESOURCE: GroupResource<'static> = GroupResource { group: "policy", resource: "poddisruptionbudget" };

@@ -12,8 +12,8 @@ use keelson_objects::status::{GroupResource, Reason, StatusError};
 use keelson_objects::{meta, time};
 use serde_json::{Value, json};
 
-use super::conditions;
 use crate::cluster::Cluster;
+use crate::conditions::{self, is_ready};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Exchange, Verb};
 use crate::request::{Answer, Body, Request};
@@ -191,11 +191,6 @@ fn evicted() -> Value {
         "type": "DisruptionTarget", "status": "True",
         "reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting",
     })
-}
-
-fn is_ready(pod: &Value) -> bool {
-    let mut conditions = pod.sub("status").items("conditions").iter();
-    conditions.any(|condition| condition.text("type") == "Ready" && condition.text("status") == "True")
 }
 
 fn check(pod: &Value, uid: &str, version: &str) -> Result<(), StatusError> {

@@ -6,10 +6,9 @@ use keelson_objects::surge::{ANNOTATION, CONDITION, LIFETIME, remaining};
 use keelson_objects::{meta, time};
 use serde_json::{Value, json};
 
-use super::is_ready;
 use crate::cluster::Cluster;
+use crate::conditions::{self, condition, is_ready};
 use crate::fields::{Fields, FieldsMut};
-use crate::subresources::conditions;
 
 #[derive(Debug, PartialEq)]
 pub enum Surge {
@@ -62,10 +61,6 @@ fn controller_of(object: &Value) -> Option<&Value> {
 
 fn is_shared(claim: &Value) -> bool {
     claim.sub("spec").strings("accessModes").any(|mode| mode.ends_with("Many"))
-}
-
-fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
-    object.sub("status").items("conditions").iter().find(|condition| condition.text("type") == kind)
 }
 
 fn remaining_mark(pod: &Value, now: Timestamp) -> Option<std::time::Duration> {

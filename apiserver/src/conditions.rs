@@ -4,6 +4,19 @@ use serde_json::Value;
 
 use crate::fields::{Fields, FieldsMut};
 
+pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+    object.sub("status").items("conditions").iter().find(|condition| condition.text("type") == kind)
+}
+
+/// The condition, if it has that status.
+pub fn condition_if<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
+    condition(object, kind).filter(|condition| condition.text("status") == status)
+}
+
+pub fn is_ready(object: &Value) -> bool {
+    condition_if(object, "Ready", "True").is_some()
+}
+
 /// Puts the condition in the place of the one of its type. `now` counts if its status is another one now.
 pub fn set(status: &mut Value, mut condition: Value, now: &str) {
     let mut conditions = status.items("conditions").to_vec();
