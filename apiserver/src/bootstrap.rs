@@ -113,7 +113,7 @@ fn dns_service(address: IpAddr) -> Value {
     })
 }
 
-pub(crate) fn request(
+fn request(
     pipeline: &Pipeline,
     group: &str,
     version: &str,

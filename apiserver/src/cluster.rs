@@ -36,7 +36,7 @@ pub struct Ground {
     pub reach: Reach,
 }
 
-const DEFINITIONS: GroupResource<'static> =
+pub(crate) const DEFINITIONS: GroupResource<'static> =
     GroupResource { group: "apiextensions.k8s.io", resource: "customresourcedefinitions" };
 /// How long a request for a kind that nobody knows waits for the definitions of a moment ago.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -22,7 +22,7 @@ pub(crate) async fn describe(caller: &Caller) -> Result<ControlPlane, StatusErro
     caller.require(RequestInfo::list("", "componentstatuses", "")).await?;
     let (cluster, settings) = (&caller.cluster, caller.cluster.settings());
     let responding = SocketAddr::new(settings.advertise_address, settings.secure_port);
-    let mut servers = crate::fellows::published(cluster);
+    let mut servers = crate::reach::servers::published(cluster);
     if !servers.contains(&responding) {
         servers.push(responding);
     }

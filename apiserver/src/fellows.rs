@@ -14,15 +14,14 @@ use keelson_objects::{status::StatusError, virtual_ips::API_ANNOTATION};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use crate::{bootstrap::request, cluster::Cluster, pipeline::Pipeline, registry::Verb};
+use crate::reach::servers::{SERVERS, published};
+use crate::{pipeline::Pipeline, registry::Verb, request::Request};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const LIFETIME: Duration = Duration::from_secs(9);
 /// The end of the process waits no longer for a store that is away.
 const LEAVING: Duration = Duration::from_secs(1);
 const IDENTITY: &str = "apiserver.kubernetes.io/identity";
-/// On the EndpointSlice: every server with its port. `keelson` tells the machines' components of them.
-const SERVERS: &str = "keelson.dev/servers";
 
 /// Group, resource and namespace.
 pub(crate) type Place = (&'static str, &'static str, &'static str);
@@ -74,13 +73,6 @@ pub async fn leave(pipeline: &Arc<Pipeline>) {
 /// Those that the `kubernetes` Service lists.
 pub(crate) fn servers(pipeline: &Arc<Pipeline>) -> Vec<SocketAddr> {
     published(&pipeline.cluster())
-}
-
-pub(crate) fn published(cluster: &Cluster) -> Vec<SocketAddr> {
-    let slice = cluster.cached(SLICES.0, SLICES.1, SLICES.2, "kubernetes");
-    let slice = slice.and_then(|slice| slice.value().ok()).unwrap_or_default();
-    let listed = slice["metadata"]["annotations"][SERVERS].as_str().unwrap_or_default();
-    listed.split(',').filter_map(|server| server.parse().ok()).collect()
 }
 
 pub(crate) fn own_address(pipeline: &Pipeline) -> SocketAddr {
@@ -142,10 +134,14 @@ fn lease_name(server: SocketAddr) -> String {
     format!("apiserver-{}-{}", server.ip(), server.port()).replace(['.', ':'], "-")
 }
 
+fn own_request(pipeline: &Pipeline, verb: Verb, place: Place, name: &str) -> Result<Request, StatusError> {
+    let (group, resource, namespace) = place;
+    let kind = pipeline.registry.served(group, "v1", resource).ok_or_else(StatusError::no_such_resource)?;
+    Ok(Request::own(verb, &kind, namespace, name))
+}
+
 async fn remove_lease(pipeline: &Arc<Pipeline>, server: SocketAddr) -> Result<(), StatusError> {
-    let request = request(pipeline, LEASES.0, "v1", LEASES.1, LEASES.2, &lease_name(server));
-    let mut request = request.ok_or_else(StatusError::no_such_resource)?;
-    request.verb = Verb::Delete;
+    let request = own_request(pipeline, Verb::Delete, LEASES, &lease_name(server))?;
     pipeline.cluster().remove(&request).await
 }
 
@@ -189,8 +185,7 @@ pub(crate) async fn put(
 ) -> Result<(), StatusError> {
     let ((group, resource, namespace), cluster) = (place, pipeline.cluster());
     let name = wanted["metadata"]["name"].as_str().unwrap_or_default();
-    let request = request(pipeline, group, "v1", resource, namespace, name);
-    let mut request = request.ok_or_else(StatusError::no_such_resource)?;
+    let mut request = own_request(pipeline, Verb::Create, place, name)?;
     let Some(known) = cluster.cached(group, resource, namespace, name) else {
         request.body.bytes = wanted.to_string().into();
         return cluster.call(request).await.map(drop);

@@ -26,6 +26,7 @@ mod control_plane;
 mod courtesy;
 mod credentials;
 mod custom;
+mod defaults;
 pub mod doors;
 #[doc(hidden)]
 pub mod embedded;
@@ -43,6 +44,7 @@ pub mod metrics;
 mod monitoring;
 mod options;
 pub mod pipeline;
+mod pods;
 mod port_range;
 mod presence;
 mod process;

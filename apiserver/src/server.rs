@@ -140,7 +140,9 @@ pub(crate) async fn serve(
     };
     definitions_check.set_ok();
 
-    let history = security.history.map(|config| crate::history::History::new(config, &cluster, &process.metrics));
+    let history = security
+        .history
+        .map(|config| crate::history::History::new(config, &cluster, crate::custom::kinds_of, &process.metrics));
     let mut gate = security.gate;
     gate.history = history.clone();
     let gate = Gate::new(pipeline.clone(), gate);

@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use super::{EPHEMERAL_CONTAINERS, forbidden, is_pod_write};
 use crate::fields::Fields;
-use crate::kinds::pod::references::CONTAINER_LISTS;
 use crate::pipeline::{Attributes, Operation, Plugin};
+use crate::pods::references::CONTAINER_LISTS;
 use crate::registry::Kind;
 
 pub struct AlwaysPullImages;

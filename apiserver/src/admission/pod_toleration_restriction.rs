@@ -10,8 +10,8 @@ use super::configuration::Configuration;
 use super::tolerations::{covers, merged};
 use super::{forbidden, is_pod_write, namespace_of};
 use crate::fields::{Fields, FieldsMut};
-use crate::kinds::pod::{placement::validate_tolerations, qos};
 use crate::pipeline::{Attributes, Operation, Plugin};
+use crate::pods::{qos, tolerations::validate_tolerations};
 use crate::registry::Kind;
 use crate::validation::{Errors, Path};
 

@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::{forbidden, is_pod};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
+use crate::defaults::priority_classes::SYSTEM;
 use crate::fields::{Fields, FieldsMut};
-use crate::kinds::priority_class::SYSTEM;
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 

@@ -6,8 +6,8 @@ use actix_web::{HttpRequest, HttpResponse, http::Method};
 use keelson_objects::status::StatusError;
 
 use super::{gate::Gate, keelson::json, pages::not_found};
+use crate::caller::Parameters;
 use crate::caller::{Caller, PREFIX};
-use crate::explain::Parameters;
 use crate::history::{History, changes, deleted, forget, past, peers};
 
 pub(super) fn of(gate: &Gate) -> Result<&Arc<History>, StatusError> {

@@ -7,8 +7,9 @@ use actix_web::{HttpRequest, HttpResponse, http::Method, web};
 use keelson_objects::status::StatusError;
 
 use super::{body, gate::Gate, pages::not_found};
+use crate::caller::Parameters;
 use crate::caller::{Caller, PREFIX};
-use crate::explain::{self, Parameters};
+use crate::explain;
 use crate::user::User;
 
 pub(super) async fn respond(

@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use super::objects::node_of;
 use super::view::View;
+use crate::reach::agents;
 use crate::request_info::RequestInfo;
-use crate::streams;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const LINES: i64 = 5;
@@ -46,7 +46,7 @@ pub fn last_lines(view: &View, pod: &Value, container: &str, previous: bool) -> 
     };
     let (cluster, node) = (view.caller.cluster.clone(), node_of(pod).to_owned());
     let log = view.wait(TIMEOUT, async move {
-        let mut agent = streams::agent(&cluster, &node).await?;
+        let mut agent = agents::agent(&cluster, &node).await?;
         let (mut chunks, mut log) =
             (agent.logs(request).await.map_err(StatusError::internal)?.into_inner(), Vec::new());
         while let Some(chunk) = chunks.next().await.filter(|_| log.len() < MOST_BYTES) {
@@ -65,7 +65,7 @@ pub fn listeners(view: &View, pod: &Value) -> Option<Vec<Listener>> {
     let request = ListenersRequest { pod_uid: meta::uid(pod).to_owned() };
     let (cluster, node) = (view.caller.cluster.clone(), node_of(pod).to_owned());
     let response = view.wait(TIMEOUT, async move {
-        let mut agent = InspectionClient::new(streams::channel(&cluster, &node).await?);
+        let mut agent = InspectionClient::new(agents::channel(&cluster, &node).await?);
         agent.listeners(request).await.map_err(StatusError::internal)
     });
     response.ok().map(|response| response.into_inner().listeners)

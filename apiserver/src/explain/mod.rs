@@ -7,7 +7,6 @@ pub(crate) mod advisers;
 mod agent;
 mod budgets;
 mod objects;
-mod parameters;
 mod plan;
 mod trace;
 mod view;
@@ -16,7 +15,6 @@ mod why;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub(crate) use parameters::Parameters;
 pub(crate) use plan::plan;
 pub(crate) use trace::trace;
 pub(crate) use why::why;

@@ -10,10 +10,10 @@ use keelson_process::telemetry::{SpanRecord, read_spans};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
+use super::Explain;
 use super::objects::mentions;
-use super::{Explain, Parameters};
 use crate::cache::Entry;
-use crate::caller::Caller;
+use crate::caller::{Caller, Parameters};
 
 const MOST_SPANS: usize = 10_000;
 /// The attributes by which components name a span's object as `<namespace>/<name>`, with its group and resource.

@@ -125,3 +125,11 @@ impl Expression {
         self.program.as_ref().err().map(String::as_str)
     }
 }
+
+/// What the expression of a mutation gives.
+pub fn result_of(patch_type: &str) -> Type {
+    match patch_type {
+        "JSONPatch" => Type::list(Type::Message("JSONPatch".into())),
+        _ => Type::Message("Object".into()),
+    }
+}

@@ -120,7 +120,7 @@ impl PathRule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flow_control::defaults::SCHEMAS;
+    use crate::defaults::flow_control::SCHEMAS;
 
     #[test]
     fn the_default_schemas_sort_requests_as_upstreams() {

@@ -5,7 +5,6 @@
 //! `objects` keeps the API objects. `tenants` bounds what outlasts a request's seats.
 
 mod configuration;
-pub(crate) mod defaults;
 mod level;
 mod matching;
 mod metrics;
@@ -33,6 +32,7 @@ use queues::Demand;
 pub(crate) use tenants::{Held, Tenants};
 
 use crate::cluster::Cluster;
+use crate::defaults::flow_control as defaults;
 use crate::registry::Kind;
 use crate::request_info::RequestInfo;
 use crate::user::User;

@@ -61,7 +61,7 @@ pub(super) fn borrow(levels: &[(Share, u32)]) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flow_control::defaults::LEVELS;
+    use crate::defaults::flow_control::LEVELS;
 
     #[test]
     fn the_default_levels_have_upstreams_seats() {

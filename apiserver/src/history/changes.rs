@@ -13,8 +13,7 @@ use super::files::{Action, Found, Record, Step, View, time_text};
 use super::names::Name;
 use super::past::{self, Coverage};
 use super::{History, rights};
-use crate::caller::Caller;
-use crate::explain::Parameters;
+use crate::caller::{Caller, Parameters};
 use crate::storage::{Store, author::Author};
 
 const DEFAULT_LIMIT: usize = 200;

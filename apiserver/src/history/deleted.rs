@@ -10,9 +10,8 @@ use serde_json::Value;
 use super::files::{Found, View, When, time_text};
 use super::names::{Name, ROOT};
 use super::{History, past, rights};
-use crate::caller::Caller;
-use crate::explain::Parameters;
-use crate::kinds::custom_resource_definition as definition;
+use crate::caller::{Caller, Parameters};
+use crate::cluster::DEFINITIONS;
 use crate::request_info::RequestInfo;
 
 /// The revisions of an object that are searched, from its newest.
@@ -96,7 +95,7 @@ pub(crate) async fn last(
     let time = time_text(records[deletion].record.time);
     let search = history.read(&view, move |_, view| before_deletion(view, &records[deletion..]));
     let (object, revision) = search.await?.ok_or_else(|| forgotten(&name))?;
-    let has_contents = name.is("", "namespaces") || name.is(definition::GROUP, definition::RESOURCE);
+    let has_contents = name.is("", "namespaces") || name.is(DEFINITIONS.group, DEFINITIONS.resource);
     if !has_contents {
         return Ok(Deleted { time, object, contents: Vec::new(), is_partial: false });
     }

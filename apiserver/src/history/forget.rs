@@ -10,9 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::History;
 use super::files::{self, When};
 use super::names::{Name, is_within};
-use crate::caller::Caller;
+use crate::caller::{Caller, Parameters};
 use crate::cluster::Cluster;
-use crate::explain::Parameters;
 use crate::request_info::RequestInfo;
 use crate::storage::{Outcome, Store, Write};
 

@@ -11,11 +11,8 @@ use super::files::{self, Moment, View, When, time_text, timeline};
 use super::names::{Name, is_within};
 use super::{History, rights};
 use crate::cache::{self, Entry, Listing, Selection, converted};
-use crate::caller::Caller;
-use crate::cluster::Cluster;
-use crate::custom;
-use crate::explain::Parameters;
-use crate::kinds::custom_resource_definition as definition;
+use crate::caller::{Caller, Parameters};
+use crate::cluster::{Cluster, DEFINITIONS};
 use crate::query::Options;
 use crate::registry::Kind;
 use crate::request_info::Target;
@@ -109,10 +106,10 @@ impl Past {
     /// The custom kinds of that time: all, or those of the definition with this name.
     pub async fn custom_kinds(&self, cluster: &Cluster, name: &str) -> Result<Vec<Arc<Kind>>, StatusError> {
         let kind =
-            cluster.registry().served_resource(definition::GROUP, definition::RESOURCE).expect("a built-in kind");
+            cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind");
         let key = kind.storage_key("", name);
         let (definitions, _) = self.entries(kind, key, 0, None).await?;
-        let kinds = definitions.iter().flat_map(|entry| custom::kinds_of(entry.json()));
+        let kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(entry.json()));
         Ok(kinds.map(Arc::new).collect())
     }
 

@@ -37,7 +37,7 @@ pub(crate) async fn backfill(history: Option<&Arc<History>>, cluster: &Cluster) 
         history.incomplete.notified().await;
         for attempt in 0..ATTEMPTS {
             let mut is_done = true;
-            for server in crate::fellows::published(cluster).into_iter().filter(|server| *server != own) {
+            for server in crate::reach::servers::published(cluster).into_iter().filter(|server| *server != own) {
                 if let Err(error) = copy_from(history, cluster, server).await {
                     tracing::info!(%server, %error, "another server's history cannot be copied");
                     is_done = false;

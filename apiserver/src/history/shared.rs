@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use keelson_process::metrics::Metrics;
 use parking_lot::Mutex;
@@ -14,15 +15,20 @@ use super::Config;
 use super::files::{self, Archive, View};
 use super::names::Names;
 use crate::cluster::Cluster;
+use crate::registry::Kind;
 
 /// How long a query waits for the recorder. After that it sees a history that ends earlier.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Scans that run at once.
 const READERS: usize = 2;
 
+/// The kinds that a stored CustomResourceDefinition defines.
+type KindsOf = fn(&Bytes) -> Vec<Kind>;
+
 pub(crate) struct History {
     pub(super) archive: Archive,
     pub(super) names: Names,
+    pub(super) kinds_of: KindsOf,
     /// The cache's revision and the time before the first request, for a history that is new.
     pub(super) began: Mutex<Option<(i64, i64)>>,
     /// The revision up to which everything is recorded, or why the recorder does not work.
@@ -38,12 +44,13 @@ pub(crate) struct History {
 
 impl History {
     /// Writes have authors from here on.
-    pub fn new(config: Config, cluster: &Cluster, metrics: &Metrics) -> Arc<History> {
+    pub fn new(config: Config, cluster: &Cluster, kinds_of: KindsOf, metrics: &Metrics) -> Arc<History> {
         cluster.cache().tap().open();
         let oldest = "When the history begins, in seconds since the epoch";
         Arc::new(History {
             archive: Archive::new(config.directory, config.bounds),
             names: Names::new(cluster.registry()),
+            kinds_of,
             began: Mutex::new(Some((cluster.cache().revision(), files::now()))),
             progress: watch::Sender::new(Ok(0)),
             incomplete: Notify::new(),

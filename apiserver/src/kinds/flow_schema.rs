@@ -4,8 +4,8 @@ use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use crate::conditions::condition;
+use crate::defaults::flow_control as defaults;
 use crate::fields::{Fields, FieldsMut, same};
-use crate::flow_control::defaults;
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::lists::{self, ANY};

@@ -1,12 +1,12 @@
 //! MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that say how objects are changed before they are
 //! stored.
 
-use keelson_cel::Type;
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::admission_policy;
 use super::{admission_checks, policy_checks};
+pub use crate::expressions::result_of;
 use crate::expressions::{Compiler, Names};
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
@@ -82,14 +82,6 @@ fn judge_mutation(mutation: &Value, compiler: &Compiler, path: &Path, errors: &m
     if mutation.present(other) {
         let detail = format!("must not be specified when patchType is {patch_type}");
         errors.invalid(&path.child(other), format!("{{{other}}}"), detail);
-    }
-}
-
-/// What the expression of a mutation gives.
-pub fn result_of(patch_type: &str) -> Type {
-    match patch_type {
-        "JSONPatch" => Type::list(Type::Message("JSONPatch".into())),
-        _ => Type::Message("Object".into()),
     }
 }
 

@@ -3,24 +3,12 @@
 use keelson_objects::field::FieldError;
 use serde_json::Value;
 
+pub use crate::defaults::priority_classes::SYSTEM;
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, Context, Kind, Strategy};
 use crate::tables::cells;
 use crate::validation::{Errors, Path};
 
-/// The classes that every cluster has: name, value and description.
-pub const SYSTEM: [(&str, i64, &str); 2] = [
-    (
-        "system-node-critical",
-        2_000_001_000,
-        "Used for system critical pods that must not be moved from their current node.",
-    ),
-    (
-        "system-cluster-critical",
-        2_000_000_000,
-        "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
-    ),
-];
 const SYSTEM_PREFIX: &str = "system-";
 const HIGHEST_OF_USERS: i64 = 1_000_000_000;
 

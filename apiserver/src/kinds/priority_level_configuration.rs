@@ -4,8 +4,8 @@ use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::flow_schema::fixed_spec;
+use crate::defaults::flow_control as defaults;
 use crate::fields::{Fields, FieldsMut};
-use crate::flow_control::defaults;
 use crate::registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use crate::tables::cells;
 use crate::validation::{Errors, Path, lists};

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::usage::Measure;
 use crate::fields::Fields;
-use crate::kinds::pod::qos;
+use crate::pods::qos;
 
 /// Whether all scopes of the quota cover the object.
 pub fn cover(quota: &Value, measure: Measure, object: &Value) -> bool {

@@ -5,11 +5,13 @@
 //! - A pod is reached through its node's agent, as exec and port-forward are ([`tunnel`]); everybody else directly.
 //! - Connections are kept and used again. There is one [`Client`] for each way in which a server is known ([`Access`]).
 
+pub(crate) mod agents;
 mod client;
 mod configured;
 mod connector;
 mod destination;
 mod failure;
+pub(crate) mod servers;
 mod tunnel;
 mod webhook;
 

@@ -15,9 +15,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::PollSender;
 use tonic::Streaming;
 
+use super::agents::{agent, node_name};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
-use crate::streams::{agent, node_name};
 
 /// Messages on their way to the agent.
 const IN_FLIGHT: usize = 16;

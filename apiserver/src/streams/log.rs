@@ -11,10 +11,11 @@ use keelson_objects::status::StatusError;
 use keelson_wire::node::{LogChunk, LogsRequest};
 
 use super::query::Query;
-use super::{connect, container, target, websocket};
+use super::{container, target, websocket};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::presence::Client;
+use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
 use crate::validation::{Errors, Path};
@@ -49,11 +50,11 @@ impl Connect for Log {
             container,
             ..options
         };
-        let mut agent = connect::agent(cluster, node).await?;
-        let mut stream = agent.logs(logs).await.map_err(|status| connect::refusal(&status))?.into_inner();
+        let mut agent = agents::agent(cluster, node).await?;
+        let mut stream = agent.logs(logs).await.map_err(|status| agents::refusal(&status))?.into_inner();
         // a refusal may come with the first message; once the answer has begun it can only break off
         let first = match stream.next().await {
-            Some(Err(status)) => return Err(connect::refusal(&status)),
+            Some(Err(status)) => return Err(agents::refusal(&status)),
             Some(Ok(chunk)) => Some(chunk),
             None => None,
         };

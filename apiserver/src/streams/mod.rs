@@ -4,7 +4,6 @@
 //! Nothing is buffered beyond a few messages in each direction: a slow side slows the other down.
 
 mod channels;
-mod connect;
 mod container;
 mod forwarder;
 pub mod link;
@@ -17,13 +16,12 @@ mod spdy;
 mod target;
 pub mod websocket;
 
-pub use connect::agent;
-pub(crate) use connect::channel;
 pub use log::Log;
 pub use portforward::PortForward;
 pub use remote::{Attach, Exec};
 pub use spdy::is_wanted as wants_spdy;
-pub use target::{agent_place, node_name};
+
+pub use crate::reach::agents::{agent, agent_place, node_name};
 
 /// The subresources of a pod that take over their connection.
 pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];

@@ -20,9 +20,10 @@ use super::forwarder::{Action, Forwarder};
 use super::link::Link;
 use super::query::Query;
 use super::spdy;
-use super::{IN_FLIGHT, connect, target, websocket};
+use super::{IN_FLIGHT, target, websocket};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
+use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
 
@@ -47,7 +48,7 @@ impl Connect for PortForward {
         let ports = if is_spdy { Vec::new() } else { ports(&Query::parse(http.query_string()))? };
         target::admit(cluster, &request, json!({ "ports": ports })).await?;
         let pod = target::pod(cluster, &request).await?;
-        let mut agent = connect::agent(cluster, target::node_name(&pod)?).await?;
+        let mut agent = agents::agent(cluster, agents::node_name(&pod)?).await?;
         let start = PortForwardStart {
             namespace: request.namespace.clone(),
             pod: request.name.clone(),

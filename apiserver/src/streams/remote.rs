@@ -18,9 +18,10 @@ use tonic::transport::Channel;
 use super::link::{Gone, Link};
 use super::query::Query;
 use super::session::Dialect;
-use super::{IN_FLIGHT, connect, container, session, spdy, target, websocket};
+use super::{IN_FLIGHT, container, session, spdy, target, websocket};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
+use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
 
@@ -73,7 +74,7 @@ async fn run(
     target::admit(cluster, request, options).await?;
     let pod = target::pod(cluster, request).await?;
     let start = start(&query, &pod, request, command)?;
-    let agent = connect::agent(cluster, target::node_name(&pod)?).await?;
+    let agent = agents::agent(cluster, agents::node_name(&pod)?).await?;
 
     if spdy::is_wanted(http) {
         let (response, connection, protocol) = spdy::accept(http, payload, spdy::command::PROTOCOLS)?;

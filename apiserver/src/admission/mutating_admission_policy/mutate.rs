@@ -6,9 +6,9 @@ use keelson_objects::patch;
 use serde_json::Value as Json;
 
 use super::super::policies::Rules;
+use crate::expressions::result_of;
 use crate::expressions::{Compiler, Expression, Input, Names, Run, Variables};
 use crate::fields::Fields;
-use crate::kinds::mutating_admission_policy::result_of;
 
 pub struct Mutations {
     pub mutations: Vec<Mutation>,

@@ -6,9 +6,9 @@ use serde_json::Value;
 use super::existing;
 use crate::admission::forbidden;
 use crate::fields::{Fields, same};
-use crate::kinds::pod::annotations::{MIRROR, is_mirror};
-use crate::kinds::pod::references;
 use crate::pipeline::{Attributes, Operation};
+use crate::pods::references;
+use crate::pods::{MIRROR, is_mirror};
 use crate::validation::meta::unchanged;
 
 /// Types of volumes and of projected sources that need an API object, beyond the Secrets and ConfigMaps that they name.

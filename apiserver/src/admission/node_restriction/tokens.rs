@@ -7,8 +7,8 @@ use super::existing;
 use crate::admission::forbidden;
 use crate::cluster::Cluster;
 use crate::fields::Fields;
-use crate::kinds::pod::references;
 use crate::pipeline::Attributes;
+use crate::pods::references;
 use crate::request_info::RequestInfo;
 
 /// Allows further audiences, which stand in the place of the resource (KEP-4412).

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use super::{EPHEMERAL_CONTAINERS, forbidden, is_pod};
 use crate::cache::Entry;
 use crate::fields::{Fields, FieldsMut};
-use crate::kinds::pod::{annotations::is_mirror, references};
 use crate::pipeline::{Attributes, Operation, Plugin};
+use crate::pods::{is_mirror, references};
 use crate::registry::Kind;
 
 const DEFAULT: &str = "default";

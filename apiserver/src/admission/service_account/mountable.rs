@@ -9,7 +9,7 @@ use keelson_objects::meta;
 use serde_json::Value;
 
 use crate::fields::Fields;
-use crate::kinds::pod::references::{self, Origin, Reference};
+use crate::pods::references::{self, Origin, Reference};
 
 const ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 

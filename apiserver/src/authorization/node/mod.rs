@@ -17,7 +17,7 @@ use keelson_objects::virtual_ips::{POOLS_NAME, POOLS_NAMESPACE};
 use super::{Attributes, Decision, Rule, components::with_discovery, policy};
 use crate::{
     cache::{Cache, Entry},
-    kinds::pod::annotations::is_mirror,
+    pods::is_mirror,
     registry::{Kind, Registry},
     request_info::RequestInfo,
 };

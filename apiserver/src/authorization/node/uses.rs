@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::fields::Fields;
-use crate::kinds::pod::references;
+use crate::pods::references;
 
 /// How an object may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
 use super::network::{self, named_port, port_of, serves, target_port};
-use crate::explain::Parameters;
+use crate::caller::Parameters;
 use crate::explain::objects::{NAMESPACES, PODS, Ref, Resource, SERVICES, listed, node_of};
 use crate::explain::view::{parsed, selector_of};
 use crate::fields::Fields;

@@ -32,8 +32,8 @@ use tokio::sync::Semaphore;
 use super::advisers::Adviser;
 use super::objects::{NODES, PODS, Ref, counted, group_and_kind, is_leaving};
 use super::view::{self, View};
-use super::{Explain, Parameters, agent};
-use crate::caller::Caller;
+use super::{Explain, agent};
+use crate::caller::{Caller, Parameters};
 use finding::{Cause, Evidence, Finding, merged};
 use inquiry::Inquiry;
 

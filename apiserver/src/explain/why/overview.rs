@@ -14,7 +14,7 @@ use super::finding::Finding;
 use super::inquiry::{Inquiry, is_suspect};
 use super::{terminating, workloads};
 use crate::cache::Entry;
-use crate::explain::Parameters;
+use crate::caller::Parameters;
 use crate::explain::objects::{
     CLAIMS, DAEMON_SETS, DEPLOYMENTS, EVENTS, JOBS, NODES, PODS, REPLICA_SETS, Ref, Resource, SERVICES, STATEFUL_SETS,
     VOLUMES, counted, is_leaving, mentions, phase,

@@ -3,17 +3,12 @@
 use serde_json::Value;
 
 use crate::fields::Fields;
+pub use crate::pods::{MIRROR, is_mirror};
 use crate::validation::{Errors, Path};
 
-pub const MIRROR: &str = "kubernetes.io/config.mirror";
 pub const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// From before tolerations were a field.
 const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
-
-/// The API's picture of a static pod: what it stands for is changed where its file lies.
-pub fn is_mirror(pod: &Value) -> bool {
-    pod.sub("metadata").sub("annotations").present(MIRROR)
-}
 
 pub fn validate(metadata: &Value, spec: &Value, path: &Path, errors: &mut Errors) {
     for (key, value) in metadata.entries("annotations") {

@@ -16,8 +16,6 @@ pub mod placement;
 mod pod_level;
 mod probes;
 mod profile_annotations;
-pub mod qos;
-pub(crate) mod references;
 mod resize;
 pub mod resources;
 mod security;
@@ -33,6 +31,7 @@ pub mod warnings;
 mod tests;
 
 use crate::fields::Fields;
+pub use crate::pods::qos;
 use crate::proxy::OfPod;
 use crate::registry::{Kind, Subresource, Verb};
 use crate::streams::{Attach, Exec, Log, PortForward};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use keelson_objects::status::StatusError;
 
+use super::Caller;
 use crate::cache::Entry;
-use crate::caller::Caller;
 use crate::registry::Kind;
 
 pub(crate) struct Parameters(Vec<(String, String)>);

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::user::User;
 
 /// While it is "true" on a default object, changes to the object's spec are undone.
-pub(super) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
-pub(super) const CATCH_ALL: &str = "catch-all";
+pub(crate) const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
+pub(crate) const CATCH_ALL: &str = "catch-all";
 const EXEMPT: &str = "exempt";
 
 const CONTROLLERS: &str = "system:kube-controller-manager";

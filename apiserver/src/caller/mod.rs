@@ -3,6 +3,8 @@
 //! These paths are open to every authenticated user, and so a handler must read through [`Caller`] alone: each read is put to the
 //! authorizer as the `get` or `list` that the user would have had to send.
 
+mod parameters;
+
 use std::sync::Arc;
 
 use keelson_objects::status::{GroupResource, StatusError};
@@ -13,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::registry::Kind;
 use crate::request_info::{RequestInfo, namespace_of};
 use crate::user::User;
+pub(crate) use parameters::Parameters;
 
 /// Where Keelson's own API begins.
 pub(crate) const PREFIX: &str = "/keelson/v1/";
