@@ -5,7 +5,7 @@ use keelson_process::{BoxError, Process};
 
 use crate::explain::Explain;
 use crate::server::{self, Addresses, Security};
-use crate::{Options, admission, authentication, authorization, doors::gate, encryption};
+use crate::{Options, admission, authentication, authorization, encryption, listeners::gate};
 
 /// Keelson's API server: the Kubernetes API on an etcd v3 store
 #[derive(Debug, Clone, Parser)]

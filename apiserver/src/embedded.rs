@@ -11,8 +11,8 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::authorization::Modes;
 use crate::cache::Cache;
-use crate::doors::calls::Door;
-use crate::doors::gate::Gate;
+use crate::listeners::calls::Door;
+use crate::listeners::gate::Gate;
 use crate::metrics::Metrics;
 use crate::pipeline::{Limits, Pipeline};
 use crate::registry::Registry;

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 pub fn process() -> ExitCode {
     let command_line: crate::CommandLine = keelson_process::configuration::parse();
     let mut telemetry = command_line.options.telemetry.clone();
+    telemetry.log_level = crate::log_filter::with_crates(&telemetry.log_level);
     // All that the HTTP/2 server warns of is a client that gave up an answer, which is how every watch ends.
     if !telemetry.filter().contains("actix_http") {
         telemetry.log_level = format!("{},actix_http::h2::dispatcher=error", telemetry.filter());

@@ -18,12 +18,12 @@ use crate::{
     cluster::Ground,
     credentials,
     custom::Custom,
-    doors::{
+    encryption::{self, Encryption, StoredResource},
+    kinds,
+    listeners::{
         self,
         gate::{self, Gate},
     },
-    encryption::{self, Encryption, StoredResource},
-    kinds,
     metrics::Metrics,
     monitoring::{self, Monitoring},
     options::Options,
@@ -49,7 +49,7 @@ pub enum Error {
     #[error("cannot listen for the REST API at {0}: {1}")]
     Bind(SocketAddr, std::io::Error),
     #[error(transparent)]
-    Grpc(#[from] doors::grpc::Error),
+    Grpc(#[from] listeners::grpc::Error),
 }
 
 /// Where a running server listens.
@@ -153,10 +153,10 @@ pub(crate) async fn serve(
         workers => workers,
     };
     let address = SocketAddr::new(options.bind_address, options.secure_port);
-    let (rest, handle) = doors::rest::serve_through(address, tls, gate.clone(), process.clone(), workers)
+    let (rest, handle) = listeners::rest::serve_through(address, tls, gate.clone(), process.clone(), workers)
         .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
-    let grpc = doors::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
+    let grpc = listeners::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
     monitoring::stored::register(&process.metrics, &pipeline);
     let monitoring = Monitoring::open(pipeline.clone(), security.relays, (options.bind_address, &files)).await?;
     tracing::info!(%rest, %grpc, "serving");

@@ -3,13 +3,13 @@
 // Only the parts of those files that read are used.
 #![allow(dead_code)]
 
-#[path = "../../../apiserver/src/streams/spdy/dictionary.rs"]
+#[path = "../../../apiserver/handlers/src/streams/spdy/dictionary.rs"]
 mod dictionary;
-#[path = "../../../apiserver/src/streams/spdy/error.rs"]
+#[path = "../../../apiserver/handlers/src/streams/spdy/error.rs"]
 mod error;
-#[path = "../../../apiserver/src/streams/spdy/frame.rs"]
+#[path = "../../../apiserver/handlers/src/streams/spdy/frame.rs"]
 mod frame;
-#[path = "../../../apiserver/src/streams/spdy/headers.rs"]
+#[path = "../../../apiserver/handlers/src/streams/spdy/headers.rs"]
 mod headers;
 #[path = "../../../deploy/keelson/src/join/line.rs"]
 mod line;

@@ -1,0 +1,126 @@
+//! The admission plugins, one module each. `registration.rs` lists them, and `flags.rs` makes the chain from that list.
+//!
+//! Each is a small rule about one thing; what they need of the cluster they read from the watch cache.
+
+mod always_deny;
+mod always_pull_images;
+mod asked;
+mod certificate_approval;
+mod certificate_signing;
+mod certificate_subject_restriction;
+mod configuration;
+mod default_ingress_class;
+mod default_storage_class;
+mod default_toleration_seconds;
+mod deny_service_external_ips;
+mod event_rate_limit;
+mod extended_resource_toleration;
+pub mod flags;
+mod hard_anti_affinity;
+mod image_policy_webhook;
+mod limit_ranger;
+pub mod matching;
+mod mutating_admission_policy;
+mod mutating_admission_webhook;
+mod namespace_auto_provision;
+mod namespace_exists;
+mod namespace_lifecycle;
+mod node_restriction;
+mod owner_references;
+mod persistent_volume_claim_resize;
+mod pod_node_selector;
+mod pod_security;
+mod pod_toleration_restriction;
+mod pod_topology_labels;
+mod policies;
+mod priority;
+pub mod quota;
+mod registration;
+mod resource_quota;
+mod role_escalation;
+mod runtime_class;
+mod seen;
+mod service_account;
+mod storage_object_in_use_protection;
+mod taint_nodes_by_condition;
+mod tolerations;
+mod validating_admission_policy;
+mod validating_admission_webhook;
+mod webhooks;
+
+use apiserver_core::{
+    audit, authorization, cache, certificates, cluster, defaults, expiring, metrics, pipeline, reach, registry,
+    request_info, settings, user,
+};
+use apiserver_expressions as expressions;
+use apiserver_handlers::aggregation;
+use apiserver_storage as storage;
+use apiserver_validation::{self as validation, amounts, config_file, fields, pods};
+
+use std::{cmp::Reverse, sync::Arc};
+
+use keelson_objects::{
+    meta,
+    status::{GroupResource, StatusError},
+};
+use serde_json::Value;
+
+use crate::cache::Entry;
+use crate::pipeline::{Attributes, Chain, Operation};
+use crate::settings::Settings;
+
+const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";
+
+/// The plugins that run by default, in their order.
+pub fn chain() -> Chain {
+    configured_chain(flags::Config::default())
+}
+
+pub fn configured_chain(config: flags::Config) -> Chain {
+    config.chain
+}
+
+/// The [`chain`]: no setting changes it.
+pub fn default_chain(_settings: &Settings) -> Chain {
+    chain()
+}
+
+/// `pods "web" is forbidden: <why>`. Of an object without a name it tells what the name will begin with.
+fn forbidden(attributes: &Attributes<'_>, why: impl std::fmt::Display) -> StatusError {
+    let resource = GroupResource::new(&attributes.kind.group, &attributes.kind.resource);
+    let name = [attributes.name, meta::name(attributes.object), meta::generate_name(attributes.object), "Unknown"];
+    let name = name.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
+    StatusError::forbidden(&resource, name, why)
+}
+
+/// Adds `PREFIX/KEY` to the request's audit event, if one is being made.
+fn annotate(prefix: &str, key: &str, value: impl FnOnce() -> String) {
+    crate::audit::annotate(&format!("{prefix}/{key}"), value);
+}
+
+/// The namespace of the object, or NotFound.
+async fn namespace_of(attributes: &Attributes<'_>) -> Result<Arc<Entry>, StatusError> {
+    let found = attributes.cluster.find("", "namespaces", "", attributes.namespace).await?;
+    found.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), attributes.namespace))
+}
+
+/// The name of the one that counts where several classes are marked as the default.
+fn youngest<'a>(classes: impl Iterator<Item = &'a Value>) -> Option<&'a str> {
+    classes.map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class))).min().map(|(_, name)| name)
+}
+
+fn is_namespace(kind: &crate::registry::Kind) -> bool {
+    kind.group.is_empty() && kind.resource == "namespaces"
+}
+
+fn is_pod(kind: &crate::registry::Kind) -> bool {
+    kind.group.is_empty() && kind.resource == "pods"
+}
+
+fn is_pod_write(operation: Operation, kind: &crate::registry::Kind) -> bool {
+    is_pod(kind) && matches!(operation, Operation::Create | Operation::Update)
+}
+
+fn is_claim(kind: &crate::registry::Kind) -> bool {
+    kind.group.is_empty() && kind.resource == "persistentvolumeclaims"
+}

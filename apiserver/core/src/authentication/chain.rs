@@ -1,0 +1,129 @@
+//! The order in which authenticators are asked (upstream's pkg/kubeapiserver/authenticator). The first that succeeds decides.
+
+use std::sync::Arc;
+
+use super::{Authenticator, Failure, User, bootstrap, x509::ClientCertificate};
+use crate::{cache::Cache, cluster::Ground, registry::Registry, storage::Store};
+
+const INVALID_TOKEN: &str = "invalid bearer token";
+
+/// The credentials of a request.
+#[derive(Default, Clone, Copy)]
+pub struct Presented<'a> {
+    /// What follows `Authorization: Basic `.
+    pub basic: Option<&'a str>,
+    pub certificate: Option<&'a ClientCertificate>,
+    pub bearer: Option<&'a str>,
+    /// The token among a WebSocket's subprotocols.
+    pub protocol: Option<&'a str>,
+    pub path: &'a str,
+}
+
+/// What authenticators read of the server.
+#[derive(Clone, Copy)]
+pub struct Sources<'a> {
+    pub registry: &'a Registry,
+    pub cache: &'a Cache,
+    pub store: &'a Store,
+    /// Those of this API.
+    pub audiences: &'a [String],
+}
+
+impl<'a> Sources<'a> {
+    pub fn of(ground: &'a Ground) -> Sources<'a> {
+        let Ground { registry, cache, store, settings, .. } = ground;
+        Sources { registry, cache, store, audiences: &settings.api_audiences }
+    }
+}
+
+impl Authenticator {
+    /// Credentials that fail never make a request anonymous.
+    pub async fn user_of(&self, presented: Presented<'_>, sources: Sources<'_>) -> Result<Arc<User>, Failure> {
+        let mut failure = Failure::default();
+        // What is optional is boxed, so that it does not enlarge the future of every request.
+        if let (Some(passwords), Some(encoded)) = (&self.config.passwords, presented.basic)
+            && let Some(user) = failure.note(Box::pin(passwords.authenticate(encoded)).await)
+        {
+            return Ok(user);
+        }
+        if let Some(certificate) = presented.certificate {
+            self.revocations.load_once(sources.store).await?;
+            if let Some(user) = failure.note(self.revocations.user_of(certificate)) {
+                return Ok(user);
+            }
+        }
+        for token in [presented.bearer, presented.protocol].into_iter().flatten() {
+            if let Some(user) = self.tokens.get(token) {
+                return Ok(user.clone());
+            }
+            if let Some(verifier) = &self.service_accounts
+                && let Some(user) = verifier.authenticate(token, sources.registry, sources.cache, sources.store).await
+            {
+                return Ok(user);
+            }
+            if let Some((user, _)) = failure.note(Box::pin(self.optional(token, sources.audiences, sources)).await) {
+                return Ok(user);
+            }
+        }
+        match failure.is_empty() && self.config.anonymous.allows(presented.path) {
+            true => Ok(self.anonymous.clone()),
+            false => Err(failure),
+        }
+    }
+
+    /// The user of a token, and those of the `wanted` audiences that it is meant for.
+    pub async fn review_token(
+        &self,
+        token: &str,
+        wanted: &[String],
+        sources: Sources<'_>,
+    ) -> Result<(Arc<User>, Vec<String>), Failure> {
+        let shared = intersection(wanted, sources.audiences);
+        if let Some(user) = self.tokens.get(token).filter(|_| !shared.is_empty()) {
+            return Ok((user.clone(), shared));
+        }
+        if let Some(verifier) = &self.service_accounts
+            && let Some(found) = verifier.review(token, wanted, sources.registry, sources.cache, sources.store).await
+        {
+            return Ok(found);
+        }
+        self.optional(token, wanted, sources).await
+    }
+
+    /// The token authenticators that flags turn on.
+    async fn optional(
+        &self,
+        token: &str,
+        wanted: &[String],
+        sources: Sources<'_>,
+    ) -> Result<(Arc<User>, Vec<String>), Failure> {
+        let mut failure = Failure::new(INVALID_TOKEN);
+        // Bootstrap and OIDC tokens are for this API only.
+        let shared = intersection(wanted, sources.audiences);
+        if !shared.is_empty() {
+            if self.config.has_bootstrap_tokens
+                && let Some(user) = bootstrap::authenticate(token, sources.registry, sources.cache, sources.store).await
+            {
+                return Ok((user, shared));
+            }
+            if let Some(oidc) = &self.config.oidc
+                && let Some(Some(user)) = failure.note(oidc.authenticate(token).await.map_err(Failure::new))
+            {
+                return Ok((user, shared));
+            }
+        }
+        if let Some(webhook) = &self.config.webhook
+            && let Some(Some((user, named))) = failure.note(webhook.authenticate(token, wanted).await)
+        {
+            let meant = if named.is_empty() { shared } else { intersection(wanted, &named) };
+            if !meant.is_empty() {
+                return Ok((user, meant));
+            }
+        }
+        Err(failure)
+    }
+}
+
+fn intersection(wanted: &[String], given: &[String]) -> Vec<String> {
+    wanted.iter().filter(|audience| given.contains(audience)).cloned().collect()
+}

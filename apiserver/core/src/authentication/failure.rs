@@ -1,0 +1,121 @@
+//! Why a request is not authenticated. The client learns only that it is not; the log and a TokenReview say why.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use keelson_objects::status::StatusError;
+
+use super::rate_limit::RateLimit;
+
+/// Reasons quote tokens' claims and webhooks' responses.
+const LONGEST_REASON: usize = 1024;
+const LINES_AT_ONCE: u32 = 30;
+const LINE_EVERY: Duration = Duration::from_secs(2);
+
+/// The errors of all authenticators that were asked.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Failure {
+    reasons: Vec<String>,
+    /// The credentials could not be checked now, and may be valid.
+    is_temporary: bool,
+}
+
+impl Failure {
+    pub fn new(reason: impl Into<String>) -> Failure {
+        let mut reason = reason.into();
+        reason.truncate(reason.floor_char_boundary(LONGEST_REASON));
+        Failure { reasons: vec![reason], is_temporary: false }
+    }
+
+    pub fn temporary(reason: impl Into<String>) -> Failure {
+        Failure { is_temporary: true, ..Failure::new(reason) }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.reasons.is_empty()
+    }
+
+    /// Keeps an authenticator's error, or returns what it found.
+    pub fn note<Found>(&mut self, outcome: Result<Found, Failure>) -> Option<Found> {
+        let other = match outcome {
+            Ok(found) => return Some(found),
+            Err(other) => other,
+        };
+        self.is_temporary |= other.is_temporary;
+        for reason in other.reasons {
+            if !self.reasons.contains(&reason) {
+                self.reasons.push(reason);
+            }
+        }
+        None
+    }
+
+    pub fn status(&self) -> StatusError {
+        match self.is_temporary {
+            true => StatusError::too_many_requests("the credentials cannot be checked now, please try again later", 1),
+            false => StatusError::unauthorized(""),
+        }
+    }
+}
+
+/// As upstream's aggregate errors read.
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.reasons[..] {
+            [] => formatter.write_str("no credentials, and anonymous requests are not allowed"),
+            [only] => formatter.write_str(only),
+            several => write!(formatter, "[{}]", several.join(", ")),
+        }
+    }
+}
+
+/// Logs failures at a bounded rate, since anybody can cause them.
+pub(crate) struct Log {
+    rate: RateLimit,
+    omitted: AtomicU64,
+}
+
+impl Default for Log {
+    fn default() -> Log {
+        Log { rate: RateLimit::new(LINES_AT_ONCE, LINE_EVERY), omitted: AtomicU64::new(0) }
+    }
+}
+
+impl Log {
+    pub fn record(&self, failure: &Failure, client: Option<SocketAddr>) {
+        if !self.rate.allows() {
+            self.omitted.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let omitted = Some(self.omitted.swap(0, Ordering::Relaxed)).filter(|count| *count > 0);
+        let client = client.map(tracing::field::display);
+        tracing::warn!(error = %failure, client, omitted, "unable to authenticate the request");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reasons_are_aggregated_once_each_and_bounded() {
+        let mut failure = Failure::new("a");
+        for reason in ["b", "a"] {
+            assert_eq!(failure.note::<()>(Err(Failure::new(reason))), None);
+        }
+        assert_eq!((failure.to_string().as_str(), failure.status().code()), ("[a, b]", 401));
+        assert_eq!(Failure::new("€".repeat(1000)).to_string().len(), 1023);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_of_failures_is_counted_and_not_logged() {
+        let log = Log::default();
+        (0..1000).for_each(|_| log.record(&Failure::default(), None));
+        assert_eq!(log.omitted.load(Ordering::Relaxed), u64::from(1000 - LINES_AT_ONCE));
+        tokio::time::advance(LINE_EVERY).await;
+        (0..3).for_each(|_| log.record(&Failure::default(), None));
+        assert_eq!(log.omitted.load(Ordering::Relaxed), 2);
+    }
+}

@@ -1,0 +1,141 @@
+//! Authentication: who sends a request.
+//!
+//! [`Authenticator`] asks its authenticators in upstream's order (`chain`): HTTP basic, the client certificate, then for a
+//! bearer token the token file, service accounts, bootstrap tokens, OIDC and the webhook. Certificates, static tokens and
+//! service account tokens that are valid need no I/O.
+
+mod basic;
+mod bootstrap;
+mod chain;
+mod csv;
+mod failure;
+pub mod flags;
+mod issuer;
+mod legacy;
+mod oidc;
+mod rate_limit;
+mod revocation;
+mod service_account;
+mod token_file;
+mod webhook;
+pub mod x509;
+
+use std::{collections::HashMap, path::PathBuf, sync::Arc};
+
+use keelson_process::identity::Identity;
+
+pub use chain::{Presented, Sources};
+pub use failure::Failure;
+pub use issuer::Issuer;
+pub use legacy::LegacyClaims;
+pub use service_account::Verifier;
+
+pub use crate::user::User;
+use crate::{cache::Cache, cluster::Cluster, registry::Registry, storage::Store};
+
+/// A key or token file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, std::io::Error),
+    #[error("{0} holds no usable key: {1}")]
+    Key(PathBuf, String),
+    #[error("{path} line {line}: expected token,user,uid[,\"group1,group2\"]")]
+    TokenFile { path: PathBuf, line: usize },
+}
+
+/// What a request shows of its sender.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Credentials<'a> {
+    /// The user of the verified client certificate, worked out once a connection.
+    pub certificate: Option<&'a Arc<User>>,
+    /// The token behind `Authorization: Bearer `.
+    pub bearer: Option<&'a str>,
+}
+
+pub struct Authenticator {
+    anonymous: Arc<User>,
+    tokens: HashMap<String, Arc<User>>,
+    service_accounts: Option<Verifier>,
+    config: flags::Config,
+    pub revocations: revocation::Revocations,
+    pub(crate) failures: failure::Log,
+}
+
+impl Authenticator {
+    pub fn new(token_file: Option<&PathBuf>, service_accounts: Option<Verifier>) -> Result<Authenticator, Error> {
+        Ok(Authenticator {
+            anonymous: Arc::new(User::anonymous()),
+            tokens: token_file.map(|path| token_file::read(path)).transpose()?.unwrap_or_default(),
+            service_accounts,
+            config: flags::Config::default(),
+            revocations: revocation::Revocations::default(),
+            failures: failure::Log::default(),
+        })
+    }
+
+    pub fn configured(self, config: flags::Config) -> Authenticator {
+        Authenticator { config, ..self }
+    }
+
+    /// Runs for as long as the server serves.
+    pub async fn keep(&self, cluster: &Cluster) {
+        let oidc = async {
+            if let Some(oidc) = &self.config.oidc {
+                keelson_process::supervised!("oidc", oidc.keep(&cluster.settings().service_account_issuer)).await;
+            }
+        };
+        let bootstrap_tokens = keelson_process::supervised!(
+            "bootstrap-tokens",
+            bootstrap::keep(cluster, self.config.has_bootstrap_tokens)
+        );
+        let revocations = keelson_process::supervised!("revocations", self.revocations.keep(cluster.store()));
+        tokio::join!(revocations, bootstrap_tokens, oidc);
+    }
+
+    /// The user of a verified client certificate: CN is the name, O are the groups.
+    pub fn certificate_user(identity: Identity) -> Arc<User> {
+        authenticated(User { name: identity.common_name, groups: identity.organizations, ..User::default() })
+    }
+
+    /// None: the token is not valid. A request without credentials is anonymous, and a certificate is enough on its own.
+    pub async fn authenticate(
+        &self,
+        credentials: Credentials<'_>,
+        registry: &Registry,
+        cache: &Cache,
+        store: &Store,
+    ) -> Option<Arc<User>> {
+        if let Some(user) = credentials.certificate {
+            return Some(user.clone());
+        }
+        let presented = Presented { bearer: credentials.bearer, ..Presented::default() };
+        self.user_of(presented, Sources { registry, cache, store, audiences: &[] }).await.ok()
+    }
+
+    /// Whose token it is, if it is meant for one of the audiences, and for which of them. `own` are those of this API.
+    pub async fn review(
+        &self,
+        token: &str,
+        audiences: &[String],
+        own: &[String],
+        (registry, cache, store): (&Registry, &Cache, &Store),
+    ) -> Option<(Arc<User>, Vec<String>)> {
+        self.review_token(token, audiences, Sources { registry, cache, store, audiences: own }).await.ok()
+    }
+
+    pub fn service_accounts(&self) -> Option<&Verifier> {
+        self.service_accounts.as_ref()
+    }
+}
+
+/// Adds `system:authenticated`, as upstream's AuthenticatedGroupAdder does.
+fn authenticated(mut user: User) -> Arc<User> {
+    if user.name != User::ANONYMOUS && !user.in_group(User::AUTHENTICATED) && !user.in_group(User::UNAUTHENTICATED) {
+        user.groups.push(User::AUTHENTICATED.to_owned());
+    }
+    Arc::new(user)
+}
+
+/// The key of a user's `extra` that says which certificate or token was used.
+const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";

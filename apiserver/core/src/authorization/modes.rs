@@ -1,0 +1,158 @@
+//! The chain of authorizers: the first that allows or denies decides.
+//!
+//! `system:masters` and the cluster's own components come before any configured mode, so no configuration locks them out.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use futures::FutureExt;
+
+use super::components::Components;
+use super::configuration::{self, Mode};
+use super::flags::Config;
+use super::node::NodeAuthorizer;
+use super::rbac::Rbac;
+use super::{Attributes, Authorizer, Decision, Outcome, Rights, Rule, Verdict};
+use crate::{cache::Cache, caller, registry::Registry, request_info::RequestInfo, user::User};
+
+/// Open to all in every mode, because a load balancer has no identity (upstream's `--authorization-always-allow-paths`).
+const OPEN: [&str; 3] = ["/healthz", "/livez", "/readyz"];
+
+pub struct Modes {
+    components: Components,
+    /// None, like `rbac`, where the registry lacks the kinds that it reads.
+    node: Option<NodeAuthorizer>,
+    rbac: Option<Rbac>,
+    /// Replaced when the file of `--authorization-config` changes.
+    chain: Arc<ArcSwap<Vec<Mode>>>,
+}
+
+/// What to do on reaching a webhook.
+#[derive(Clone, Copy)]
+enum Webhooks {
+    Call,
+    /// They were called a moment ago and had no opinion.
+    Skip,
+    /// The caller cannot wait, so there is no outcome.
+    Stop,
+}
+
+impl Modes {
+    pub fn configured(config: Config, registry: &Registry, cache: &Arc<Cache>) -> Modes {
+        let chain = Arc::new(ArcSwap::from_pointee(config.chain));
+        if let Some(source) = config.source {
+            let (mut source, chain) = (source, Arc::downgrade(&chain));
+            tokio::spawn(async move {
+                keelson_process::supervised!("authorization-config", configuration::follow(&mut source, &chain)).await
+            });
+        }
+        let (node, rbac) = (NodeAuthorizer::new(registry, cache.clone()), Rbac::new(registry, cache.clone()));
+        Modes { components: Components::new(), node, rbac, chain }
+    }
+
+    /// Node and RBAC.
+    pub fn new(registry: &Registry, cache: &Arc<Cache>) -> Modes {
+        Modes::configured(Config::default(), registry, cache)
+    }
+
+    /// Asks the whole chain. Without a webhook in it, this neither waits nor allocates for a request that is allowed.
+    pub(crate) async fn evaluate(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
+        self.walk(user, info, Webhooks::Call).await.unwrap_or_else(|| Outcome::new(Verdict::NoOpinion, ""))
+    }
+
+    /// None: a webhook would have to be asked.
+    pub(crate) fn evaluate_locally(&self, user: &User, info: &RequestInfo<'_>) -> Option<Outcome> {
+        self.walk(user, info, Webhooks::Stop).now_or_never().flatten()
+    }
+
+    /// Evaluates a refused request again, for a cache that has caught up since. Webhooks are not called a second time.
+    pub(crate) fn reconsider(&self, user: &User, info: &RequestInfo<'_>, refusal: Outcome) -> Outcome {
+        let webhooks = if refusal.verdict == Verdict::NoOpinion { Webhooks::Skip } else { Webhooks::Stop };
+        self.walk(user, info, webhooks).now_or_never().flatten().filter(Outcome::is_allowed).unwrap_or(refusal)
+    }
+
+    async fn walk(&self, user: &User, info: &RequestInfo<'_>, webhooks: Webhooks) -> Option<Outcome> {
+        let attributes = info.attributes(user);
+        if user.in_group(User::MASTERS)
+            || OPEN.contains(&info.path)
+            // Their handlers authorize every object that they read.
+            || (info.path.starts_with(caller::PREFIX) && user.in_group(User::AUTHENTICATED))
+            || self.components.authorize(&attributes).is_allowed()
+        {
+            return Some(Outcome::new(Verdict::Allow, ""));
+        }
+        let mut undecided = Vec::new();
+        let chain = self.chain.load();
+        for mode in chain.iter() {
+            let outcome: Outcome = match (mode, &self.node, &self.rbac) {
+                (Mode::Node, Some(node), _) => node.authorize(&attributes, info).into(),
+                (Mode::Rbac, _, Some(rbac)) => rbac.authorize(&attributes).into(),
+                (Mode::Node | Mode::Rbac, ..) => continue,
+                (Mode::Abac(policies), ..) => policies.authorize(&attributes).into(),
+                // Upstream turns anonymous requests off in this mode.
+                (Mode::AlwaysAllow, ..) if user.name == User::ANONYMOUS => continue,
+                (Mode::AlwaysAllow, ..) => Outcome::new(Verdict::Allow, ""),
+                (Mode::AlwaysDeny, ..) => Outcome::new(Verdict::NoOpinion, "Everything is forbidden."),
+                (Mode::Webhook(webhook), ..) => match webhooks {
+                    Webhooks::Call => Box::pin(webhook.authorize(user, info)).await,
+                    Webhooks::Skip => continue,
+                    Webhooks::Stop => return None,
+                },
+            };
+            if outcome.verdict != Verdict::NoOpinion {
+                return Some(outcome);
+            }
+            if outcome.reason.is_some() || outcome.error.is_some() {
+                undecided.push(outcome);
+            }
+        }
+        Some(Outcome::undecided(&undecided))
+    }
+
+    /// What the user may pass on in a role or a binding. As upstream, only roles count: other modes give no right to grant.
+    pub(crate) fn grantable(&self, user: &User, namespace: &str) -> Rights {
+        let mut rights = self.rbac.as_ref().map(|rbac| rbac.rights(user, namespace)).unwrap_or_default();
+        rights.rules.extend(self.components.rights(user, namespace).rules);
+        rights
+    }
+}
+
+impl Authorizer for Modes {
+    /// Cannot wait for a webhook, so a request that reaches one is denied.
+    fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+        match self.evaluate_locally(attributes.user, &attributes.into()) {
+            Some(outcome) => outcome.into(),
+            None => Decision::Denied("the authorization webhook cannot be called from here".to_owned()),
+        }
+    }
+
+    fn rights(&self, user: &User, namespace: &str) -> Rights {
+        let unresolved = |authorizer: &str| Rights {
+            rules: Vec::new(),
+            problems: vec![format!("{authorizer} authorizer does not support user rule resolution")],
+            is_incomplete: true,
+        };
+        let mut rights = self.components.rights(user, namespace);
+        if user.in_group(User::MASTERS) {
+            rights.rules.extend(Rule::everything());
+        }
+        for mode in self.chain.load().iter() {
+            let more = match (mode, &self.rbac) {
+                (Mode::Node, _) if user.node().is_some() => unresolved("node"),
+                (Mode::Rbac, Some(rbac)) => rbac.rights(user, namespace),
+                (Mode::Abac(policies), _) => policies.rights(user, namespace),
+                (Mode::Webhook(_), _) => unresolved("webhook"),
+                (Mode::AlwaysAllow, _) => Rights { rules: Rule::everything().into(), ..Rights::default() },
+                (Mode::Node | Mode::Rbac | Mode::AlwaysDeny, _) => continue,
+            };
+            rights.rules.extend(more.rules);
+            rights.problems.extend(more.problems);
+            rights.is_incomplete |= more.is_incomplete;
+        }
+        rights
+    }
+
+    fn as_modes(&self) -> Option<&Modes> {
+        Some(self)
+    }
+}

@@ -1,0 +1,200 @@
+//! The watch cache: every read and every watch is served from here.
+//!
+//! One watch on `/registry/` feeds all kinds, so the cache has one revision: it holds all that was committed up to it.
+//! (A lone write of this process does not wait for that watch: `own_write.rs`.)
+//! - A kind's objects are a persistent ordered set of shared [`Entry`]s: a reader takes a snapshot and walks it without a lock.
+//! - A kind's recent events are a bounded ring. A watcher is a cursor into it and has no queue of its own; one that
+//!   falls behind the ring's end is told so (410), never cut off silently.
+//! - A consistent read asks the store how far it is (one question for all readers of a moment) and waits
+//!   until the cache is there.
+//! - Snapshots that `continue` tokens refer to are kept for a while; older ones are read from the store's history.
+
+mod canonical;
+mod changes;
+pub mod converted;
+mod decode;
+mod derived;
+mod encode;
+mod entry;
+mod event;
+mod feed;
+mod follower;
+mod head;
+mod joining;
+mod kind_cache;
+mod listeners;
+mod listing;
+mod locate;
+pub(crate) mod node_view;
+mod outline;
+mod own_write;
+mod pages;
+mod places;
+mod read_index;
+mod selection;
+mod snapshot;
+pub mod tap;
+mod texts;
+mod token;
+mod trace;
+mod translated;
+mod undecryptable;
+mod watch;
+
+use std::{
+    sync::{Arc, atomic::AtomicI64},
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use keelson_objects::status::StatusError;
+use keelson_process::health::HealthCheck;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch as channel};
+
+pub use decode::{decode, with_version};
+pub use derived::Derived;
+pub use encode::encode;
+pub use entry::Entry;
+pub use event::{Change, Event, frame};
+pub use listeners::{Listener, Listening};
+pub use listing::Listing;
+pub use selection::Selection;
+pub use snapshot::Snapshot;
+pub use trace::without_trace;
+pub use watch::{Step, Timer, WatchItem, WatchStream};
+
+use crate::{
+    metrics::Metrics,
+    registry::{Kind, Registry},
+    storage::Store,
+};
+use kind_cache::KindCache;
+use own_write::OwnWrites;
+use places::Places;
+use read_index::ReadIndex;
+
+/// Watches that are open at once.
+const WATCHES: usize = 50_000;
+/// Upstream's patience for a resourceVersion that the cache has not reached.
+const FUTURE_PATIENCE: Duration = Duration::from_secs(3);
+
+pub struct Cache {
+    places: ArcSwap<Places>,
+    revision: channel::Sender<i64>,
+    /// Held by whoever makes changes visible.
+    feed: Mutex<Feed>,
+    /// The store has given up what was before this revision, as far as this server knows.
+    compacted: AtomicI64,
+    own_writes: OwnWrites,
+    read_index: ReadIndex,
+    tap: tap::Tap,
+    /// Places for watches.
+    watches: Arc<Semaphore>,
+    metrics: Metrics,
+}
+
+#[derive(Default)]
+struct Feed {
+    /// The cache holds all up to its revision, and later changes may follow: not while it is listed.
+    is_filled: bool,
+    /// How often it was.
+    listings: u64,
+}
+
+impl Cache {
+    /// An empty cache over the kinds, and its feed, which runs until the process ends. `ready` is called when the first
+    /// fill is complete, `failed` if the feed ends; `store_check` says whether the store is heard.
+    pub fn start(
+        registry: &Registry,
+        store: &Store,
+        metrics: Metrics,
+        store_check: HealthCheck,
+        ready: impl FnOnce() + Send + 'static,
+        failed: impl FnOnce(String) + Send + 'static,
+    ) -> Arc<Cache> {
+        let cache = Cache::new(registry, store, metrics);
+        let feed = tokio::spawn(feed::run(cache.clone(), store.clone(), store_check, ready));
+        tokio::spawn(async move {
+            if let Err(error) = feed.await {
+                failed(format!("the watch cache failed: {error}"));
+            }
+        });
+        cache
+    }
+
+    fn new(registry: &Registry, store: &Store, metrics: Metrics) -> Arc<Cache> {
+        let kinds = registry.present();
+        let places = Places::new(kinds.iter().map(|kind| Arc::new(KindCache::new(kind.clone()))).collect());
+        let (revision, _) = channel::channel(0);
+        let read_index = ReadIndex::start(store.clone(), revision.subscribe());
+        let watches = Arc::new(Semaphore::new(WATCHES));
+        Arc::new(Cache {
+            places: ArcSwap::from_pointee(places),
+            revision,
+            feed: Mutex::default(),
+            compacted: AtomicI64::new(0),
+            own_writes: OwnWrites::default(),
+            read_index,
+            tap: tap::Tap::default(),
+            watches,
+            metrics,
+        })
+    }
+
+    fn of(&self, kind: &Kind) -> Arc<KindCache> {
+        self.places.load().of(kind).expect("a kind is there for as long as somebody has it").clone()
+    }
+
+    /// The cache holds all that was committed up to here.
+    pub fn revision(&self) -> i64 {
+        *self.revision.borrow()
+    }
+
+    pub fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+        self.snapshot(kind).get(&kind.relative_key(namespace, name))
+    }
+
+    pub fn snapshot(&self, kind: &Kind) -> Arc<Snapshot> {
+        self.places.load().of(kind).expect("a kind is there for as long as somebody has it").current()
+    }
+
+    /// Changes whenever an object of the kind has.
+    pub fn changes(&self, kind: &Kind) -> channel::Receiver<u64> {
+        self.of(kind).subscribe()
+    }
+
+    fn advance(&self, revision: i64) {
+        self.metrics.cache_revision.set(revision);
+        self.revision.send_replace(revision);
+    }
+
+    /// Waits until the cache holds all that was committed before the call.
+    pub async fn caught_up(&self, _store: &Store) -> Result<(), StatusError> {
+        Ok(self.read_index.confirmed().await?)
+    }
+
+    /// Waits until the cache has reached `revision`, as long as upstream does.
+    pub async fn reached(&self, revision: i64) -> Result<(), StatusError> {
+        let mut present = self.revision.subscribe();
+        let wait = tokio::time::timeout(FUTURE_PATIENCE, present.wait_for(|present| *present >= revision));
+        match wait.await {
+            Ok(_) => Ok(()),
+            Err(_) => {
+                let asked = u64::try_from(revision).unwrap_or_default();
+                let present = u64::try_from(self.revision()).unwrap_or_default();
+                Err(StatusError::too_large_resource_version(asked, present, 1))
+            }
+        }
+    }
+}
+
+impl crate::storage::compaction::History for Cache {
+    fn revision(&self) -> i64 {
+        Cache::revision(self)
+    }
+
+    fn give_up(&self, revision: i64) {
+        self.compacted.store(revision, std::sync::atomic::Ordering::Relaxed);
+    }
+}

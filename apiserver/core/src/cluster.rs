@@ -1,0 +1,231 @@
+//! What strategies, admission plugins and subresource handlers may ask of the server.
+//!
+//! [`Cluster`] is a cheap clone. Reads come from the watch cache; `current` and `modify` are exact. What has to go a request's
+//! way goes through the pipeline, which stands above everybody here and is known as [`Requests`] only.
+
+use std::{any::Any, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use keelson_objects::status::{GroupResource, StatusError};
+use serde_json::Value;
+
+use crate::{
+    authentication::{Authenticator, Issuer},
+    authorization::{self, Attributes, Authorizer, Decision, Outcome, Rights},
+    cache::{Cache, Entry, Snapshot},
+    reach::Reach,
+    registry::{Kind, Registry},
+    request::{Answer, Request},
+    request_info::RequestInfo,
+    settings::Settings,
+    storage::Store,
+    user::User,
+};
+
+/// What every request stands on.
+pub struct Ground {
+    pub registry: Registry,
+    pub settings: Settings,
+    pub store: Store,
+    pub cache: Arc<Cache>,
+    pub authenticator: Authenticator,
+    pub authorizer: Box<dyn Authorizer>,
+    /// Signs service-account tokens; None without a signing key.
+    pub issuer: Option<Issuer>,
+    pub reach: Reach,
+}
+
+pub const DEFINITIONS: GroupResource<'static> =
+    GroupResource { group: "apiextensions.k8s.io", resource: "customresourcedefinitions" };
+/// How long a request for a kind that nobody knows waits for the definitions of a moment ago.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+impl Ground {
+    /// The kind that a request names. One that is not served may have been defined a moment ago, perhaps by another server.
+    pub async fn find_kind(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
+        let found = self.registry.served(group, version, resource);
+        // Groups of custom kinds are domains.
+        if found.is_some() || !group.contains('.') {
+            return found;
+        }
+        self.cache.caught_up(&self.store).await.ok()?;
+        self.kinds_settled().await;
+        self.registry.served(group, version, resource)
+    }
+
+    /// Waits until what the cached definitions define is served, but not for long.
+    pub async fn kinds_settled(&self) {
+        let Some(definitions) = self.registry.served_resource(DEFINITIONS.group, DEFINITIONS.resource) else { return };
+        let revision = self.cache.snapshot(&definitions).revision;
+        // Then the requests go on with what there is.
+        let _ = tokio::time::timeout(PATIENCE, self.registry.followed(revision)).await;
+    }
+}
+
+/// Changes the newest state of an object, or refuses; called again when another write came between.
+pub type Change<'a> = dyn FnMut(&mut Value) -> Result<(), StatusError> + Send + 'a;
+
+/// The request pipeline, for those that it calls. [`Cluster`] says what each does.
+#[async_trait]
+pub trait Requests: Any + Send + Sync {
+    fn ground(&self) -> &Ground;
+
+    async fn modify(
+        &self,
+        request: &Request,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        name: &str,
+        change: &mut Change<'_>,
+    ) -> Result<Bytes, StatusError>;
+
+    async fn remove(&self, request: &Request) -> Result<(), StatusError>;
+
+    async fn call(self: Arc<Self>, request: Request) -> Result<Answer, StatusError>;
+
+    async fn admit(self: Arc<Self>, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError>;
+}
+
+#[derive(Clone)]
+pub struct Cluster(pub Arc<dyn Requests>);
+
+impl Cluster {
+    pub fn registry(&self) -> &Registry {
+        &self.0.ground().registry
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.0.ground().settings
+    }
+
+    pub fn cache(&self) -> &Cache {
+        &self.0.ground().cache
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.0.ground().store
+    }
+
+    pub fn issuer(&self) -> Option<&Issuer> {
+        self.0.ground().issuer.as_ref()
+    }
+
+    pub fn reach(&self) -> &Reach {
+        &self.0.ground().reach
+    }
+
+    /// Cannot wait, so a request that reaches an authorization webhook is denied.
+    pub fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+        self.0.ground().authorizer.authorize(attributes)
+    }
+
+    /// Asks all authorizers, webhooks included.
+    pub async fn evaluate(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
+        authorization::evaluate(self.0.ground().authorizer.as_ref(), user, info).await
+    }
+
+    /// None: a webhook would have to be asked.
+    pub fn evaluate_locally(&self, user: &User, info: &RequestInfo<'_>) -> Option<Outcome> {
+        match self.0.ground().authorizer.as_modes() {
+            Some(modes) => modes.evaluate_locally(user, info),
+            None => Some(self.authorize(&info.attributes(user)).into()),
+        }
+    }
+
+    /// What the user may pass on to others in a role or a binding.
+    pub fn grantable(&self, user: &User, namespace: &str) -> Rights {
+        match self.0.ground().authorizer.as_modes() {
+            Some(modes) => modes.grantable(user, namespace),
+            None => self.rights(user, namespace),
+        }
+    }
+
+    /// What the user may do in the namespace, or with the empty one at the scope of the cluster.
+    pub fn rights(&self, user: &User, namespace: &str) -> Rights {
+        self.0.ground().authorizer.rights(user, namespace)
+    }
+
+    /// Whose token it is, and for which of the audiences.
+    pub async fn user_of_token(&self, token: &str, audiences: &[String]) -> Option<(Arc<User>, Vec<String>)> {
+        let what_is_there = (self.registry(), self.cache(), self.store());
+        self.0.ground().authenticator.review(token, audiences, &self.settings().api_audiences, what_is_there).await
+    }
+
+    /// Waits until what the cached definitions define is served, but not for long.
+    pub async fn kinds_settled(&self) {
+        self.0.ground().kinds_settled().await;
+    }
+
+    /// The cached object, which may be some milliseconds old. Never blocks.
+    pub fn cached(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+        let kind = self.registry().served_resource(group, resource)?;
+        self.cache().get(&kind, namespace, name)
+    }
+
+    /// The cached object, or that of the store where the cache has none: it may not know yet what was made a moment ago.
+    pub async fn find(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<Entry>>, StatusError> {
+        match self.cached(group, resource, namespace, name) {
+            Some(entry) => Ok(Some(entry)),
+            None => self.current(group, resource, namespace, name).await,
+        }
+    }
+
+    /// A snapshot of all cached objects of a kind: `snapshot.in_namespace(ns)` or `snapshot.iter()` yield `&Arc<Entry>`.
+    pub fn snapshot(&self, group: &str, resource: &str) -> Option<Arc<Snapshot>> {
+        let kind = self.registry().served_resource(group, resource)?;
+        Some(self.cache().snapshot(&kind))
+    }
+
+    /// The object as of now (a read-index round trip first). `Ok(None)`: it does not exist.
+    pub async fn current(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<Entry>>, StatusError> {
+        let Some(kind) = self.registry().served_resource(group, resource) else { return Ok(None) };
+        self.caught_up().await?;
+        Ok(self.cache().get(&kind, namespace, name))
+    }
+
+    /// Waits until the cache holds all that was committed before this call.
+    pub async fn caught_up(&self) -> Result<(), StatusError> {
+        self.cache().caught_up(self.store()).await
+    }
+
+    /// An optimistic update of one object. `change` sees it with its resourceVersion. Generic metadata is kept as it is; no
+    /// admission and no validation runs. Answers the stored object with its resourceVersion.
+    pub async fn modify(
+        &self,
+        request: &Request,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        name: &str,
+        mut change: impl FnMut(&mut Value) -> Result<(), StatusError> + Send,
+    ) -> Result<Bytes, StatusError> {
+        self.0.modify(request, kind, namespace, name, &mut change).await
+    }
+
+    /// Deletes an object without asking admission. One that is not there is well.
+    pub async fn remove(&self, request: &Request) -> Result<(), StatusError> {
+        self.0.remove(request).await
+    }
+
+    /// A further request through the whole pipeline after authentication.
+    pub async fn call(&self, request: Request) -> Result<Answer, StatusError> {
+        self.0.clone().call(request).await
+    }
+
+    /// Lets the admission plugins see a body that is not stored, or the options of a connection. Answers warnings.
+    pub async fn admit(&self, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
+        self.0.clone().admit(request, body).await
+    }
+}

@@ -1,0 +1,34 @@
+//! The request pipeline, and all that a request finds in a [`cluster::Cluster`].
+//!
+//! - What a request is: [`request`], [`request_info`], [`query`], [`user`].
+//! - Who may send it: [`authentication`], [`authorization`], [`audit`].
+//! - What becomes of it: [`pipeline`], by what the [`registry`] says of its kind.
+//! - Where it is read from: the watch [`cache`], and [`tables`] for `kubectl get`.
+//!
+//! These need each other through released types: the cache takes a `Kind`, whose strategy is given the `Cluster`, which lends the
+//! cache. No built-in kind, admission plugin or listener is known here.
+
+pub mod audit;
+pub mod authentication;
+pub mod authorization;
+pub mod cache;
+pub mod caller;
+pub mod certificates;
+pub mod cluster;
+pub mod courtesy;
+pub mod defaults;
+pub mod expiring;
+pub mod metrics;
+pub mod pipeline;
+pub mod port_range;
+pub mod query;
+pub mod reach;
+pub mod registry;
+pub mod request;
+pub mod request_info;
+pub mod settings;
+pub mod tables;
+pub mod user;
+
+use apiserver_storage as storage;
+use apiserver_validation::{self as validation, conditions, config_file, fields, pods};

@@ -1,0 +1,197 @@
+//! The one request pipeline: decode, admit, default, validate, store, respond. It is the same for REST and gRPC.
+//!
+//! The listeners authenticate and authorize a request before they read its body (`doors/gate.rs`), and then call
+//! `Pipeline::serve`. Requests from within the server go through [`Pipeline::handle`], which authorizes them itself.
+
+pub mod admission;
+mod apply;
+mod author;
+mod authorize;
+mod codec;
+mod collection;
+mod create;
+mod delete;
+mod delete_options;
+mod guard;
+mod heartbeat;
+mod limits;
+mod metadata;
+mod modify;
+mod ownership;
+mod patch;
+mod read;
+pub mod refused;
+mod replicas;
+mod requests;
+mod rounds;
+mod scale;
+mod trace;
+mod translated;
+mod update;
+mod validation;
+mod versions;
+mod write;
+
+use std::{ops::Deref, sync::Arc, time::Instant};
+
+use keelson_objects::status::StatusError;
+
+pub use admission::{Attributes, Chain, Company, Operation, Plugin};
+pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, place_of};
+pub use limits::Limits;
+
+use crate::{
+    audit,
+    cluster::{Cluster, Ground},
+    metrics::Metrics,
+    registry::{Action, Kind, Verb},
+    request_info::RequestInfo,
+};
+pub use crate::{
+    query::Options,
+    request::{Answer, Body, Content, LeaderGuard, Request},
+};
+
+pub struct Pipeline {
+    pub ground: Ground,
+    pub admission: Chain,
+    pub limits: Limits,
+    pub metrics: Metrics,
+}
+
+/// The registry, the cache and what else it stands on are the pipeline's own.
+impl Deref for Pipeline {
+    type Target = Ground;
+
+    fn deref(&self) -> &Ground {
+        &self.ground
+    }
+}
+
+impl Pipeline {
+    pub fn cluster(self: &Arc<Pipeline>) -> Cluster {
+        Cluster(self.clone())
+    }
+
+    /// One request of a known user, from authorization to the answer.
+    pub async fn handle(self: &Arc<Pipeline>, request: Request) -> Result<Answer, StatusError> {
+        let since = Instant::now();
+        let answer = self.try_handle(&request).await;
+        let code = answer.as_ref().map_or_else(StatusError::code, |answer| answer.code);
+        self.metrics.answered(request.verb, code, since.elapsed().as_secs_f64());
+        answer
+    }
+
+    async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        self.authorize_request(&request.user, &RequestInfo::of(request)).await?;
+        let _slot = self.limits.enter(request.verb).await?;
+        self.execute(request).await
+    }
+
+    /// A request that a listener has authorized and given its seats.
+    pub async fn serve(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        if !request.body.bytes.is_empty() {
+            audit::request_object(|| codec::for_audit(&request.body));
+        }
+        let answer = self.execute(request).await?;
+        match &answer.content {
+            Content::Object(json) => audit::response_object(|| json.len(), || serde_json::from_slice(json).ok()),
+            Content::List(listing) => {
+                audit::response_object(|| listing.json_length(), || serde_json::from_slice(&listing.json()).ok())
+            }
+            Content::Watch(_) => {}
+        }
+        Ok(answer)
+    }
+
+    async fn execute(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        ownership::check_options(request)?;
+        let mut answer = match trace::span(request) {
+            Some(span) => tracing::Instrument::instrument(self.dispatch(request), span.clone())
+                .await
+                .inspect_err(|failure| trace::failed(&span, failure)),
+            None => self.dispatch(request).await,
+        }?;
+        if governs_requests(&request.kind) && !matches!(request.verb, Verb::Get | Verb::List | Verb::Watch) {
+            // The write has succeeded, whether or not the cache follows in time.
+            let _ = self.cache.shows_own_writes(&request.kind).await;
+        }
+        answer.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
+        Ok(answer)
+    }
+
+    /// Writes are boxed: a future is as large as its largest branch, and is copied at every level on its way to the door.
+    async fn dispatch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        if let Some(translation) = &request.kind.translation {
+            return Box::pin(self.translate(request, translation)).await;
+        }
+        if !request.subresource.is_empty() {
+            return Box::pin(self.dispatch_subresource(request)).await;
+        }
+        if !request.kind.allows(request.verb) {
+            return Err(not_supported(&request.kind, request.verb));
+        }
+        if let Some(exchange) = &request.kind.answered_by {
+            let (object, warnings) = match request.verb {
+                Verb::Create => self.decode_object(request)?,
+                _ => Default::default(),
+            };
+            let answer = exchange.exchange(&self.cluster(), request, object).await?;
+            return Ok(Answer { warnings, ..answer });
+        }
+        match request.verb {
+            Verb::Get => self.get(request).await,
+            Verb::List => self.list(request).await,
+            Verb::Watch => self.watch(request).await,
+            Verb::Create => Box::pin(self.create(request)).await,
+            Verb::Update => Box::pin(self.update(request)).await,
+            Verb::Patch => Box::pin(self.patch(request)).await,
+            Verb::Delete => Box::pin(self.delete(request)).await,
+            Verb::DeleteCollection => Box::pin(self.delete_collection(request)).await,
+        }
+    }
+
+    async fn dispatch_subresource(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        let kind = &request.kind;
+        let Some(subresource) = kind.find_subresource(&request.subresource) else {
+            return Err(StatusError::no_such_resource());
+        };
+        if !subresource.verbs.contains(&request.verb) {
+            return Err(not_supported(kind, request.verb));
+        }
+        match (&subresource.action, request.verb) {
+            (Action::Status | Action::Variant(_), Verb::Get) => self.get(request).await,
+            (Action::Status | Action::Variant(_), Verb::Update) => self.update(request).await,
+            (Action::Status | Action::Variant(_), Verb::Patch) => self.patch(request).await,
+            (Action::Scale(paths), _) => self.scale(request, &paths.fields()).await,
+            (Action::CustomScale(fields), _) => self.scale(request, fields).await,
+            (Action::Exchange(exchange), _) => {
+                let body = match request.verb {
+                    Verb::Get => serde_json::Value::Null,
+                    _ => self.decode_exchange(request, subresource)?,
+                };
+                exchange.exchange(&self.cluster(), request, body).await
+            }
+            (Action::Connect(_), _) => Err(StatusError::bad_request(format!(
+                "{} of {} is served on the REST port only",
+                subresource.name, kind.resource
+            ))),
+            (Action::Status | Action::Variant(_), _) => Err(not_supported(kind, request.verb)),
+        }
+    }
+}
+
+/// Admission and authorization read these kinds from the cache. A client that has changed one expects its next request to obey it.
+fn governs_requests(kind: &Kind) -> bool {
+    match &*kind.group {
+        "" => matches!(&*kind.resource, "namespaces" | "limitranges" | "resourcequotas" | "serviceaccounts"),
+        "admissionregistration.k8s.io" | "rbac.authorization.k8s.io" | "scheduling.k8s.io" | "node.k8s.io" => true,
+        "storage.k8s.io" => kind.resource == "storageclasses",
+        "networking.k8s.io" => kind.resource == "ingressclasses",
+        _ => false,
+    }
+}
+
+fn not_supported(kind: &Kind, verb: Verb) -> StatusError {
+    StatusError::method_not_supported(&kind.as_group_resource(), verb.name())
+}

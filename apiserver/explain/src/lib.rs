@@ -1,0 +1,41 @@
+//! The cluster explains itself: `keelson why`, `plan` and `trace`, with the rights of who asks. `doors/keelson.rs` has the routes.
+//!
+//! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
+//! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `agent`).
+
+pub mod advisers;
+mod agent;
+mod budgets;
+mod objects;
+mod plan;
+mod trace;
+mod view;
+mod why;
+
+use apiserver_admission::quota;
+use apiserver_core::{cache, caller, pipeline, reach, registry, request, request_info, user};
+use apiserver_handlers::subresources;
+use apiserver_validation::{conditions, fields};
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use plan::plan;
+pub use trace::trace;
+pub use why::why;
+
+/// What the handlers share.
+#[derive(Default)]
+pub struct Explain {
+    /// Below it are the span files of this machine's processes.
+    traces: Option<PathBuf>,
+    pub advisers: Arc<advisers::Advisers>,
+}
+
+impl Explain {
+    /// `keelson up` gives each process a directory of its name, side by side. Any other `--trace-dir` is read alone.
+    pub fn new(trace_dir: Option<&Path>) -> Explain {
+        let shared = |own: &Path| own.parent().filter(|_| own.ends_with("traces/apiserver")).unwrap_or(own).to_owned();
+        Explain { traces: trace_dir.map(shared), ..Explain::default() }
+    }
+}

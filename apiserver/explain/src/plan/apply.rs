@@ -1,0 +1,171 @@
+//! `plan apply`: each object goes through a dry run with the caller's own rights, and then the workloads among them are rolled out.
+
+use std::sync::Arc;
+
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use serde_json::{Value, json};
+
+use super::effects::{Effect, Type};
+use super::workloads::{Tracked, is_workload};
+use super::world::World;
+use crate::fields::{Fields, FieldsMut, is_empty, same};
+use crate::objects::{Ref, group_and_kind};
+use crate::registry::{Kind, Verb};
+use crate::request::{APPLY, Body, Request};
+use crate::request_info::RequestInfo;
+
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+pub fn apply(world: &mut World, namespace: &str, objects: Vec<Value>) {
+    for mut object in objects {
+        let (group, version) = meta::split_api_version(meta::api_version(&object));
+        let kind =
+            world.view.caller.cluster.registry().present().find_kind(group, version, meta::kind(&object)).cloned();
+        let Some(kind) = kind else {
+            let is_defined = world
+                .admission
+                .created
+                .values()
+                .any(|own| own.at(&["spec", "names"]).text("kind") == meta::kind(&object));
+            world.report(match is_defined {
+                true => {
+                    Effect::of(Type::Unforeseen, &object, "its CustomResourceDefinition is new, so it cannot be tried")
+                }
+                false => Effect::of(
+                    Type::Rejected,
+                    &object,
+                    format!("the cluster has no kind {} in {}", meta::kind(&object), meta::api_version(&object)),
+                ),
+            });
+            continue;
+        };
+        match meta::namespace(&object) {
+            _ if !kind.namespaced() => drop(object.object("metadata").remove_field("namespace")),
+            "" => meta::set_text(&mut object, "namespace", namespace),
+            _ => {}
+        }
+        if let Err(failure) = one(world, &kind, &object) {
+            let message = &failure.status().message;
+            world.report(Effect::of(
+                if message.contains(" quota: ") { Type::QuotaBlocks } else { Type::Rejected },
+                &object,
+                message,
+            ));
+        }
+    }
+}
+
+fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<(), StatusError> {
+    let (view, this) = (world.view, Ref::of(object));
+    if this.name.is_empty()
+        || this.name.contains('/')
+        || this.namespace.contains('/')
+        || (kind.namespaced() && this.namespace.is_empty())
+    {
+        return Err(StatusError::bad_request("an object needs a name and a namespace, each without a slash"));
+    }
+    view.require(RequestInfo::get(&kind.group, &kind.resource, &this.namespace, &this.name))?;
+    let stored =
+        view.caller.cluster.cache().get(kind, &this.namespace, &this.name).map(|entry| entry.value()).transpose()?;
+    let last: Option<Value> =
+        stored.as_ref().and_then(|stored| serde_json::from_str(meta::annotation(stored, LAST_APPLIED)?).ok());
+    let (verb, name, content_type, body) = match (&stored, last) {
+        (None, _) => (Verb::Create, "", "", object.clone()),
+        (Some(stored), Some(last)) => {
+            (Verb::Patch, this.name.as_str(), "application/merge-patch+json", three_way(&last, object, stored))
+        }
+        (Some(_), None) => (Verb::Patch, this.name.as_str(), APPLY, object.clone()),
+    };
+    let mut request = Request::own(verb, kind, &this.namespace, name);
+    request.body = Body { bytes: body.to_string().into(), content_type: content_type.to_owned() };
+    request.user = view.caller.user.clone();
+    (request.options.field_manager, request.options.field_validation) = ("kubectl".to_owned(), "Strict".to_owned());
+    request.options.force = content_type == APPLY;
+    let result = world.admission.dry_run(request, object)?;
+    if stored.as_ref().is_some_and(|stored| same(&essence(stored), &essence(&result))) {
+        world.report(Effect::new(Type::Unchanged, this, ""));
+        return Ok(());
+    }
+    if group_and_kind(&result) == ("", "Pod") && stored.is_none() {
+        if let Err((r#type, why)) = world.admission.charge(kind, &result) {
+            world.report(Effect::new(r#type, this, why));
+            return Ok(());
+        }
+        world.add_pod(result.clone(), None);
+    } else if is_workload(&result) {
+        let tracked = Tracked { is_rolling: true, ..Tracked::read(view, result.clone()) };
+        world.workloads.insert(meta::uid(&result).to_owned(), tracked);
+    } else if group_and_kind(&result) == ("", "ResourceQuota") {
+        world.admission.set_quota(result.clone());
+    } else if kind.form.is_some() {
+        world.report(Effect::new(Type::Unforeseen, this.clone(), "what its operator does about it"));
+    } else if meta::kind(&result) != "Pod" {
+        let mut seen = result.clone();
+        if meta::kind(&seen) == "PersistentVolume" && stored.is_none() {
+            seen.put("status", json!({ "phase": "Available" }));
+        }
+        world.put(seen);
+    }
+    world.report(Effect::new(if stored.is_some() { Type::Changed } else { Type::Created }, this.clone(), ""));
+    if stored.is_none() {
+        world.admission.created.insert(this, result);
+    }
+    Ok(())
+}
+
+/// Without what changes with every write.
+fn essence(object: &Value) -> Value {
+    let mut object = object.clone();
+    object.remove_field("status");
+    meta::remove_annotation(&mut object, LAST_APPLIED);
+    meta::remove_annotation(&mut object, meta::TRACEPARENT);
+    ["managedFields", "resourceVersion", "generation"]
+        .iter()
+        .for_each(|field| drop(object.object("metadata").remove_field(field)));
+    object
+}
+
+/// The merge patch for what `kubectl apply` does to an object that it has applied before: fields that have left the file go, and
+/// the others get the file's values. A list that differs is replaced, where kubectl would keep the items that others have added.
+fn three_way(last: &Value, wanted: &Value, stored: &Value) -> Value {
+    let Some(fields) = wanted.as_object().filter(|_| stored.is_object()) else { return wanted.clone() };
+    let removed = last
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, old)| !fields.contains_key(*name) && !same(old, &Value::Null));
+    let differs = |(name, value): &(&String, &Value)| {
+        !(value.is_array() && *value == last.sub(name) && is_within(value, stored.sub(name)))
+    };
+    let changed = fields.iter().filter(differs).filter(|(_, value)| !value.is_null());
+    let changed = changed.map(|(name, value)| (name.clone(), three_way(last.sub(name), value, stored.sub(name))));
+    removed.map(|(name, _)| (name.clone(), Value::Null)).chain(changed).collect()
+}
+
+/// Whether the stored value has all that the wanted one has. It may have defaults beside that.
+fn is_within(wanted: &Value, stored: &Value) -> bool {
+    match (wanted, stored) {
+        (Value::Object(fields), _) => fields.iter().all(|(name, value)| is_within(value, stored.sub(name))),
+        (Value::Array(items), Value::Array(all)) => {
+            items.iter().all(|item| all.iter().any(|other| is_within(item, other)))
+        }
+        // A zero value is not stored unless its field is a pointer.
+        _ => same(wanted, stored) || (stored.is_null() && is_empty(wanted)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_removes_what_has_left_the_file_and_undoes_what_was_changed_by_hand() {
+        let last =
+            json!({"spec": {"nodeSelector": {"a": "b"}, "ports": [{"port": 1}], "containers": [{"image": "x"}]}});
+        let wanted = json!({"spec": {"ports": [{"port": 1}], "containers": [{"image": "x"}], "replicas": 2}});
+        let stored = json!({"spec": {"ports": [{"port": 1, "nodePort": 30000}], "containers": [{"image": "y"}]}});
+        let patch = json!({"spec": {"nodeSelector": null, "containers": [{"image": "x"}], "replicas": 2}});
+        assert_eq!(three_way(&last, &wanted, &stored), patch);
+    }
+}

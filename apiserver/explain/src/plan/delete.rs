@@ -1,0 +1,225 @@
+//! `plan delete`: as `kubectl delete`, with dependents collected in the background.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_questions::controllers::Question;
+use serde_json::{Value, json};
+
+use super::effects::{Effect, Type};
+use super::world::{End, TIMEOUT, World};
+use super::{nodes, pods};
+use crate::advisers::Adviser;
+use crate::cache::Entry;
+use crate::fields::Fields;
+use crate::objects::{
+    CLAIMS, EVENTS, PODS, Ref, VOLUMES, claims_of, group_and_kind, has_ended, listed, mentions, node_of, phase,
+};
+use crate::view::{Lookup, View, parsed};
+
+const MOST_OBJECTS: usize = 50_000;
+/// The cluster's own controllers remove them.
+const OWN_FINALIZERS: [&str; 7] = [
+    "kubernetes.io/pvc-protection",
+    "kubernetes.io/pv-protection",
+    "batch.kubernetes.io/job-tracking",
+    "customresourcecleanup.apiextensions.k8s.io",
+    "keelson.dev/directory",
+    "foregroundDeletion",
+    "orphan",
+];
+
+pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
+    let view = world.view;
+    let mut deleted = vec![object.clone()];
+    let content = match group_and_kind(&object) {
+        ("", "Namespace") => everything(view, meta::name(&object)),
+        ("apiextensions.k8s.io", "CustomResourceDefinition") => {
+            view.entries_unchecked((object.sub("spec").text("group"), object.at(&["spec", "names"]).text("plural")), "")
+        }
+        _ => Vec::new(),
+    };
+    deleted.extend(parsed(within_limit(&content)?));
+    if meta::kind(&object) == "Node" {
+        deleted.extend(nodes::residents(world, &object)?);
+        nodes::report_losses(world, &object);
+    }
+    let scope = if meta::kind(&object) == "Namespace" { meta::name(&object) } else { meta::namespace(&object) };
+    let first_collected = deleted.len();
+    deleted.extend(collected(view, scope, &deleted)?);
+    world.gone.extend(deleted.iter().map(|object| meta::uid(object).to_owned()));
+    if let Some(tracked) = (meta::kind(&object) == "ReplicaSet").then(|| world.track_owner_of(&object)).flatten() {
+        tracked.workload.parts.retain(|set| meta::uid(set) != meta::uid(&object));
+    } else if let Some(owner) = meta::controller(&object).filter(|_| meta::kind(&object) != "Pod") {
+        let owner = Ref::new(owner.text("kind"), "", owner.text("name"));
+        world.report(Effect::of(
+            Type::Unforeseen,
+            &object,
+            format!("whether the controller of {owner} creates it again"),
+        ));
+    }
+    for (place, one) in deleted.iter().enumerate() {
+        let message = match place {
+            0 => String::new(),
+            _ if place < first_collected => format!("with {}", Ref::of(&object)),
+            _ => "by the garbage collector".to_owned(),
+        };
+        remove(world, one, &message);
+    }
+    Ok(())
+}
+
+fn within_limit<Item>(items: &[Item]) -> Result<&[Item], StatusError> {
+    let too_many = || StatusError::bad_request(format!("a plan follows at most {MOST_OBJECTS} deleted objects"));
+    (items.len() <= MOST_OBJECTS).then_some(items).ok_or_else(too_many)
+}
+
+/// Of a namespace, or of the cluster. Events are left out.
+fn everything(view: &View, namespace: &str) -> Vec<Arc<Entry>> {
+    let kinds = view.kinds();
+    let resources = kinds
+        .iter()
+        .filter(|kind| kind.namespaced() || namespace.is_empty())
+        .map(|kind| (&*kind.group, &*kind.resource));
+    resources
+        .filter(|resource| *resource != EVENTS)
+        .flat_map(|resource| view.entries_unchecked(resource, namespace))
+        .collect()
+}
+
+/// Finds what names the deleted objects, directly or not, and lets the garbage collector decide about that.
+fn collected(view: &View, namespace: &str, deleted: &[Value]) -> Result<Vec<Value>, StatusError> {
+    const UID: &[u8] = br#""uid":""#;
+    let uids = |objects: &[Value]| objects.iter().map(|object| meta::uid(object).to_owned()).collect::<Vec<_>>();
+    let mut others = everything(view, namespace);
+    others.retain(|entry| mentions(entry, r#""ownerReferences""#));
+    let (mut known, mut candidates): (HashSet<String>, Vec<Value>) = (HashSet::from_iter(uids(deleted)), Vec::new());
+    loop {
+        let names_known = |entry: &mut Arc<Entry>| {
+            let values = memchr::memmem::find_iter(entry.json(), UID)
+                .filter_map(|at| entry.json()[at + UID.len()..].split(|byte| *byte == b'"').next());
+            values.filter_map(|uid| std::str::from_utf8(uid).ok()).any(|uid| known.contains(uid))
+        };
+        let found: Vec<_> = others.extract_if(.., names_known).collect();
+        if found.is_empty() {
+            break;
+        }
+        candidates.extend(parsed(within_limit(&found)?).filter(|object| known.insert(meta::uid(object).to_owned())));
+    }
+    if within_limit(&candidates)?.is_empty() {
+        return Ok(candidates);
+    }
+    let objects = candidates.iter().map(|object| json!({ "metadata": object.sub("metadata") })).collect();
+    let going: HashSet<String> =
+        view.ask(Adviser::Controllers, &Question::Collect { objects, deleted: uids(deleted) }, TIMEOUT)?;
+    candidates.retain(|object| going.contains(meta::uid(object)));
+    Ok(candidates)
+}
+
+fn remove(world: &mut World, object: &Value, message: &str) {
+    let (view, this, (group, kind)) = (world.view, Ref::of(object), group_and_kind(object));
+    let is_visible = view
+        .kind_named(group, kind)
+        .is_some_and(|kind| view.may_read((group, &kind.resource), &this.namespace, &this.name));
+    let holders = if kind == "PersistentVolumeClaim" {
+        users(world, object, |pod| claims_of(pod).contains(&this.name))
+    } else {
+        Vec::new()
+    };
+    let is_held = !holders.is_empty() || (kind == "PersistentVolume" && phase(object) == "Bound");
+    match kind {
+        "Pod"
+            if nodes::belongs_to_node(object)
+                && view
+                    .get_unchecked(("", "nodes"), "", node_of(object))
+                    .is_some_and(|node| world.gone.contains(meta::uid(&node))) =>
+        {
+            world.remove(object);
+            world.report_pod(Type::PodEnds, object, node_of(object), message);
+        }
+        "Pod" if group.is_empty() => world.end_pod(object, End::Deleted, message),
+        _ if is_held => {}
+        _ => world.remove(object),
+    }
+    if !is_visible {
+        return;
+    }
+    match (group, kind) {
+        ("", "Pod") => {}
+        ("", "PersistentVolumeClaim") if is_held => {
+            world.report(Effect::of(Type::StaysTerminating, object, format!("it is used by {}", listed(holders))))
+        }
+        _ if is_held => world.report(Effect::of(Type::StaysTerminating, object, "it is bound to a claim")),
+        _ => world.report(Effect::of(Type::Deleted, object, message)),
+    }
+    match (group, kind) {
+        ("", "PersistentVolumeClaim") => report_volume(world, object),
+        ("", "PersistentVolume") if object.sub("spec").text("persistentVolumeReclaimPolicy") == "Delete" => {
+            world.report(Effect::of(Type::DataLost, object, "its reclaim policy is Delete"));
+        }
+        ("", "ConfigMap" | "Secret") => {
+            let users = users(world, object, |pod| pods::required(pod).iter().any(|(_, needed)| *needed == this));
+            if !users.is_empty() {
+                world.report(Effect::of(
+                    Type::Warning,
+                    object,
+                    format!("{} cannot start again without it", listed(users)),
+                ));
+            }
+        }
+        ("apps", "StatefulSet") => {
+            let claims = view.selected(CLAIMS, &this.namespace, &crate::view::selector_of(object));
+            let kept: Vec<Value> = parsed(&claims).filter(|claim| !world.gone.contains(meta::uid(claim))).collect();
+            kept.iter().for_each(|claim| {
+                world.report(Effect::of(Type::Stays, claim, format!("{this} leaves its claims, with their data")))
+            });
+        }
+        _ => {}
+    }
+    let foreign = listed(meta::finalizers(object).filter(|finalizer| !OWN_FINALIZERS.contains(finalizer)));
+    if !foreign.is_empty() {
+        world.report(Effect::of(
+            Type::Unforeseen,
+            object,
+            format!("it stays Terminating until a controller removes its finalizer {foreign}"),
+        ));
+    }
+}
+
+/// The pods that stay, and use the object.
+fn users(world: &World, object: &Value, uses: impl Fn(&Value) -> bool) -> Vec<Ref> {
+    let mut pods = world.view.entries(PODS, meta::namespace(object));
+    pods.retain(|pod| mentions(pod, meta::name(object)));
+    let is_user =
+        |pod: &Value| !world.gone.contains(meta::uid(pod)) && !has_ended(pod) && !node_of(pod).is_empty() && uses(pod);
+    parsed(&pods).filter(is_user).map(|pod| Ref::of(&pod)).collect()
+}
+
+fn report_volume(world: &mut World, claim: &Value) {
+    let name = claim.sub("spec").text("volumeName");
+    if name.is_empty() {
+        return;
+    }
+    match world.view.get(VOLUMES, "", name) {
+        Lookup::Found(volume) => {
+            let (policy, size) = (
+                volume.sub("spec").text("persistentVolumeReclaimPolicy"),
+                volume.at(&["spec", "capacity"]).text("storage"),
+            );
+            let r#type = if policy == "Retain" { Type::Stays } else { Type::DataLost };
+            world.report(Effect::of(
+                r#type,
+                &volume,
+                format!("{size} of {}, with the reclaim policy {policy}", Ref::of(claim)),
+            ));
+        }
+        Lookup::Hidden => world.report(Effect::of(
+            Type::Warning,
+            claim,
+            "its data goes too, unless its volume has the reclaim policy Retain",
+        )),
+        Lookup::Missing => {}
+    }
+}

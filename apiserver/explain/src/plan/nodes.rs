@@ -1,0 +1,170 @@
+//! `plan drain` and `plan lose`.
+
+use std::collections::HashMap;
+
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_questions::controllers::Question;
+use serde_json::{Value, json};
+
+use super::effects::{Effect, Type};
+use super::workloads::owner_of;
+use super::world::{End, TIMEOUT, World};
+use crate::advisers::Adviser;
+use crate::fields::{Fields, FieldsMut};
+use crate::objects::{NODES, PODS, Ref, VOLUMES, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of};
+use crate::request_info::RequestInfo;
+use crate::subresources::eviction::surge::{self, Surge};
+use crate::view::parsed;
+
+const SERVER: &str = "node-role.kubernetes.io/control-plane";
+
+/// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
+pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
+    world.view.require(RequestInfo::list(PODS.0, PODS.1, ""))?;
+    let mut pods = world.view.pods_on_unchecked(meta::name(node));
+    pods.retain(|pod| !has_ended(pod) && !is_leaving(pod));
+    Ok(pods)
+}
+
+pub fn belongs_to_node(pod: &Value) -> bool {
+    meta::controller(pod).is_some_and(|owner| matches!(owner.text("kind"), "DaemonSet" | "Node"))
+}
+
+/// As `kubectl drain --ignore-daemonsets`, which repeats evictions until they succeed.
+pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), StatusError> {
+    let (own, mut waiting): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
+    own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node"));
+    node.object("spec").put("unschedulable", true);
+    world.put(node);
+    waiting = replace_first(world, waiting, surges)?;
+    loop {
+        let (before, mut blocked) = (waiting.len(), Vec::new());
+        for pod in waiting {
+            match world.budgets.evict(world.view, &pod) {
+                Ok(()) => {
+                    world.end_pod(&pod, End::Evicted, "it is evicted");
+                    report_scratch(world, &pod);
+                }
+                Err(why) => blocked.push((pod, why.message)),
+            }
+        }
+        if blocked.len() == before {
+            blocked.into_iter().for_each(|(pod, why)| world.report_pod(Type::BudgetBlocks, &pod, node_of(&pod), why));
+            return Ok(());
+        }
+        world.settle()?;
+        waiting = blocked.into_iter().map(|(pod, _)| pod).filter(|pod| !world.gone.contains(meta::uid(pod))).collect();
+    }
+}
+
+/// Has replacements started for the pods whose eviction waits for one. Returns the pods that may be evicted then.
+fn replace_first(world: &mut World, pods: Vec<Value>, is_requested: bool) -> Result<Vec<Value>, StatusError> {
+    let cluster = world.view.caller.cluster.clone();
+    let waits = |pod: &Value| is_ready(pod) && matches!(surge::decide(&cluster, pod, is_requested), Surge::Wait(_));
+    let (surging, mut free): (Vec<Value>, Vec<Value>) = pods.into_iter().partition(waits);
+    if surging.is_empty() {
+        return Ok(free);
+    }
+    for pod in &surging {
+        // Its ReplicaSet no longer counts it, while scheduler and quotas still do.
+        if let Some(tracked) = world.track_owner_of(pod) {
+            tracked.forget(meta::name(pod));
+        }
+    }
+    world.settle()?;
+    let mut lacking: HashMap<String, i64> = HashMap::new();
+    for pod in surging {
+        let owner = owner_of(world.view, &pod).unwrap_or_default();
+        let own = world.workloads.get(meta::uid(&owner)).map_or(&[][..], |tracked| &tracked.workload.pods[..]);
+        let ready = own.iter().filter(|other| is_ready(other)).count() as i64;
+        let wanted = owner.sub("spec").int("replicas").unwrap_or(1);
+        let lacks = lacking.entry(meta::uid(&owner).to_owned()).or_insert(wanted - ready);
+        if world.gone.contains(meta::uid(&pod)) {
+            continue;
+        }
+        if *lacks > 0 {
+            *lacks -= 1;
+            world.report_pod(Type::NotReplaced, &pod, node_of(&pod), "its eviction waits until a replacement is ready");
+        } else {
+            free.push(pod);
+        }
+    }
+    free.retain(|pod| !world.gone.contains(meta::uid(pod)));
+    Ok(free)
+}
+
+fn report_scratch(world: &mut World, pod: &Value) {
+    let volumes = listed(
+        pod.sub("spec")
+            .items("volumes")
+            .iter()
+            .filter(|volume| volume.present("emptyDir"))
+            .map(|volume| volume.text("name")),
+    );
+    if !volumes.is_empty() {
+        world.report_pod(Type::DataLost, pod, "", format!("its emptyDir {volumes}"));
+    }
+}
+
+/// The node stops reporting, and does not come back.
+pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
+    let pods: Vec<Value> = residents(world, &node)?.into_iter().filter(|pod| !belongs_to_node(pod)).collect();
+    let mut taints = node.sub("spec").items("taints").to_vec();
+    taints.extend(
+        ["NoSchedule", "NoExecute"].map(|effect| json!({ "key": "node.kubernetes.io/unreachable", "effect": effect })),
+    );
+    let question = Question::Tolerate { pods: pods.clone(), taints: taints.clone().into() };
+    let stays: Vec<Option<i64>> = world.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
+    for (pod, stay) in pods.iter().zip(stays) {
+        match stay {
+            Some(seconds) => {
+                world.end_pod(
+                    pod,
+                    End::Lost,
+                    &format!(
+                        "it is down at once, and given up {} after the node is found unreachable",
+                        duration(seconds)
+                    ),
+                );
+                report_scratch(world, pod);
+            }
+            None => world.report_pod(Type::NotReplaced, pod, node_of(pod), "it tolerates an unreachable node for ever"),
+        }
+    }
+    report_losses(world, &node);
+    node.object("spec").put("taints", taints);
+    world.put(node);
+    Ok(())
+}
+
+/// What else goes with a machine: its volumes, and its part in the control plane.
+pub fn report_losses(world: &mut World, node: &Value) {
+    let (name, host) = (meta::name(node), meta::label(node, "kubernetes.io/hostname").unwrap_or_default());
+    let mut volumes = world.view.entries(VOLUMES, "");
+    volumes.retain(|volume| mentions(volume, name) || (!host.is_empty() && mentions(volume, host)));
+    for volume in parsed(&volumes) {
+        let [term] = volume.at(&["spec", "nodeAffinity", "required"]).items("nodeSelectorTerms") else { continue };
+        let mut requirements = term.items("matchExpressions").iter().chain(term.items("matchFields"));
+        if requirements
+            .any(|it| it.text("operator") == "In" && [json!([name]), json!([host])].contains(it.sub("values")))
+        {
+            let claim = volume.sub("spec").sub("claimRef");
+            let user = if claim.is_object() {
+                format!(", and is that of claim {}/{}", claim.text("namespace"), claim.text("name"))
+            } else {
+                String::new()
+            };
+            world.report(Effect::of(Type::DataLost, &volume, format!("it is on this node only{user}")));
+        }
+    }
+    if meta::label(node, SERVER).is_some() {
+        let mut servers = world.view.entries(NODES, "");
+        servers.retain(|other| other.name() != name && mentions(other, SERVER));
+        let left = parsed(&servers).filter(|other| meta::label(other, SERVER).is_some() && is_ready(other)).count();
+        let message = format!(
+            "whether the store keeps its majority: this is a server, {left} others are ready, and the plan assumes so"
+        );
+        world.report(Effect::new(Type::Unforeseen, Ref::of(node), message));
+    }
+}

@@ -1,0 +1,103 @@
+//! The workloads that a plan has touched, as the controllers are shown them.
+
+use keelson_objects::meta;
+use keelson_questions::controllers::Workload;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::admission::Rejection;
+use crate::cache::Entry;
+use crate::fields::Fields;
+use crate::objects::{NODES, PODS, REPLICA_SETS, Ref, group_and_kind, is_leaving};
+use crate::view::{View, parsed};
+
+pub struct Tracked {
+    pub workload: Workload,
+    /// Its controller has something to look at.
+    pub is_due: bool,
+    /// It has more to do than to replace pods, so each pod that becomes ready is news.
+    pub is_rolling: bool,
+    /// Of the last round.
+    pub rejection: Option<Rejection>,
+    pub failure: Option<String>,
+    /// Pods on a lost node for which none has been created.
+    pub unreplaced: Vec<Ref>,
+}
+
+/// What planners read of a pod or a node. Reading only this much is several times faster than reading all.
+#[derive(Serialize, Deserialize)]
+struct Outline {
+    metadata: Metadata,
+    #[serde(default)]
+    spec: Spec,
+    #[serde(default)]
+    status: Status,
+}
+
+macro_rules! fields {
+    ($name:ident: $($field:ident),*) => {
+        #[derive(Default, Serialize, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct $name {
+            $(#[serde(skip_serializing_if = "Value::is_null")] $field: Value,)*
+        }
+    };
+}
+
+fields!(Metadata: name, namespace, uid, labels, annotations, owner_references, finalizers, creation_timestamp, deletion_timestamp);
+fields!(Spec: node_name, affinity, taints);
+fields!(Status: phase, conditions, start_time);
+
+fn outline(entry: &Entry) -> Option<Value> {
+    serde_json::to_value(serde_json::from_slice::<Outline>(entry.json()).ok()?).ok()
+}
+
+pub fn is_workload(object: &Value) -> bool {
+    matches!(
+        group_and_kind(object),
+        ("apps", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet")
+            | ("batch", "Job")
+            | ("", "ReplicationController")
+    )
+}
+
+/// The workload whose controller decides about a pod or a ReplicaSet.
+pub fn owner_of(view: &View, object: &Value) -> Option<Value> {
+    let (owner, _) = view.controller_unchecked(object).filter(|(owner, _)| is_workload(owner) && !is_leaving(owner))?;
+    let above = (meta::kind(&owner) == "ReplicaSet").then(|| owner_of(view, &owner)).flatten();
+    Some(above.unwrap_or(owner))
+}
+
+impl Tracked {
+    pub fn read(view: &View, owner: Value) -> Tracked {
+        let kind = meta::kind(&owner);
+        let parts = match kind {
+            "Deployment" => parsed(&view.owned_unchecked(REPLICA_SETS, &owner)).collect(),
+            "StatefulSet" | "DaemonSet" => {
+                parsed(&view.owned_unchecked(("apps", "controllerrevisions"), &owner)).collect()
+            }
+            _ => Vec::new(),
+        };
+        let parents = if kind == "Deployment" { &parts[..] } else { std::slice::from_ref(&owner) };
+        let pods = parents.iter().flat_map(|parent| view.owned_unchecked(PODS, parent));
+        // A Job's failure policy reads the containers' statuses. Other pods that are leaving will have gone.
+        let pods = match kind {
+            "Job" => pods.filter_map(|pod| pod.value().ok()).collect(),
+            _ => pods.filter_map(|pod| outline(&pod)).filter(|pod| !is_leaving(pod)).collect(),
+        };
+        let nodes = if kind == "DaemonSet" { view.entries_unchecked(NODES, "") } else { Vec::new() };
+        let nodes = nodes.iter().filter_map(|node| outline(node));
+        let nodes = nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })).collect();
+        let is_rolling = matches!(kind, "StatefulSet" | "DaemonSet");
+        let workload = Workload { owner, parts, pods, nodes };
+        Tracked { workload, is_due: true, is_rolling, rejection: None, failure: None, unreplaced: Vec::new() }
+    }
+
+    pub fn pod(&mut self, name: &str) -> Option<&mut Value> {
+        self.workload.pods.iter_mut().find(|pod| meta::name(pod) == name)
+    }
+
+    pub fn forget(&mut self, name: &str) {
+        self.workload.pods.retain(|pod| meta::name(pod) != name);
+    }
+}

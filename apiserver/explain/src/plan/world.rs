@@ -1,0 +1,392 @@
+//! The cluster as a plan has changed it so far, and the rounds in which controllers and scheduler react.
+//!
+//! Time is left out: a pod that ends is gone at once, and one that gets a node is ready at once.
+
+mod outcome;
+
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
+
+use keelson_objects::status::StatusError;
+use keelson_objects::{meta, time};
+use keelson_questions::PodKey;
+use keelson_questions::controllers::{self, Step};
+use keelson_questions::scheduler::{self, Change, Decision, Outcome};
+use serde_json::{Value, json};
+
+use super::admission::Admission;
+use super::effects::{Effect, NEW, Type};
+use super::pods;
+use super::workloads::{Tracked, owner_of};
+use crate::advisers::Adviser;
+use crate::budgets::Budgets;
+use crate::fields::{Fields, FieldsMut};
+use crate::objects::{CLAIMS, NODES, PODS, Ref, group_and_kind, has_ended, is_ready, node_of};
+use crate::view::View;
+
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+const MOST_ROUNDS: usize = 2000;
+const MOST_NEW_PODS: usize = 10_000;
+
+/// How a pod ends.
+#[derive(Clone, Copy, PartialEq)]
+pub enum End {
+    /// Its budget has been charged already.
+    Evicted,
+    Deleted,
+    Preempted,
+    /// It is deleted, and its node never confirms that.
+    Lost,
+}
+
+struct NewPod {
+    pod: Value,
+    /// The UID of its workload.
+    owner: Option<String>,
+    outcome: Option<Outcome>,
+    /// What it needs and does not have.
+    lacks: Option<Ref>,
+}
+
+pub struct World<'a> {
+    pub view: &'a View,
+    pub admission: Admission<'a>,
+    pub budgets: Budgets,
+    /// The UIDs of objects that are no more.
+    pub gone: HashSet<String>,
+    /// By the owner's UID.
+    pub workloads: BTreeMap<String, Tracked>,
+    effects: Vec<Effect>,
+    new_pods: BTreeMap<PodKey, NewPod>,
+    pods_made: usize,
+    /// What the scheduler has not been told yet.
+    changes: Vec<Change>,
+    has_simulation: bool,
+}
+
+impl Drop for World<'_> {
+    fn drop(&mut self) {
+        if self.has_simulation {
+            self.view.advisers.tell(Adviser::Scheduler, &scheduler::Question::End);
+        }
+    }
+}
+
+fn is_scheduled_by(object: &Value) -> bool {
+    matches!(
+        group_and_kind(object),
+        ("", "Pod" | "Node" | "Namespace" | "PersistentVolumeClaim" | "PersistentVolume")
+            | ("storage.k8s.io", "StorageClass")
+    )
+}
+
+fn key(pod: &Value) -> PodKey {
+    PodKey { namespace: meta::namespace(pod).to_owned(), name: meta::name(pod).to_owned() }
+}
+
+impl<'a> World<'a> {
+    pub fn new(view: &'a View) -> World<'a> {
+        let (budgets, gone, workloads, effects, new_pods, changes) = Default::default();
+        let admission = Admission::new(view);
+        World {
+            view,
+            admission,
+            budgets,
+            gone,
+            workloads,
+            effects,
+            new_pods,
+            pods_made: 0,
+            changes,
+            has_simulation: false,
+        }
+    }
+
+    /// Who calls this has made sure that the caller may know.
+    pub fn report(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    /// About a pod, if the caller may read it.
+    pub fn report_pod(&mut self, r#type: Type, pod: &Value, node: &str, message: impl Into<String>) {
+        if self.view.may_read(PODS, meta::namespace(pod), meta::name(pod)) {
+            let own = self.new_pods.get(&key(pod)).and_then(|new| self.workloads.get(new.owner.as_ref()?));
+            let workload = own.map_or_else(|| self.view.workload_of(pod), |tracked| Ref::of(&tracked.workload.owner));
+            let workload = Some(workload).filter(|workload| workload.kind != "Pod");
+            self.report(Effect { workload, node: node.to_owned(), ..Effect::of(r#type, pod, message) });
+        }
+    }
+
+    /// Tells the scheduler, if it reads such objects.
+    pub fn put(&mut self, object: Value) {
+        if is_scheduled_by(&object) {
+            self.changes.push(Change::Put(object));
+        }
+    }
+
+    pub fn remove(&mut self, object: &Value) {
+        let Ref { kind, namespace, name } = Ref::of(object);
+        self.changes.extend(is_scheduled_by(object).then_some(Change::Remove { kind, namespace, name }));
+    }
+
+    /// Has the controller of a pod or a ReplicaSet look at it in the next round.
+    pub fn track_owner_of(&mut self, object: &Value) -> Option<&mut Tracked> {
+        let is_owner_gone = meta::controller(object).is_some_and(|owner| self.gone.contains(owner.text("uid")));
+        let owner = owner_of(self.view, object).filter(|owner| !self.gone.contains(meta::uid(owner)));
+        // What becomes of another tenant's workload is neither shown nor needed.
+        let owner = owner.filter(|owner| {
+            self.view.may_list(PODS, meta::namespace(owner)) && (!is_owner_gone || meta::kind(owner) == "Deployment")
+        })?;
+        let view = self.view;
+        let tracked = self.workloads.entry(meta::uid(&owner).to_owned()).or_insert_with(|| Tracked::read(view, owner));
+        tracked.is_due = true;
+        Some(tracked)
+    }
+
+    pub fn end_pod(&mut self, pod: &Value, end: End, message: &str) {
+        self.gone.insert(meta::uid(pod).to_owned());
+        self.admission.refund(pod);
+        if end != End::Evicted && is_ready(pod) {
+            self.budgets.shift(self.view, pod, -1);
+        }
+        if end != End::Lost {
+            self.remove(pod);
+        }
+        // What a quota has rejected may fit now.
+        self.workloads.values_mut().for_each(|tracked| tracked.is_due |= tracked.rejection.is_some());
+        if let Some(new) = self.new_pods.remove(&key(pod)) {
+            if let Some(tracked) = new.owner.and_then(|owner| self.workloads.get_mut(&owner)) {
+                tracked.forget(meta::name(pod));
+                tracked.is_due = true;
+            }
+            return;
+        }
+        self.report_pod(
+            if end == End::Preempted { Type::PodPreempted } else { Type::PodEnds },
+            pod,
+            node_of(pod),
+            message,
+        );
+        let now = time::seconds(self.view.now);
+        let Some(tracked) = self.track_owner_of(pod) else { return self.has_no_workload(pod, end) };
+        let is_of_job = meta::kind(&tracked.workload.owner) == "Job";
+        if end == End::Lost {
+            tracked.unreplaced.push(Ref::of(pod));
+        } else if !is_of_job || has_ended(pod) {
+            return tracked.forget(meta::name(pod));
+        }
+        // A Job counts it as failed, and a StatefulSet waits for it.
+        let Some(known) = tracked.pod(meta::name(pod)) else { return };
+        meta::set_text(known, "deletionTimestamp", &now);
+        let conditions =
+            if end == End::Deleted { json!([]) } else { json!([{ "type": "DisruptionTarget", "status": "True" }]) };
+        known.put(
+            "status",
+            json!({ "phase": if end == End::Lost { "Running" } else { "Failed" }, "conditions": conditions }),
+        );
+    }
+
+    fn has_no_workload(&mut self, pod: &Value, end: End) {
+        match meta::controller(pod) {
+            _ if has_ended(pod) => {}
+            None if end == End::Evicted => self.report_pod(
+                Type::NotReplaced,
+                pod,
+                "",
+                "it has no controller, so a drain needs --force, and it is gone for good",
+            ),
+            None if end == End::Lost => {
+                self.report_pod(Type::NotReplaced, pod, "", "it has no controller, so it is gone for good")
+            }
+            None if end == End::Preempted => {
+                self.report_pod(Type::Warning, pod, "", "it has no controller, so it is gone for good")
+            }
+            Some(owner) if !self.gone.contains(owner.text("uid")) => {
+                let owner = Ref::new(owner.text("kind"), "", owner.text("name"));
+                self.report_pod(Type::Unforeseen, pod, "", format!("whether the controller of {owner} replaces it"));
+            }
+            _ => {}
+        }
+    }
+
+    /// A pod that admission has let in.
+    pub fn add_pod(&mut self, mut pod: Value, owner: Option<String>) {
+        self.pods_made += 1;
+        if !meta::generate_name(&pod).is_empty() {
+            let name = format!("{}{NEW}{}", meta::generate_name(&pod), self.pods_made);
+            meta::set_text(&mut pod, "name", &name);
+        }
+        meta::set_text(&mut pod, "uid", &format!("planned-{}", self.pods_made));
+        meta::set_text(&mut pod, "creationTimestamp", &time::seconds(self.view.now));
+        for claim in pods::ephemeral_claims(&pod) {
+            let mut nameless = claim.clone();
+            meta::set_text(&mut nameless, "name", "planned");
+            let spec = self
+                .admission
+                .admit(&nameless)
+                .map_or_else(|_| claim.sub("spec").clone(), |admitted| admitted.sub("spec").clone());
+            self.put(json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim.sub("metadata"), "spec": spec }));
+        }
+        let is_absent = |(resource, object): &(_, Ref)| {
+            let is_there = self
+                .view
+                .get_unchecked(*resource, &object.namespace, &object.name)
+                .is_some_and(|it| !self.gone.contains(meta::uid(&it)));
+            !is_there
+                && !self.admission.created.contains_key(object)
+                && self.view.may_read(*resource, &object.namespace, &object.name)
+        };
+        let lacks = pods::required(&pod).into_iter().find(is_absent).map(|(_, object)| object);
+        if let Some(tracked) = owner.as_ref().and_then(|owner| self.workloads.get_mut(owner)) {
+            tracked.workload.pods.push(pod.clone());
+            tracked.unreplaced.pop();
+        }
+        let has_devices = !pod.sub("spec").items("resourceClaims").is_empty();
+        let outcome = has_devices.then(|| Outcome::Unknown("the allocation of its ResourceClaims".to_owned()));
+        if !has_devices {
+            self.put(pod.clone());
+        }
+        let (key, node) = (key(&pod), node_of(&pod).to_owned());
+        self.new_pods.insert(key.clone(), NewPod { pod, owner, outcome, lacks });
+        if !node.is_empty() {
+            self.take(Decision { pod: key, outcome: Outcome::Placed { node, equals: 0, victims: Vec::new() } });
+        }
+    }
+
+    /// Goes round until nobody has anything left to do.
+    pub fn settle(&mut self) -> Result<(), StatusError> {
+        for _ in 0..MOST_ROUNDS {
+            self.reconcile()?;
+            self.schedule()?;
+            if self.changes.is_empty() && !self.workloads.values().any(|tracked| tracked.is_due) {
+                return Ok(());
+            }
+        }
+        Err(StatusError::bad_request(format!("the plan has not come to rest after {MOST_ROUNDS} rounds")))
+    }
+
+    fn reconcile(&mut self) -> Result<(), StatusError> {
+        let due: Vec<String> =
+            self.workloads.iter().filter(|(_, tracked)| tracked.is_due).map(|(uid, _)| uid.clone()).collect();
+        if due.is_empty() {
+            return Ok(());
+        }
+        // They are lent to the question, since they may have thousands of pods.
+        let lent =
+            self.workloads.values_mut().filter(|it| it.is_due).map(|tracked| std::mem::take(&mut tracked.workload));
+        let question = controllers::Question::Reconcile(lent.collect());
+        let steps: Vec<Step> = self.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
+        if let controllers::Question::Reconcile(lent) = question {
+            for (tracked, workload) in self.workloads.values_mut().filter(|it| it.is_due).zip(lent) {
+                (tracked.workload, tracked.is_due, tracked.rejection) = (workload, false, None);
+            }
+        }
+        due.iter().zip(steps).try_for_each(|(uid, step)| self.carry_out(uid, step))
+    }
+
+    fn carry_out(&mut self, uid: &str, step: Step) -> Result<(), StatusError> {
+        let Some(tracked) = self.workloads.get_mut(uid) else { return Ok(()) };
+        let owner = Ref::of(&tracked.workload.owner);
+        tracked.failure = step.failure.or(tracked.failure.take());
+        // A controller creates only so many at a time.
+        tracked.is_rolling |= step.parts.is_some() || step.create.len() > 100;
+        tracked.is_due |= step.parts.is_some();
+        tracked.workload.parts = step.parts.unwrap_or(std::mem::take(&mut tracked.workload.parts));
+        for name in step.delete {
+            let new = self
+                .new_pods
+                .get(&PodKey { namespace: owner.namespace.clone(), name: name.clone() })
+                .map(|new| new.pod.clone());
+            if let Some(pod) = new.or_else(|| self.view.get_unchecked(PODS, &owner.namespace, &name)) {
+                self.end_pod(&pod, End::Deleted, "its controller deletes it");
+            }
+            self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.forget(&name));
+        }
+        for object in step.create {
+            if self.pods_made >= MOST_NEW_PODS {
+                return Err(StatusError::bad_request(format!("a plan follows at most {MOST_NEW_PODS} new pods")));
+            }
+            let (this, is_pod) = (Ref::of(&object), meta::kind(&object) == "Pod");
+            let stored = || {
+                self.view
+                    .get_unchecked(CLAIMS, &this.namespace, &this.name)
+                    .filter(|it| !self.gone.contains(meta::uid(it)))
+            };
+            if !is_pod && (self.admission.created.contains_key(&this) || stored().is_some()) {
+                continue;
+            }
+            match self.admission.admit(&object) {
+                Ok(pod) if is_pod => self.add_pod(pod, Some(uid.to_owned())),
+                Ok(claim) => {
+                    self.report(Effect::new(Type::Created, this.clone(), format!("by {owner}")));
+                    self.admission.created.insert(this, claim.clone());
+                    self.put(claim);
+                }
+                Err(rejection) => {
+                    self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.rejection = Some(rejection));
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn schedule(&mut self) -> Result<(), StatusError> {
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+        let begins = !std::mem::replace(&mut self.has_simulation, true);
+        let question = scheduler::Question::Simulate { begins, changes: std::mem::take(&mut self.changes) };
+        let decisions: Vec<Decision> = self.view.ask(Adviser::Scheduler, &question, TIMEOUT)?;
+        decisions.into_iter().for_each(|decision| self.take(decision));
+        Ok(())
+    }
+
+    fn pod(&self, key: &PodKey) -> Option<Value> {
+        self.new_pods
+            .get(key)
+            .map(|new| new.pod.clone())
+            .or_else(|| self.view.get_unchecked(PODS, &key.namespace, &key.name))
+    }
+
+    fn take(&mut self, Decision { pod: key, outcome }: Decision) {
+        if let Outcome::Placed { node, victims, .. } = &outcome {
+            let Some(mut pod) = self.pod(&key) else { return };
+            let is_visible = self.view.may_list(PODS, &key.namespace);
+            let reason = if is_visible {
+                format!("to make room for {}", Effect::of(Type::PodStarts, &pod, "").object)
+            } else {
+                String::new()
+            };
+            for victim in victims {
+                self.pod(victim).into_iter().for_each(|victim| self.end_pod(&victim, End::Preempted, &reason));
+            }
+            let now = time::seconds(self.view.now);
+            pods::make_ready(&mut pod, node, &now);
+            let owner = match self.new_pods.get_mut(&key) {
+                Some(NewPod { lacks: Some(_), .. }) => None,
+                Some(new) => {
+                    new.pod = pod.clone();
+                    self.budgets.shift(self.view, &pod, 1);
+                    new.owner.clone()
+                }
+                None => {
+                    self.budgets.shift(self.view, &pod, 1);
+                    self.report_pod(Type::PodStarts, &pod, self.shown(node), "it is waiting for a node now");
+                    owner_of(self.view, &pod).map(|owner| meta::uid(&owner).to_owned())
+                }
+            };
+            if let Some(tracked) = owner.and_then(|owner| self.workloads.get_mut(&owner)) {
+                tracked.pod(&key.name).into_iter().for_each(|known| pods::make_ready(known, node, &now));
+                tracked.is_due |= tracked.is_rolling;
+            }
+        }
+        if let Some(new) = self.new_pods.get_mut(&key) {
+            new.outcome = Some(outcome);
+        }
+    }
+
+    fn shown<'n>(&self, node: &'n str) -> &'n str {
+        if self.view.may_list(NODES, "") { node } else { "" }
+    }
+}

@@ -1,0 +1,270 @@
+//! The containers of a pod that has its node: images, configuration, crashes and probes.
+
+use keelson_objects::meta;
+use serde_json::Value;
+
+use super::configuration;
+use super::finding::{Cause, Evidence};
+use super::inquiry::Inquiry;
+use crate::fields::Fields;
+use crate::objects::{Ref, between, containers, counted, duration, is_ready};
+
+/// Seconds after which an init container that still runs is worth a word.
+const LONG_INIT: i64 = 30;
+/// A container that has run again for twice its last life and this many seconds has recovered; after ten minutes, any has.
+const RECOVERY: i64 = 60;
+
+struct Container<'a> {
+    inquiry: &'a Inquiry<'a>,
+    pod: &'a Value,
+    spec: &'a Value,
+    status: &'a Value,
+    /// It has to end before the next starts.
+    is_init: bool,
+}
+
+fn all<'a>(inquiry: &'a Inquiry, pod: &'a Value) -> impl Iterator<Item = Container<'a>> {
+    let statuses = [("initContainerStatuses", true), ("containerStatuses", false)].into_iter();
+    statuses
+        .flat_map(move |(list, is_init)| pod.sub("status").items(list).iter().map(move |status| (status, is_init)))
+        .filter_map(move |(status, is_init)| {
+            let spec = containers(pod).find(|spec| spec.text("name") == status.text("name"))?;
+            Some(Container { inquiry, pod, spec, status, is_init: is_init && spec.text("restartPolicy") != "Always" })
+        })
+}
+
+pub fn causes(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {
+    all(inquiry, pod).filter_map(|container| container.cause()).collect()
+}
+
+pub fn state(inquiry: &Inquiry, pod: &Value) -> String {
+    if is_ready(pod) {
+        return "is running and ready".to_owned();
+    }
+    let Some(first) = all(inquiry, pod).find(|container| container.status.flag("ready") != Some(true)) else {
+        return "is not ready".to_owned();
+    };
+    match (first.state("waiting").text("reason"), first.state("running").is_object()) {
+        (_, true) if first.is_init => format!("waits for its {} to finish", first.title()),
+        (_, true) => "is running, and not ready".to_owned(),
+        ("", _) => format!("is not ready: {} has ended", first.title()),
+        ("ContainerCreating" | "PodInitializing", _) => "is starting".to_owned(),
+        (reason, _) => format!("is not ready: {reason}"),
+    }
+}
+
+impl Container<'_> {
+    fn name(&self) -> &str {
+        self.status.text("name")
+    }
+
+    fn title(&self) -> String {
+        format!("{}container {}", if self.is_init { "init " } else { "" }, self.name())
+    }
+
+    fn of_pod(&self) -> String {
+        format!("{} of {}", self.title(), Ref::of(self.pod))
+    }
+
+    fn state(&self, state: &str) -> &Value {
+        self.status.sub("state").sub(state)
+    }
+
+    /// One for all pods of the workload.
+    fn own(&self, reason: &'static str, message: String, next: impl Into<String>) -> Cause {
+        Cause::new(reason, Ref::of(self.pod), message, next).keyed(format!(
+            "{} {}",
+            self.inquiry.workload_of(self.pod),
+            self.name()
+        ))
+    }
+
+    /// The newest with this reason and text.
+    fn event(&self, reason: &str, text: &str) -> Option<Value> {
+        let path = format!("{{{}}}", self.name());
+        let is_meant = |event: &Value| {
+            event.text("reason") == reason
+                && event.text("message").contains(text)
+                && event.sub("involvedObject").text("fieldPath").ends_with(&path)
+        };
+        self.inquiry.events(self.pod).into_iter().find(is_meant)
+    }
+
+    fn log(&self, previous: bool) -> Evidence {
+        Evidence::Log { pod: self.pod.clone(), container: self.name().to_owned(), previous }
+    }
+
+    fn cause(&self) -> Option<Cause> {
+        let (message, last) = (self.state("waiting").text("message"), self.status.sub("lastState").sub("terminated"));
+        match self.state("waiting").text("reason") {
+            "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull" | "ImageInspectError" => {
+                Some(self.image(message))
+            }
+            "CreateContainerConfigError" => {
+                configuration::from_message(self.inquiry, self.pod, message, &self.of_pod())
+                    .unwrap_or_else(|| Some(self.cannot_start(message)))
+            }
+            "CreateContainerError" | "RunContainerError" | "PostStartHookError" => Some(self.cannot_start(message)),
+            _ if self.state("terminated").is_object() => self.ended(self.state("terminated"), false),
+            _ if self.state("running").is_object() => self.running(last),
+            _ if last.is_object() => self.ended(last, true),
+            _ => None,
+        }
+    }
+
+    fn image(&self, recorded: &str) -> Cause {
+        let image = self.spec.text("image");
+        let error = between(recorded, "ErrImagePull: ", "").unwrap_or(recorded);
+        let says = |texts: &[&str]| texts.iter().any(|text| error.to_ascii_lowercase().contains(text));
+        let next = if says(&["pull policy of never"]) {
+            "load the image on the node (keelson images import), or change imagePullPolicy"
+        } else if says(&["unauthorized", "denied", "authorization", "forbidden"]) {
+            "check the image's name, and give the pod an imagePullSecret for this registry"
+        } else if says(&["not found", "manifest unknown", "invalid reference", "couldn't parse"]) {
+            "correct the image's name or tag, or push the image"
+        } else {
+            "check the registry's name, and that the node can reach it"
+        };
+        let secrets = self
+            .inquiry
+            .events(self.pod)
+            .into_iter()
+            .find(|event| event.text("reason") == "FailedToRetrieveImagePullSecret");
+        let message = format!("the image {image} of {} cannot be pulled: {error}", self.of_pod());
+        Cause::new("ImagePullFailed", Ref::of(self.pod), message, next)
+            .keyed(image)
+            .detail(secrets.map(|event| event.text("message").to_owned()))
+    }
+
+    fn cannot_start(&self, error: &str) -> Cause {
+        let next = match error {
+            _ if error.contains("runAsNonRoot") => {
+                "set runAsUser to a number other than 0, or use an image with such a user"
+            }
+            _ if error.contains("PostStartHook") => "correct the container's postStart hook",
+            _ if error.contains("exec") => {
+                "correct the container's command: it has to be an executable file in the image"
+            }
+            _ => "correct the container's spec",
+        };
+        self.own("StartFailed", format!("{} cannot start: {error}", self.of_pod()), next)
+    }
+
+    fn running(&self, last: &Value) -> Option<Cause> {
+        let started = self.state("running").text("startedAt");
+        let uptime = self.inquiry.age(started);
+        let last_life = self.inquiry.age(last.text("startedAt")) - self.inquiry.age(last.text("finishedAt"));
+        // A machine that restarts ends containers for an unknown reason.
+        let has_crashed = last.is_object() && !last.text("reason").contains("Unknown");
+        if has_crashed
+            && uptime < (2 * last_life + RECOVERY).min(600)
+            && let Some(cause) = self.ended(last, true)
+        {
+            return Some(cause);
+        }
+        if let Some(cause) = self.killed_by_probe(started) {
+            return Some(cause.with(self.log(false)));
+        }
+        if self.is_init {
+            let message = format!("{} still runs after {}, and the pod waits for it", self.of_pod(), duration(uptime));
+            return (uptime >= LONG_INIT)
+                .then(|| self.own("InitRunning", message, "see in its log what it waits for").with(self.log(false)));
+        }
+        if self.status.flag("ready") == Some(true) {
+            return None;
+        }
+        let (field, title) = if self.status.flag("started") == Some(false) {
+            ("startupProbe", "Startup")
+        } else {
+            ("readinessProbe", "Readiness")
+        };
+        let probe = Some(self.spec.sub(field)).filter(|probe| probe.is_object())?;
+        let number = |field: &str| probe.int(field).unwrap_or(0);
+        // Until then a failure is what a starting application is expected to do.
+        let allowed = number("initialDelaySeconds") + number("periodSeconds") * number("failureThreshold");
+        let failure = self.event("Unhealthy", title);
+        let has_failed = failure.as_ref().is_some_and(|event| event.text("lastTimestamp") >= started);
+        let is_early = uptime <= allowed;
+        if is_early && (!has_failed || field == "startupProbe") {
+            return None;
+        }
+        Some(self.probe("NotReady", field, "fails", failure).advisory(is_early && uptime < 5).with(self.log(false)))
+    }
+
+    fn killed_by_probe(&self, since: &str) -> Option<Cause> {
+        let killing =
+            self.event("Killing", "probe, will be restarted").filter(|event| event.text("lastTimestamp") >= since)?;
+        let (field, title) = if killing.text("message").contains("startup") {
+            ("startupProbe", "Startup")
+        } else {
+            ("livenessProbe", "Liveness")
+        };
+        Some(self.probe("KilledByProbe", field, "is killed because it fails", self.event("Unhealthy", title)))
+    }
+
+    fn probe(&self, reason: &'static str, field: &str, verb: &str, failure: Option<Value>) -> Cause {
+        let probe = self.spec.sub(field);
+        let target = match ["httpGet", "tcpSocket", "grpc"].into_iter().find(|kind| probe.present(kind)) {
+            Some(kind) => format!("{kind} on port {} {}", probe.sub(kind).sub("port"), probe.sub(kind).text("path"))
+                .trim()
+                .to_owned(),
+            None => probe.sub("exec").strings("command").collect::<Vec<_>>().join(" "),
+        };
+        let error =
+            failure.as_ref().and_then(|event| between(event.text("message"), ": ", "")).unwrap_or_default().trim();
+        let colon = if error.is_empty() { "" } else { ": " };
+        let message =
+            format!("{} {verb} its {} probe ({target}){colon}{error}", self.of_pod(), field.trim_end_matches("Probe"));
+        self.own(reason, message, format!("correct the {field}, or give the application more time if it is only slow"))
+    }
+
+    fn ended(&self, end: &Value, is_previous: bool) -> Option<Cause> {
+        let code = end.int("exitCode").unwrap_or(0);
+        let policy = Some(self.spec.text("restartPolicy"))
+            .filter(|own| !own.is_empty())
+            .unwrap_or(self.pod.sub("spec").text("restartPolicy"));
+        if code == 0 && (self.is_init || policy != "Always") {
+            return None;
+        }
+        let restarts = usize::try_from(self.status.int("restartCount").unwrap_or(0)).unwrap_or(0);
+        let again = if restarts > 0 { format!(" ({})", counted(restarts, "restart")) } else { String::new() };
+        if end.text("reason") == "StartError" {
+            return Some(self.cannot_start(end.text("message")));
+        }
+        // Repeated events are thinned out, so the one for this instance may be missing if it has ended by a signal.
+        let since = if matches!(code, 137 | 143) { "" } else { end.text("startedAt") };
+        if self.event("FailedPostStartHook", "").is_some_and(|event| event.text("lastTimestamp") >= since) {
+            return Some(self.cannot_start("PostStartHook failed"));
+        }
+        let cause = if end.text("reason") == "OOMKilled" {
+            let limit = self.spec.at(&["resources", "limits"]).text("memory");
+            let bound = if limit.is_empty() {
+                "ran out of memory".to_owned()
+            } else {
+                format!("exceeded its memory limit of {limit}")
+            };
+            self.own(
+                "OOMKilled",
+                format!("{} {bound} and was killed (OOMKilled){again}", self.of_pod()),
+                "raise resources.limits.memory, or make it use less",
+            )
+        } else if let Some(cause) = self.killed_by_probe(since) {
+            cause
+        } else if code == 0 {
+            let message =
+                format!("{} exits with code 0, and is restarted because it should keep running{again}", self.of_pod());
+            self.own("Exited", message, "run its process in the foreground, or use a Job for work that ends")
+        } else {
+            let next = format!(
+                "see its whole log: kubectl logs -n {} {} -c {}{}",
+                meta::namespace(self.pod),
+                meta::name(self.pod),
+                self.name(),
+                if is_previous { " --previous" } else { "" }
+            );
+            self.own("Crashed", format!("{} exits with code {code}{again}", self.of_pod()), next)
+        };
+        let said = end.text("message").lines().next_back().map(|line| format!("its termination message: {line}"));
+        Some(cause.detail(said).with(self.log(is_previous)))
+    }
+}

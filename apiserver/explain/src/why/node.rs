@@ -1,0 +1,114 @@
+//! Nodes, their drains, and the PodDisruptionBudgets that hold a drain up.
+
+use keelson_objects::meta;
+use serde_json::Value;
+
+use super::finding::{Cause, Finding};
+use super::inquiry::Inquiry;
+use crate::budgets::{self, Blocked, Budgets};
+use crate::fields::Fields;
+use crate::objects::{
+    PODS, Ref, condition, condition_if, count, counted, duration, has_ended, is_leaving, is_ready, listed,
+};
+use crate::view::selector_of;
+
+const PRESSURES: [(&str, &str); 4] = [
+    ("MemoryPressure", "give its pods memory limits, or add memory"),
+    ("DiskPressure", "free or enlarge the disk of its pods and images"),
+    ("PIDPressure", "find the pod that leaks processes"),
+    ("NetworkUnavailable", "check its network plugin"),
+];
+
+pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
+    let this = Ref::of(node);
+    if !is_ready(node) {
+        let ready = condition(node, "Ready").unwrap_or(&Value::Null);
+        let (since, recorded) = (duration(inquiry.age(ready.text("lastTransitionTime"))), ready.text("message"));
+        let message = match ready.text("status") {
+            "False" => format!("{this} has been NotReady for {since}: {recorded}"),
+            "Unknown" => format!("{this} is NotReady: its agent has stopped reporting (noticed {since} ago)"),
+            _ => format!("{this} is NotReady: no agent has reported for it"),
+        };
+        let next =
+            format!("on that machine: keelson status; if it is gone for good: keelson node remove {}", this.name);
+        return Finding::new("is NotReady", [Cause::new("NodeNotReady", this, message, next)]);
+    }
+    let pressed = |(kind, next): (&'static str, &str)| {
+        let message = format!("{this} has {kind}: {}", condition_if(node, kind, "True")?.text("message"));
+        Some(Cause::new(kind, this.clone(), message, next))
+    };
+    let mut causes: Vec<Cause> = PRESSURES.into_iter().filter_map(pressed).collect();
+    if node.sub("spec").flag("unschedulable") != Some(true) {
+        return Finding::new("is Ready", causes);
+    }
+    let (left, of_drain) = drain(inquiry, &this);
+    causes.extend(of_drain);
+    let uncordon = format!("when the work on it is done: kubectl uncordon {}", this.name);
+    if causes.is_empty() {
+        causes.push(
+            Cause::new("Cordoned", this.clone(), format!("{this} is cordoned, so it gets no new pods"), uncordon)
+                .advisory(true),
+        );
+    }
+    Finding::new(format!("is cordoned, with {} left to drain", counted(left, "pod")), causes)
+}
+
+/// How many pods a drain has yet to move, and what keeps them.
+fn drain(inquiry: &Inquiry, node: &Ref) -> (usize, Vec<Cause>) {
+    let mut pods = inquiry.pods_on_unchecked(&node.name);
+    let belongs_to_node =
+        |pod: &Value| meta::controller(pod).is_some_and(|owner| matches!(owner.text("kind"), "DaemonSet" | "Node"));
+    pods.retain(|pod| {
+        !belongs_to_node(pod) && (is_leaving(pod) || !has_ended(pod)) && inquiry.may_look(PODS, meta::namespace(pod))
+    });
+    let mut causes = Vec::new();
+    for pod in &pods {
+        if is_leaving(pod) {
+            causes.extend(inquiry.follow(pod).causes);
+        // Each pod is tried alone: a budget that allows one at a time holds nothing up.
+        } else if let Err(Blocked { budget, message }) = Budgets::default().evict(inquiry, pod) {
+            let next = "raise the replicas or loosen the budget";
+            let object = budget.as_ref().map_or_else(|| Ref::of(pod), Ref::of);
+            causes.push(Cause::new(
+                "EvictionBlocked",
+                object,
+                format!("{} cannot leave {node}: {message}", Ref::of(pod)),
+                next,
+            ));
+            causes.extend(budget.iter().flat_map(|budget| unhealthy_pods(inquiry, budget)));
+        }
+    }
+    let bare: Vec<Ref> =
+        pods.iter().filter(|pod| meta::controller(pod).is_none() && !is_leaving(pod)).map(Ref::of).collect();
+    if !bare.is_empty() {
+        let message = format!("a drain of {node} stops at {}, which no controller would create again", listed(&bare));
+        causes.push(
+            Cause::new("UnmanagedPods", node.clone(), message, "move them yourself, or give them up with --force")
+                .advisory(true),
+        );
+    }
+    (pods.len(), causes)
+}
+
+fn unhealthy_pods(inquiry: &Inquiry, budget: &Value) -> Vec<Cause> {
+    let mut pods = inquiry.suspects(inquiry.selected(PODS, meta::namespace(budget), &selector_of(budget)));
+    pods.retain(|pod| !has_ended(pod));
+    inquiry.causes_of(pods)
+}
+
+pub fn budget(inquiry: &Inquiry, budget: &Value) -> Finding {
+    let (this, allowed) = (Ref::of(budget), count(budget, "disruptionsAllowed"));
+    if allowed > 0 {
+        return Finding::fine(format!("allows {}", counted(usize::try_from(allowed).unwrap_or(0), "eviction")));
+    }
+    let mut causes = if budget.sub("spec").present("selector") { unhealthy_pods(inquiry, budget) } else { Vec::new() };
+    let (message, next) = match count(budget, "expectedPods") {
+        0 => (format!("{this} selects no pod that it can count"), "correct its selector"),
+        _ => (
+            format!("{this} allows no eviction: {}", budgets::state(budget)),
+            "raise the replicas or loosen the budget",
+        ),
+    };
+    causes.push(Cause::new("EvictionBlocked", this, message, next).advisory(true));
+    Finding::new("allows no eviction", causes)
+}

@@ -1,0 +1,105 @@
+//! HorizontalPodAutoscalers, and kinds of which nothing is known but the convention of conditions.
+
+use keelson_objects::meta;
+use serde_json::Value;
+
+use super::configuration::missing;
+use super::finding::{Cause, Finding};
+use super::inquiry::Inquiry;
+use crate::fields::Fields;
+use crate::objects::{DAEMON_SETS, DEPLOYMENTS, JOBS, PODS, Ref, STATEFUL_SETS, condition_if, count, mentions};
+use crate::view::{Lookup, parsed};
+
+/// Seconds until new pods have been measured.
+const FIRST_METRICS: i64 = 90;
+/// Conditions that say by "False" that something is wrong, and those that say so by "True".
+const GOOD: [&str; 8] =
+    ["Ready", "Available", "Accepted", "Programmed", "ResolvedRefs", "Established", "NamesAccepted", "Synced"];
+const BAD: [&str; 4] = ["Failed", "Degraded", "Stalled", "Denied"];
+
+pub fn autoscaler(inquiry: &Inquiry, autoscaler: &Value) -> Finding {
+    let (this, spec) = (Ref::of(autoscaler), autoscaler.sub("spec"));
+    let state = format!(
+        "has {} replicas and wants {}",
+        count(autoscaler, "currentReplicas"),
+        count(autoscaler, "desiredReplicas")
+    );
+    let reference = spec.sub("scaleTargetRef");
+    let target = Ref::new(reference.text("kind"), &this.namespace, reference.text("name"));
+    let (mut causes, mut has_target) = (Vec::new(), false);
+    if let Some(kind) = inquiry.kind_named(meta::split_api_version(reference.text("apiVersion")).0, &target.kind) {
+        let resource = (&*kind.group, &*kind.resource);
+        match inquiry.get(resource, &this.namespace, &target.name) {
+            Lookup::Missing => return Finding::new(state, [missing(inquiry, resource, target, &this.to_string())]),
+            Lookup::Found(found) => (causes, has_target) = (inquiry.follow(&found).causes, true),
+            Lookup::Hidden => {}
+        }
+    }
+    let failing = ["AbleToScale", "ScalingActive"].into_iter().find_map(|kind| condition_if(autoscaler, kind, "False"));
+    // The target may have been created since the controller last looked.
+    let is_outdated =
+        |it: &Value| has_target && it.text("reason") == "FailedGetScale" && it.text("message").ends_with("not found");
+    if let Some(failing) =
+        failing.filter(|failing| failing.text("reason") != "ScalingDisabled" && !is_outdated(failing))
+    {
+        let recorded = failing.text("message");
+        let cannot = |reason, next: String| {
+            Cause::new(reason, this.clone(), format!("{this} cannot scale {target}: {recorded}"), next)
+        };
+        let is_early = failing.text("reason") == "FailedGetResourceMetric"
+            && inquiry.age(failing.text("lastTransitionTime")) < FIRST_METRICS;
+        if recorded.contains("missing request") {
+            causes.insert(
+                0,
+                cannot(
+                    "MissingRequest",
+                    format!(
+                        "set resources.requests in every container of {target}: utilization is a share of the request"
+                    ),
+                ),
+            );
+        } else if causes.is_empty() && !is_early {
+            causes.push(cannot(
+                "CannotScale",
+                "correct scaleTargetRef or the metric, or install the adapter that serves it".to_owned(),
+            ));
+        }
+    }
+    if condition_if(autoscaler, "ScalingLimited", "True")
+        .is_some_and(|limited| limited.text("reason") == "TooManyReplicas")
+    {
+        let message = format!("{this} would scale {target} beyond its maxReplicas of {}", spec.sub("maxReplicas"));
+        causes.push(Cause::new("AtMaximum", this, message, "raise maxReplicas").advisory(true));
+    }
+    Finding::new(state, causes)
+}
+
+pub fn by_conditions(inquiry: &Inquiry, object: &Value) -> Finding {
+    let (this, status) = (Ref::of(object), object.sub("status"));
+    // An operator's object is mostly unwell because the workloads that it has made are.
+    let mut owned = match this.namespace.as_str() {
+        "" => Vec::new(),
+        namespace => [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, JOBS, PODS]
+            .map(|resource| inquiry.entries_if_allowed(resource, namespace))
+            .concat(),
+    };
+    owned.retain(|entry| mentions(entry, meta::uid(object)));
+    let mut causes = inquiry.causes_of(parsed(&owned));
+    // The Gateway API has them for each parent and listener.
+    let nested = ["parents", "listeners"].into_iter().flat_map(|list| status.items(list));
+    let conditions: Vec<&Value> = nested.chain([status]).flat_map(|status| status.items("conditions")).collect();
+    for condition in &conditions {
+        let (kind, value) = (condition.text("type"), condition.text("status"));
+        if (GOOD.contains(&kind) && value == "False") || (BAD.contains(&kind) && value == "True") {
+            let message =
+                format!("{this} has {kind}={value} ({}): {}", condition.text("reason"), condition.text("message"));
+            causes.push(Cause::new(
+                "Condition",
+                this.clone(),
+                message,
+                "its controller has written this; that controller's log may say more",
+            ));
+        }
+    }
+    Finding::new(if conditions.is_empty() { "exists, and reports no conditions" } else { "reports conditions" }, causes)
+}

@@ -1,0 +1,95 @@
+//! PersistentVolumeClaims and PersistentVolumes.
+
+use keelson_objects::meta;
+use serde_json::Value;
+
+use super::configuration::missing;
+use super::finding::{Cause, Finding};
+use super::inquiry::Inquiry;
+use crate::fields::Fields;
+use crate::objects::{Ref, Resource, VOLUMES, between, duration, phase};
+use crate::view::Lookup;
+
+const CLASSES: Resource = ("storage.k8s.io", "storageclasses");
+/// Seconds that a provisioner may take.
+const PROVISIONING: i64 = 20;
+
+pub fn claim(inquiry: &Inquiry, claim: &Value) -> Finding {
+    let (this, spec) = (Ref::of(claim), claim.sub("spec"));
+    let (class, volume) = (spec.text("storageClassName"), spec.text("volumeName"));
+    if phase(claim) == "Bound" {
+        return Finding::fine("is bound");
+    }
+    let state = format!("is {}", phase(claim));
+    if !volume.is_empty() && (phase(claim) == "Lost" || matches!(inquiry.get(VOLUMES, "", volume), Lookup::Missing)) {
+        return Finding::new(
+            state,
+            [missing(inquiry, VOLUMES, Ref::new("PersistentVolume", "", volume), &this.to_string())],
+        );
+    }
+    let events = inquiry.events(claim);
+    let Some(event) = events.first() else { return Finding::fine(state) };
+    let recorded = event.text("message");
+    let cause = match event.text("reason") {
+        "WaitForFirstConsumer" | "WaitForPodScheduled" => {
+            return Finding::fine("gets its volume when a pod that uses it gets a node");
+        }
+        "ProvisioningFailed" if recorded.starts_with("storageclass") && recorded.ends_with("not found") => {
+            let is_there = inquiry.get(CLASSES, "", class).found().is_some();
+            (!is_there).then(|| missing(inquiry, CLASSES, Ref::new("StorageClass", "", class), &this.to_string()))
+        }
+        "ExternalProvisioning" => {
+            let failed = events.iter().find(|event| event.text("reason") == "ProvisioningFailed");
+            let (age, provisioner) = (
+                inquiry.age(event.text("firstTimestamp")),
+                between(recorded, "provisioner '", "'").unwrap_or("of its class"),
+            );
+            let silent = || {
+                let message =
+                    format!("the provisioner {provisioner} has not made a volume for {this} in {}", duration(age));
+                Cause::new(
+                    "NoProvisioner",
+                    this.clone(),
+                    message,
+                    "install or repair that provisioner, or use another StorageClass",
+                )
+                .keyed(provisioner)
+                .advisory(age < PROVISIONING)
+            };
+            failed.map(|failed| not_provisioned(&this, failed)).or_else(|| (age >= 3).then(silent))
+        }
+        _ if event.text("type") == "Warning" || event.text("reason") == "FailedBinding" => {
+            Some(not_provisioned(&this, event))
+        }
+        _ => None,
+    };
+    Finding::new(state, cause)
+}
+
+fn not_provisioned(claim: &Ref, event: &Value) -> Cause {
+    let next =
+        "set a storageClassName that can provide it, or create a PersistentVolume of its class, size and access modes";
+    Cause::new("NoVolume", claim.clone(), format!("{claim} gets no volume: {}", event.text("message")), next)
+}
+
+pub fn volume(volume: &Value) -> Finding {
+    let this = Ref::of(volume);
+    let cause = match phase(volume) {
+        "Failed" => {
+            let message = format!("{this} cannot be reclaimed: {}", volume.sub("status").text("message"));
+            Some(Cause::new("ReclaimFailed", this, message, "remove its data yourself, and delete it"))
+        }
+        "Released" if volume.sub("spec").text("persistentVolumeReclaimPolicy") == "Retain" => {
+            let next = format!(
+                r#"to offer it again with its data: kubectl patch pv {} -p '{{"spec":{{"claimRef":null}}}}'"#,
+                meta::name(volume)
+            );
+            Some(
+                Cause::new("Released", this.clone(), format!("{this} is kept for a claim that was deleted"), next)
+                    .advisory(true),
+            )
+        }
+        _ => None,
+    };
+    Finding::new(format!("is {}", phase(volume)), cause)
+}

@@ -1,0 +1,18 @@
+//! What serves a request that is more than a read or a write of a stored object.
+//!
+//! - [`subresources`]: binding, eviction and tokens; [`reviews`] and [`measurements`]: kinds that are not stored.
+//! - [`streams`]: logs, exec, attach and port-forward.
+//! - [`aggregation`]: groups that other API servers serve; [`proxy`]: how requests are handed on.
+
+pub mod aggregation;
+pub mod measurements;
+pub mod presence;
+pub mod proxy;
+pub mod reviews;
+pub mod streams;
+pub mod subresources;
+
+use apiserver_core::{
+    authentication, authorization, cache, cluster, reach, registry, request, request_info, settings, user,
+};
+use apiserver_validation::{self as validation, conditions, fields};

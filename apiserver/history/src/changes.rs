@@ -1,0 +1,254 @@
+//! `GET history`: the changes of one object, or the recent changes of all that the caller may list.
+
+use std::io;
+use std::sync::Arc;
+
+use keelson_objects::{meta, status::StatusError};
+use prost::Message;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::diff::{self, Field};
+use super::files::{Action, Found, Record, Step, View, time_text};
+use super::names::Name;
+use super::past::{self, Coverage};
+use super::{History, rights};
+use crate::caller::{Caller, Parameters};
+use crate::storage::{Store, author::Author};
+
+const DEFAULT_LIMIT: usize = 200;
+const MOST_CHANGES: usize = 10_000;
+/// Of the objects that are parsed at once, and of the fields in a response.
+const BATCH_BYTES: usize = 4 << 20;
+const RESPONSE_BYTES: usize = 16 << 20;
+/// The cluster's own components, by how their names begin.
+const COMPONENTS: [&str; 4] = ["system:kube-", "system:node:", "system:apiserver", "system:bootstrap:"];
+
+#[derive(Serialize)]
+pub struct Changes {
+    #[serde(flatten)]
+    coverage: Coverage,
+    /// The oldest first.
+    changes: Vec<Change>,
+    /// There are earlier ones.
+    truncated: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Change {
+    revision: i64,
+    time: String,
+    /// created, updated, deleting (it has begun to terminate), deleted; or where the history begins or resumes: existed, absent.
+    action: &'static str,
+    #[serde(flatten)]
+    name: Name,
+    kind: String,
+    user: String,
+    client: String,
+    manager: String,
+    verb: String,
+    subresource: String,
+    trace: String,
+    fields: Vec<Field>,
+    /// The fields are unknown, because values were forgotten or their key is lost.
+    forgotten: bool,
+}
+
+#[derive(Clone)]
+struct Query {
+    name: Name,
+    since: i64,
+    limit: usize,
+    /// Also what components wrote, and status.
+    is_all: bool,
+    shows_secrets: bool,
+}
+
+pub async fn list(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Changes, StatusError> {
+    let name = Name::from(parameters);
+    let limit =
+        match parameters.get("limit") {
+            "" => DEFAULT_LIMIT,
+            text => text.parse().ok().filter(|limit| (1..=MOST_CHANGES).contains(limit)).ok_or_else(|| {
+                StatusError::bad_request(format!("the limit must be a number from 1 to {MOST_CHANGES}"))
+            })?,
+        };
+    let since = Some(parameters.get("since")).filter(|text| !text.is_empty()).map_or(Ok(0), past::time)?;
+    let is_all = parameters.get("all") == "true" || !name.name.is_empty();
+    let query = Query { name, since, limit, is_all, shows_secrets: parameters.get("secrets") == "true" };
+    let view = history.view(&caller.cluster).await?;
+    let store = caller.cluster.store().clone();
+    let mut page = Page { history, view: &view, query: &query, store, changes: Vec::new(), bytes: 0, is_full: false };
+    if query.name.name.is_empty() {
+        page.of_all(caller).await?;
+    } else {
+        page.of_object(caller).await?;
+    }
+    page.changes.reverse();
+    Ok(Changes { coverage: Coverage::of(history, &view, since), truncated: page.is_full, changes: page.changes })
+}
+
+/// A response that is being filled, from the newest change backwards.
+struct Page<'a> {
+    history: &'a Arc<History>,
+    view: &'a Arc<View>,
+    query: &'a Query,
+    store: Store,
+    changes: Vec<Change>,
+    bytes: usize,
+    /// A further change did not fit.
+    is_full: bool,
+}
+
+impl Page<'_> {
+    async fn of_object(&mut self, caller: &Caller) -> Result<(), StatusError> {
+        let Query { name, since, limit, .. } = self.query;
+        let horizon = rights::horizon(caller, "get", name).await?;
+        let (key, limit) = (self.history.names.key(name)?, *limit);
+        let mut records = self.history.read(self.view, move |_, view| view.of_key(key.as_bytes(), limit + 2)).await?;
+        records.retain(|found| found.record.revision >= horizon);
+        let steps =
+            records.iter().enumerate().filter(|(_, found)| found.record.time >= *since).map(|(index, found)| Step {
+                before: records.get(index + 1).filter(|before| !before.is_deleted()).cloned(),
+                after: found.clone(),
+            });
+        self.add(steps.collect()).await
+    }
+
+    async fn of_all(&mut self, caller: &Caller) -> Result<(), StatusError> {
+        let mut listable = rights::Listable::of(caller);
+        for span in self.view.spans.iter().rev().copied().take_while(|span| span.until >= self.query.since) {
+            let query = self.query.clone();
+            let scan = self.history.read(self.view, move |history, view| {
+                let Name { group, resource, namespace, .. } = &query.name;
+                let is_key = |[own_group, own_resource, own_namespace, name]: [&str; 4]| {
+                    let is_event = own_group.is_empty() && own_resource == "events";
+                    let is_noise = is_event || (own_group == "coordination.k8s.io" && own_resource == "leases");
+                    let own_namespace =
+                        if own_group.is_empty() && own_resource == "namespaces" { name } else { own_namespace };
+                    let is_named = own_group == group && own_resource == resource;
+                    (namespace.is_empty() || own_namespace == namespace)
+                        && if resource.is_empty() { query.is_all || !is_noise } else { is_named }
+                };
+                let is_wanted = |record: &Record| record.time >= query.since && (query.is_all || is_deliberate(record));
+                view.steps(&span, |key| history.names.split(key).is_some_and(is_key), is_wanted)
+            });
+            let mut allowed = Vec::new();
+            for (index, step) in scan.await?.into_iter().rev().enumerate() {
+                let name = self.history.names.of(&step.after.record.key).unwrap_or_default();
+                let earliest = step.before.as_ref().unwrap_or(&step.after).record.revision;
+                if listable.has(&name, earliest).await? {
+                    allowed.push(step);
+                }
+                if allowed.len() > self.query.limit {
+                    self.add(std::mem::take(&mut allowed)).await?;
+                }
+                if self.is_full {
+                    return Ok(());
+                }
+                // This is a worker of the listener, which serves other requests, too.
+                if index % 256 == 255 {
+                    tokio::task::yield_now().await;
+                }
+            }
+            self.add(allowed).await?;
+            if self.is_full {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// `steps` are the newest first.
+    async fn add(&mut self, steps: Vec<Step>) -> Result<(), StatusError> {
+        let mut steps = steps.into_iter().peekable();
+        while steps.peek().is_some() && !self.is_full {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            while let Some(step) = steps.next_if(|_| bytes < BATCH_BYTES) {
+                bytes += step.before.iter().chain([&step.after]).map(|it| it.record.length as usize).sum::<usize>();
+                batch.push(step);
+            }
+            let (query, store) = (self.query.clone(), self.store.clone());
+            let described =
+                self.history.read(self.view, move |history, view| describe(history, view, &batch, &query, &store));
+            for (change, bytes) in described.await? {
+                self.is_full |= self.changes.len() == self.query.limit || self.bytes > RESPONSE_BYTES;
+                if !self.is_full {
+                    self.changes.push(change);
+                    self.bytes += bytes;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a person or a tool asked for the change, and not one of the cluster's components.
+fn is_deliberate(record: &Record) -> bool {
+    let Ok(Author { user, subresource, .. }) = Author::decode(&record.author[..]) else { return false };
+    let is_component = COMPONENTS.iter().any(|prefix| user.starts_with(prefix));
+    !(user.is_empty() || is_component || record.is_side_effect || subresource == "status")
+}
+
+/// Each with about its size in a response.
+fn describe(
+    history: &History,
+    view: &View,
+    steps: &[Step],
+    query: &Query,
+    store: &Store,
+) -> io::Result<Vec<(Change, usize)>> {
+    let records: Vec<&Found> = steps.iter().flat_map(|step| step.before.iter().chain([&step.after])).collect();
+    let mut objects: Vec<Option<Value>> = vec![None; records.len()];
+    view.each_value(&records, |index, value| {
+        objects[index] = past::parse(value);
+        Ok(())
+    })?;
+    let (mut objects, mut changes) = (objects.into_iter(), Vec::new());
+    for Step { before, after } in steps {
+        let (old, new) = (before.as_ref().and_then(|_| objects.next()).flatten(), objects.next().flatten());
+        let (record, name) = (&after.record, history.names.of(&after.record.key).unwrap_or_default());
+        let forgotten = !after.is_deleted() && (new.is_none() || old.is_none() != before.is_none());
+        let is_known = !forgotten && !after.is_deleted();
+        let mut fields = if is_known { diff::fields(old.as_ref(), new.as_ref()) } else { Vec::new() };
+        if !query.is_all {
+            fields.retain(|field| !field.path.starts_with("status.") && field.path != "status");
+            if is_known && fields.is_empty() && record.action() == Action::Updated {
+                continue;
+            }
+        }
+        if !query.shows_secrets && (name.is("", "secrets") || store.encrypts(&record.key)) {
+            fields.iter_mut().for_each(Field::hide);
+        }
+        let is_terminating = |object: &Option<Value>| object.as_ref().and_then(meta::deletion_timestamp).is_some();
+        let action = match record.action() {
+            Action::Existed => "existed",
+            Action::Created => "created",
+            Action::Updated if is_known && is_terminating(&new) && !is_terminating(&old) => "deleting",
+            Action::Updated => "updated",
+            Action::Deleted if after.is_from_snapshot() => "absent",
+            Action::Deleted => "deleted",
+        };
+        let Author { user, client, manager, verb, subresource, trace } =
+            Author::decode(&record.author[..]).unwrap_or_default();
+        let bytes = serde_json::to_vec(&fields)?.len();
+        let change = Change {
+            revision: record.revision,
+            time: time_text(record.time),
+            action,
+            name,
+            kind: new.as_ref().or(old.as_ref()).map(meta::kind).unwrap_or_default().to_owned(),
+            user,
+            client,
+            manager,
+            verb,
+            subresource,
+            trace: hex::encode(trace),
+            fields,
+            forgotten,
+        };
+        changes.push((change, bytes));
+    }
+    Ok(changes)
+}

@@ -1,0 +1,156 @@
+//! What `keelson undelete` and `keelson revert` write back. The server only reads here: the writes are the caller's own.
+
+use std::io;
+use std::sync::Arc;
+
+use keelson_objects::{meta, status::StatusError};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::files::{Found, View, When, time_text};
+use super::names::{Name, ROOT};
+use super::{History, past, rights};
+use crate::caller::{Caller, Parameters};
+use crate::cluster::DEFINITIONS;
+use crate::request_info::RequestInfo;
+
+/// The revisions of an object that are searched, from its newest.
+const DEPTH: usize = 10_000;
+const RESPONSE_BYTES: usize = 128 << 20;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Deleted {
+    /// When it was gone.
+    time: String,
+    /// As it was before its deletion began.
+    object: Value,
+    /// What was in a Namespace, or of a CustomResourceDefinition, at that time.
+    contents: Vec<Content>,
+    /// There may have been more, which the caller may not list.
+    is_partial: bool,
+}
+
+#[derive(Serialize)]
+struct Content {
+    #[serde(flatten)]
+    name: Name,
+    /// None: its value was forgotten.
+    object: Option<Value>,
+}
+
+/// The records of the object that the caller may see, the newest first.
+async fn records(history: &Arc<History>, caller: &Caller, name: &Name) -> Result<(Arc<View>, Vec<Found>), StatusError> {
+    let (horizon, key) = (rights::horizon(caller, "get", name).await?, history.names.key(name)?);
+    let view = history.view(&caller.cluster).await?;
+    let mut records = history.read(&view, move |_, view| view.of_key(key.as_bytes(), DEPTH)).await?;
+    records.retain(|found| found.record.revision >= horizon);
+    Ok((view, records))
+}
+
+fn object(view: &View, found: &Found) -> io::Result<Option<Value>> {
+    let mut object = None;
+    view.each_value(&[found], |_, value| {
+        object = past::parse(value);
+        Ok(())
+    })?;
+    Ok(object)
+}
+
+fn forgotten(name: &Name) -> StatusError {
+    StatusError::gone(format!("the value of {} {:?} was forgotten, or its key is lost", name.resource, name.name))
+}
+
+/// `GET history/object`: the object as of one of its revisions.
+pub async fn revision(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Value, StatusError> {
+    let name = Name::from(parameters);
+    let revision: i64 = parameters.get("revision").parse().map_err(|_| StatusError::bad_request("name a revision"))?;
+    let (view, records) = records(history, caller, &name).await?;
+    let found = records.into_iter().find(|found| found.record.revision == revision && !found.is_deleted());
+    let found = found.ok_or_else(|| {
+        StatusError::gone(format!(
+            "the history has no value of {} {:?} with revision {revision}",
+            name.resource, name.name
+        ))
+    })?;
+    history.read(&view, move |_, view| object(view, &found)).await?.ok_or_else(|| forgotten(&name))
+}
+
+/// `GET history/deleted`: the object's last deletion.
+pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Deleted, StatusError> {
+    let name = Name::from(parameters);
+    let (view, records) = records(history, caller, &name).await?;
+    let deletion = records.iter().position(Found::is_deleted).filter(|deletion| deletion + 1 < records.len());
+    let deletion = deletion.ok_or_else(|| {
+        StatusError::gone(format!("the history has no deletion of {} {:?}", name.resource, name.name))
+    })?;
+    let time = time_text(records[deletion].record.time);
+    let search = history.read(&view, move |_, view| before_deletion(view, &records[deletion..]));
+    let (object, revision) = search.await?.ok_or_else(|| forgotten(&name))?;
+    let has_contents = name.is("", "namespaces") || name.is(DEFINITIONS.group, DEFINITIONS.resource);
+    if !has_contents {
+        return Ok(Deleted { time, object, contents: Vec::new(), is_partial: false });
+    }
+    let is_partial = !caller.may(RequestInfo::list("*", "*", "")).await;
+    Ok(Deleted { time, object, contents: contents(history, caller, &view, name, revision).await?, is_partial })
+}
+
+/// `records` begin with a deletion. Returns the last state that was not terminating, and the last revision of the cluster that had it.
+fn before_deletion(view: &View, records: &[Found]) -> io::Result<Option<(Value, i64)>> {
+    let mut oldest = None;
+    for pair in records.windows(2).take_while(|pair| !pair[1].is_deleted()) {
+        let Some(object) = object(view, &pair[1])? else { break };
+        let end_of_span =
+            view.spans.iter().rev().find(|span| span.since < pair[0].record.time).map(|span| span.through);
+        let revision = end_of_span.filter(|_| pair[0].is_from_snapshot()).unwrap_or(pair[0].record.revision - 1);
+        if meta::deletion_timestamp(&object).is_none() {
+            return Ok(Some((object, revision)));
+        }
+        oldest = Some((object, revision));
+    }
+    Ok(oldest)
+}
+
+async fn contents(
+    history: &Arc<History>,
+    caller: &Caller,
+    view: &Arc<View>,
+    of: Name,
+    revision: i64,
+) -> Result<Vec<Content>, StatusError> {
+    let moment = past::moment(history, view, When::Revision(revision)).await?;
+    let state = history.read(view, move |history, _| match of.name.split_once('.').filter(|_| !of.group.is_empty()) {
+        Some((resource, group)) => {
+            let prefix = format!("{ROOT}{group}/{resource}/");
+            moment.state(|key| key.starts_with(prefix.as_bytes()))
+        }
+        None => moment.state(|key| {
+            let is_inside = |[group, resource, namespace, _]: [&str; 4]| {
+                namespace == of.name && (group, resource) != ("", "events")
+            };
+            history.names.split(key).is_some_and(is_inside)
+        }),
+    });
+    let (mut listable, mut allowed) = (rights::Listable::of(caller), Vec::new());
+    for (key, found) in state.await? {
+        let name = history.names.of(&key).unwrap_or_default();
+        if listable.has(&name, found.record.revision).await? {
+            allowed.push((name, found));
+        }
+    }
+    if allowed.iter().map(|(_, found)| found.record.length as usize).sum::<usize>() > RESPONSE_BYTES {
+        return Err(StatusError::request_entity_too_large(
+            "its objects are larger than 128 MiB: get them with `keelson at`",
+        ));
+    }
+    let read = history.read(view, move |_, view| {
+        let mut contents: Vec<Content> =
+            allowed.iter().map(|(name, _)| Content { name: name.clone(), object: None }).collect();
+        view.each_value(&allowed.iter().map(|(_, found)| found).collect::<Vec<_>>(), |index, value| {
+            contents[index].object = past::parse(value);
+            Ok(())
+        })?;
+        Ok(contents)
+    });
+    read.await
+}

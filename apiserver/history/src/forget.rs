@@ -1,0 +1,102 @@
+//! Erasing values from the history. The request is a key of the store, so it reaches servers that are away, too. Who changed what,
+//! and when, stays; so does an object's present value, which the store has anyway.
+
+use std::sync::Arc;
+
+use keelson_objects::status::StatusError;
+use keelson_process::BoxError;
+use serde::{Deserialize, Serialize};
+
+use super::History;
+use super::files::{self, When};
+use super::names::{Name, is_within};
+use crate::caller::{Caller, Parameters};
+use crate::cluster::Cluster;
+use crate::request_info::RequestInfo;
+use crate::storage::{Outcome, Store, Write};
+
+pub(super) const KEY: &str = "/registry/forgotten";
+/// No built-in role has it but cluster-admin: it erases evidence, and rewrites files.
+const VERB: &str = "forget";
+const MOST_REQUESTS: usize = 200;
+const ATTEMPTS: usize = 10;
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    /// A key, or a prefix that ends in a slash.
+    key: String,
+    /// What was replaced or deleted up to this revision is erased.
+    revision: i64,
+    time: i64,
+}
+
+#[derive(Serialize)]
+pub struct Forgotten {
+    revision: i64,
+}
+
+/// With the revision of the key.
+async fn requests(store: &Store) -> Result<(Vec<Request>, i64), crate::storage::Error> {
+    let (stored, _) = store.get(KEY).await?;
+    Ok(stored.map_or_else(Default::default, |it| (serde_json::from_slice(&it.value).unwrap_or_default(), it.revision)))
+}
+
+/// `POST history/forget`. Returns when this server's files no longer have the values.
+pub async fn request(history: &History, caller: &Caller, parameters: &Parameters) -> Result<Forgotten, StatusError> {
+    let name = Name::from(parameters);
+    caller
+        .require(RequestInfo {
+            verb: VERB,
+            ..RequestInfo::get(&name.group, &name.resource, &name.namespace, &name.name)
+        })
+        .await?;
+    let (key, store) = (history.names.key(&name)?, caller.cluster.store());
+    for _ in 0..ATTEMPTS {
+        let (mut all, expected) = requests(store).await?;
+        let (revision, time) = (store.read_index().await?, files::now());
+        // By twice the age, no file that could have the values is left on any server.
+        all.retain(|old| time - old.time < 2 * history.archive.bounds.age && !is_within(old.key.as_bytes(), &key));
+        if all.len() >= MOST_REQUESTS {
+            return Err(StatusError::bad_request(
+                "too many objects were forgotten one by one: forget all of a kind at once",
+            ));
+        }
+        all.push(Request { key: key.clone(), revision, time });
+        let value = Some(serde_json::to_vec(&all).map_err(StatusError::internal)?.into());
+        let write = Write { key: KEY.to_owned(), expected, value, guard: None, companions: Vec::new(), lease: 0 };
+        if let Outcome::Committed { revision: written, .. } = store.commit(&write).await? {
+            tracing::info!(key, user = caller.user.name, "forgetting earlier values in the history");
+            let late =
+                |why| StatusError::service_unavailable(format!("the request is stored, and not done yet: {why}"));
+            return history.reached(written).await.map(|()| Forgotten { revision }).map_err(late);
+        }
+    }
+    Err(StatusError::too_many_requests("other requests to forget came between", 1))
+}
+
+/// Erases what the store's requests name. A request that the recorder has not reached yet is left for then.
+pub(super) async fn apply(history: &Arc<History>, cluster: &Cluster) -> Result<(), BoxError> {
+    let (mut requests, _) = requests(cluster.store()).await?;
+    let recorded = history.archive.position().map_or(0, |position| position.through);
+    requests.retain(|request| request.revision <= recorded);
+    if requests.is_empty() {
+        return Ok(());
+    }
+    let erased = history.write(move |archive| {
+        let view = archive.view(None);
+        let mut rules = Vec::new();
+        for Request { key, revision, .. } in requests {
+            let then = view.moment(When::Revision(revision))?.ok();
+            let present = then.map(|moment| moment.state(|own| is_within(own, &key))).transpose()?.unwrap_or_default();
+            rules.push((key, revision, present));
+        }
+        archive.erase(|snapshot, record| {
+            rules.iter().any(|(key, revision, present)| {
+                let is_present = || present.get(&record.key).is_some_and(|it| it.record.revision == record.revision);
+                // A later snapshot has only what was present.
+                snapshot < *revision && record.revision <= *revision && is_within(&record.key, key) && !is_present()
+            })
+        })
+    });
+    Ok(erased.await?)
+}

@@ -1,0 +1,29 @@
+//! The history: every revision of every object but for heartbeats, with its time and author, for a week.
+//!
+//! - Each server keeps all of it in [`files`] of its own. The [`recorder`] fills them behind the watch cache, so no write waits
+//!   for it, and the store's last five minutes are its write-ahead log.
+//! - What a server has missed, it copies from the others ([`peers`]). What none has is a gap, and is reported as one.
+//! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have now.
+
+pub mod changes;
+pub mod deleted;
+mod diff;
+mod files;
+mod flags;
+pub mod forget;
+mod keys;
+mod names;
+pub mod past;
+pub mod peers;
+mod recorder;
+mod rights;
+mod shared;
+
+use apiserver_core::{cache, caller, cluster, query, reach, registry, request_info, user};
+use apiserver_storage as storage;
+use apiserver_validation::config_file;
+
+pub use flags::{Config, Flags};
+pub use peers::backfill;
+pub use recorder::{finish, record};
+pub use shared::History;

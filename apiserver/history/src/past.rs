@@ -1,0 +1,216 @@
+//! The cluster as it was at one moment, and which moments the history has.
+
+use std::io;
+use std::sync::Arc;
+
+use keelson_objects::{meta, protobuf, status::StatusError};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::files::{self, Moment, View, When, time_text, timeline};
+use super::names::{Name, is_within};
+use super::{History, rights};
+use crate::cache::{self, Entry, Listing, Selection, converted};
+use crate::caller::{Caller, Parameters};
+use crate::cluster::{Cluster, DEFINITIONS};
+use crate::query::Options;
+use crate::registry::Kind;
+use crate::request_info::Target;
+
+/// A client's clock may be ahead by this much, and its "now" is still the present.
+const CLOCK_SKEW: i64 = 5_000_000;
+/// A list of the past is not paged.
+const LIST_BYTES: usize = 1 << 30;
+
+#[derive(Serialize)]
+pub(super) struct Coverage {
+    /// None: nothing is recorded yet.
+    since: Option<String>,
+    until: Option<String>,
+    gaps: Vec<Gap>,
+    /// Why nothing is recorded after `until`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Gap {
+    from: String,
+    to: String,
+}
+
+impl Coverage {
+    pub(super) fn of(history: &History, view: &View, since: i64) -> Coverage {
+        let gaps = timeline::gaps(&view.spans).filter(|(_, to)| *to >= since);
+        let is_failing = history.progress.borrow().is_err();
+        Coverage {
+            since: view.spans.first().map(|span| time_text(span.since)),
+            until: view.spans.last().map(|span| time_text(span.until)),
+            gaps: gaps.map(|(from, to)| Gap { from: time_text(from), to: time_text(to) }).collect(),
+            problem: is_failing.then(|| "recording fails; the API server's log says why".to_owned()),
+        }
+    }
+}
+
+impl From<&Parameters> for Name {
+    fn from(parameters: &Parameters) -> Name {
+        let [group, resource, namespace, name] =
+            ["group", "resource", "namespace", "name"].map(|it| parameters.get(it).to_owned());
+        Name { group, resource, namespace, name }
+    }
+}
+
+pub(super) fn time(text: &str) -> Result<i64, StatusError> {
+    let time = text.parse::<jiff::Timestamp>().map(|time| time.as_microsecond());
+    time.map_err(|_| StatusError::bad_request(format!("invalid time {text:?}: expected one like 2026-01-02T15:04:05Z")))
+}
+
+pub(super) async fn moment(history: &Arc<History>, view: &Arc<View>, when: When) -> Result<Moment, StatusError> {
+    history.read(view, move |_, view| view.moment(when)).await?.map_err(StatusError::gone)
+}
+
+/// A stored value, as clients would see it but for its resourceVersion.
+pub(super) fn parse(value: &[u8]) -> Option<Value> {
+    let mut object =
+        serde_json::from_slice(value).ok().or_else(|| protobuf::decode(value).ok()).filter(Value::is_object)?;
+    meta::remove_annotation(&mut object, meta::TRACEPARENT);
+    Some(object)
+}
+
+pub struct Past {
+    history: Arc<History>,
+    view: Arc<View>,
+    moment: Moment,
+}
+
+impl Past {
+    /// `when` is a time or a revision.
+    pub async fn at(history: &Arc<History>, cluster: &Cluster, when: &str) -> Result<Past, StatusError> {
+        let now = files::now();
+        let when = match when.parse() {
+            Ok(revision) => When::Revision(revision),
+            Err(_) => When::Time(time(when).map(|time| if time <= now + CLOCK_SKEW { time.min(now) } else { time })?),
+        };
+        let view = history.view(cluster).await?;
+        Ok(Past { history: history.clone(), moment: moment(history, &view, when).await?, view })
+    }
+
+    pub fn seconds(&self) -> i64 {
+        self.moment.time / 1_000_000
+    }
+
+    pub fn describe(&self) -> Value {
+        serde_json::json!({ "time": time_text(self.moment.time), "revision": self.moment.revision })
+    }
+
+    /// The custom kinds of that time: all, or those of the definition with this name.
+    pub async fn custom_kinds(&self, cluster: &Cluster, name: &str) -> Result<Vec<Arc<Kind>>, StatusError> {
+        let kind =
+            cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind");
+        let key = kind.storage_key("", name);
+        let (definitions, _) = self.entries(kind, key, 0, None).await?;
+        let kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(entry.json()));
+        Ok(kinds.map(Arc::new).collect())
+    }
+
+    /// What a `get`, `list` or `watch` would have begun with, and warnings.
+    pub async fn list(
+        &self,
+        caller: &Caller,
+        (verb, target): (&str, Target<'_>),
+        options: &Options,
+    ) -> Result<(Listing, Vec<String>), StatusError> {
+        let Target { group, version, resource, namespace, .. } = target;
+        let kind = match caller.cluster.registry().served(group, version, resource) {
+            Some(kind) => Some(kind),
+            None => {
+                let kinds = self.custom_kinds(&caller.cluster, &format!("{resource}.{group}")).await?;
+                kinds.into_iter().find(|kind| kind.version == version)
+            }
+        };
+        let kind =
+            kind.filter(|kind| kind.namespaced() || namespace.is_empty()).ok_or_else(StatusError::no_such_resource)?;
+        if kind.answered_by.is_some() {
+            return Err(StatusError::bad_request(format!(
+                "{} are not stored, and so have no history",
+                kind.group_resource()
+            )));
+        }
+        let (stored, fields) = match &kind.translation {
+            Some(translation) => {
+                let stored = caller.cluster.registry().served(translation.stored.0, translation.stored.1, resource);
+                (stored.ok_or_else(StatusError::no_such_resource)?, translation.selector(&options.field_selector))
+            }
+            None => (kind.clone(), options.field_selector.clone()),
+        };
+        let selection = Selection::parse(&stored, namespace, &options.label_selector, &fields)?;
+
+        // As the listener has authorized it, which takes a name from the field selector, too.
+        let selected = crate::request_info::RequestInfo::new(verb, target, options).name;
+        let [group, resource, namespace, name] = [group, resource, namespace, &selected].map(str::to_owned);
+        let mut name = Name { group, resource, namespace, name };
+        let horizon = rights::horizon(caller, verb, &name).await?;
+        name.name = target.name.to_owned();
+        let key = self.history.names.key(&name)?;
+        let is_converted = stored.converter().is_some();
+        let (mut entries, forgotten) =
+            self.entries(stored.clone(), key, horizon, Some(selection.clone()).filter(|_| !is_converted)).await?;
+        if is_converted {
+            converted::all(&stored, &mut entries).await?;
+            entries.retain(|entry| selection.matches(entry));
+        }
+        let forgotten =
+            forgotten.iter().filter(|key| selected.is_empty() || key.rsplit('/').next() == Some(&*selected));
+        let warnings = forgotten
+            .take(10)
+            .map(|key| format!("{key} is left out: its value was forgotten, or its key is lost"))
+            .collect();
+        let listing = Listing {
+            kind: stored,
+            entries,
+            revision: self.moment.revision,
+            continue_token: String::new(),
+            remaining: None,
+        };
+        Ok((kind.translation.as_ref().into_iter().fold(listing, |listing, it| listing.translated(&kind, it)), warnings))
+    }
+
+    /// In the order of their keys. Also the keys of those whose value the history does not have.
+    async fn entries(
+        &self,
+        kind: Arc<Kind>,
+        key: String,
+        horizon: i64,
+        selection: Option<Selection>,
+    ) -> Result<(Vec<Arc<Entry>>, Vec<String>), StatusError> {
+        let moment = self.moment.clone();
+        let read = self.history.read(&self.view, move |_, view| {
+            let state = moment.state(|own| is_within(own, &key))?;
+            let records: Vec<_> = state.values().filter(|found| found.record.revision >= horizon).collect();
+            let relative =
+                |index: usize| String::from_utf8_lossy(&records[index].record.key[kind.storage_prefix.len()..]);
+            let (mut entries, mut is_known, mut bytes) = (Vec::new(), vec![false; records.len()], 0);
+            view.each_value(&records, |index, value| {
+                let Ok(entry) = cache::decode(&kind, &relative(index), value, records[index].record.revision) else {
+                    return Ok(());
+                };
+                is_known[index] = true;
+                if selection.as_ref().is_none_or(|selection| selection.matches(&entry)) {
+                    bytes += value.len();
+                    entries.push(Arc::new(entry));
+                }
+                match bytes {
+                    ..=LIST_BYTES => Ok(()),
+                    _ => Err(io::Error::new(
+                        io::ErrorKind::OutOfMemory,
+                        "the list is larger than 1 GiB: name a namespace",
+                    )),
+                }
+            })?;
+            entries.sort_unstable_by(|left, right| left.key().cmp(right.key()));
+            let forgotten = (0..records.len()).filter(|index| !is_known[*index]);
+            Ok((entries, forgotten.map(|index| relative(index).into_owned()).collect()))
+        });
+        read.await
+    }
+}

@@ -1,0 +1,121 @@
+//! The gRPC listener: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside the messages.
+
+mod accepted;
+pub(super) mod received;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::{Stream, StreamExt};
+use keelson_process::{
+    Shutdown,
+    identity::{self, ClientAuth, TlsFiles},
+};
+use keelson_wire::api::api_server::ApiServer;
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tonic::transport::{Server, server::TcpIncoming};
+
+use super::{calls::Door, gate::Gate};
+use crate::pipeline::{BODY_LIMIT, Pipeline};
+use accepted::Accepted;
+
+/// Streams of one connection at once.
+const STREAMS: u32 = 10_000;
+/// Handshakes at once, and how long one may take.
+const HANDSHAKES: usize = 4096;
+const HANDSHAKE: Duration = Duration::from_secs(10);
+/// A list can be larger than a request may.
+const ANSWER_LIMIT: usize = 1 << 30;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot listen for gRPC at {0}: {1}")]
+    Bind(SocketAddr, std::io::Error),
+    #[error("the TLS configuration of the gRPC port is not usable: {0}")]
+    Tls(#[from] identity::Error),
+}
+
+/// Binds and serves in the background until the shutdown, without audit.
+pub async fn serve(
+    address: SocketAddr,
+    tls: &TlsFiles,
+    pipeline: Arc<Pipeline>,
+    shutdown: Shutdown,
+) -> Result<SocketAddr, Error> {
+    serve_through(address, tls, Gate::plain(pipeline), shutdown).await
+}
+
+pub async fn serve_through(
+    address: SocketAddr,
+    tls: &TlsFiles,
+    gate: Arc<Gate>,
+    shutdown: Shutdown,
+) -> Result<SocketAddr, Error> {
+    let mut config = tls.server_config(ClientAuth::Required)?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
+    let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
+    let incoming = secured(listener, config, gate.pipeline.clone());
+    let service = ApiServer::new(Door::new(gate.clone()))
+        .max_decoding_message_size(2 * BODY_LIMIT)
+        .max_encoding_message_size(ANSWER_LIMIT);
+    let endpoints = super::endpoints::Service::server(gate.pipeline.clone(), shutdown.clone());
+    let server = Server::builder()
+        .max_concurrent_streams(STREAMS)
+        .initial_stream_window_size(4 << 20)
+        .initial_connection_window_size(8 << 20)
+        .http2_keepalive_interval(Some(Duration::from_secs(15)))
+        .layer(tower::util::MapRequestLayer::new(accepted::with_addresses))
+        .layer(tower::util::MapRequestLayer::new(move |request| received::counted(&gate, request)))
+        .add_service(endpoints)
+        .add_service(service);
+    tokio::spawn(async move {
+        let ended = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned()).await;
+        if let Err(error) = ended {
+            tracing::error!(%error, "the gRPC listener failed");
+            shutdown.fail(format!("the gRPC listener failed: {error}"));
+        }
+    });
+    Ok(bound)
+}
+
+/// Their events and answers go out at once. What the server's builder says of that does not hold for a listener of our own.
+fn connections(listener: TcpListener) -> TcpIncoming {
+    TcpIncoming::from(listener).with_nodelay(Some(true))
+}
+
+/// Those whose handshake succeeds. The TLS that tonic brings would not follow a renewed certificate.
+fn secured(
+    listener: TcpListener,
+    config: rustls::ServerConfig,
+    pipeline: Arc<Pipeline>,
+) -> impl Stream<Item = std::io::Result<Accepted>> {
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let handshakes = connections(listener).map(move |connection| {
+        let (acceptor, pipeline) = (acceptor.clone(), pipeline.clone());
+        let accepted = async move { Accepted::new(acceptor.accept(connection?).await?, pipeline).await };
+        async move { tokio::time::timeout(HANDSHAKE, accepted).await? }
+    });
+    handshakes.buffer_unordered(HANDSHAKES).filter(|shaken| {
+        if let Err(error) = shaken {
+            tracing::debug!(%error, "a handshake on the gRPC port failed");
+        }
+        std::future::ready(shaken.is_ok())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_do_not_wait_for_more_to_send() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+        let accepted = connections(listener).next().await.expect("a connection").expect("accepted");
+        assert!(accepted.nodelay().expect("an option"));
+        drop(client);
+    }
+}

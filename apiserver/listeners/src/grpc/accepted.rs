@@ -1,0 +1,93 @@
+//! A connection of the gRPC port after its handshake.
+
+use std::io::{self, IoSlice};
+use std::net::Shutdown;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::transport::server::Connected;
+
+use crate::credentials::{self, Peer};
+use crate::pipeline::Pipeline;
+
+pub(super) struct Accepted {
+    stream: TlsStream<TcpStream>,
+    peer: Peer,
+    /// Closes the connection when its certificate is revoked or expires.
+    _closer: AbortOnDropHandle<()>,
+}
+
+impl Accepted {
+    pub async fn new(stream: TlsStream<TcpStream>, pipeline: Arc<Pipeline>) -> io::Result<Accepted> {
+        let loaded = pipeline.authenticator.revocations.load_once(&pipeline.store).await;
+        loaded.map_err(|failure| io::Error::other(failure.to_string()))?;
+        let (socket, session) = stream.get_ref();
+        let peer = Peer { addresses: socket.connect_info(), certificate: credentials::certificate_of(session) };
+        let (socket, certificate) = (SockRef::from(socket).try_clone()?, peer.certificate.clone());
+        let closer = tokio::spawn(async move {
+            let Some(certificate) = certificate else { return };
+            pipeline.authenticator.revocations.until_invalid(&certificate).await;
+            // It fails only if the client has closed it already.
+            let _ = socket.shutdown(Shutdown::Both);
+        });
+        Ok(Accepted { stream, peer, _closer: AbortOnDropHandle::new(closer) })
+    }
+}
+
+/// Puts the connection's addresses where tonic's `remote_addr` looks for them.
+pub(super) fn with_addresses(mut request: http::Request<tonic::body::Body>) -> http::Request<tonic::body::Body> {
+    if let Some(addresses) = request.extensions().get::<Peer>().map(|peer| peer.addresses.clone()) {
+        request.extensions_mut().insert(addresses);
+    }
+    request
+}
+
+impl Connected for Accepted {
+    type ConnectInfo = Peer;
+
+    fn connect_info(&self) -> Peer {
+        self.peer.clone()
+    }
+}
+
+impl AsyncRead for Accepted {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Accepted {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,50 @@
+//! The two listeners in front of the one pipeline: REST for kubectl and every client library, gRPC for Keelson's own components.
+//!
+//! `rest` and `grpc` accept connections. `routes` and `calls` turn their requests into a `pipeline::Request`, take it through the
+//! `gate`, and encode its response. Encodings, discovery and published schemas belong to the REST listener.
+
+mod accept;
+mod aggregated;
+mod body;
+pub mod calls;
+mod connection;
+mod control_plane;
+mod credentials;
+mod discovery;
+mod encode;
+mod endpoints;
+pub mod fellows;
+mod flow_control;
+pub mod gate;
+pub mod grpc;
+mod health;
+mod history;
+mod impersonation;
+mod keelson;
+mod large;
+pub mod monitoring;
+mod openapi;
+mod openid;
+mod origin;
+mod pages;
+mod past;
+mod path;
+mod query;
+mod relay;
+mod respond;
+pub mod rest;
+mod routes;
+mod sending;
+mod views;
+mod warnings;
+mod watching;
+mod yaml;
+
+use apiserver_core::{
+    audit, authentication, authorization, cache, caller, cluster, courtesy, defaults, metrics, pipeline, reach,
+    registry, request, request_info, tables, user,
+};
+use apiserver_explain as explain;
+use apiserver_handlers::{aggregation, presence, proxy, streams};
+use apiserver_storage as storage;
+use apiserver_validation::{config_file, fields};
