@@ -182,7 +182,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let forwarding = supervised!("firewall", forwarding::run(context.clone(), options.non_masquerade_cidr));
     let (collector, mut wishes) = Collector::new();
     let policy = image_policy(&options)?;
-    let collection = supervised!("image-gc", collector::run(context.clone(), policy, &mut wishes));
+    let collection = supervised!("image-gc", collector::keep(context.clone(), policy, &mut wishes));
     let transition = duration("eviction-pressure-transition-period", &options.eviction_pressure_transition_period)?;
     let mut evictor = Evictor {
         context: context.clone(),
@@ -212,7 +212,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let keeper = supervised!("volume-removal", keeper::run(context.clone(), directories.clone()));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
-        async { supervised!("heartbeat", heartbeat.run()).await.map_err(part("the heartbeat")) },
+        async { supervised!("heartbeat", heartbeat.keep()).await.map_err(part("the heartbeat")) },
         async { network.await.map_err(part("the pod network")) },
         async { forwarding.await.map_err(part("the way through firewalls")) },
         async { collection.await.map_err(part("the removal of images")) },
@@ -226,7 +226,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
             Ok(())
         },
         async { keeper.await.map_err(part("the removal of volumes")) },
-        async { supervised!("eviction", evictor.run()).await.map_err(part("the eviction of pods")) },
+        async { supervised!("eviction", evictor.keep()).await.map_err(part("the eviction of pods")) },
         async {
             dispatcher::run(context.clone(), pods, nodes.clone(), directory).await.map_err(part("the pods' dispatcher"))
         },

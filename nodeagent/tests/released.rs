@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use nodeagent::node::{capacity, cni_config, pressure, routes, watch::Network};
+use nodeagent::node::{capacity, cni_config, heartbeat, pressure, routes, watch::Network};
 use nodeagent::pods::{backoff, dns, security, spec};
+use nodeagent::{eviction, images};
 use serde_json::json;
 
 #[test]
@@ -52,4 +53,14 @@ fn the_network_is_planned() {
     };
     let is_written = || cni_config::ensure(&network, "10.244.0.0/24").expect("a configuration").is_some();
     assert_eq!([is_written(), is_written()], [true, false]);
+}
+
+/// Running them takes a cluster. That they own what they are given is a matter of their types.
+#[test]
+fn the_loops_take_their_parts_by_value() {
+    fn takes_one<A, Loop: Future>(_: fn(A) -> Loop) {}
+    fn takes_three<A, B, C, Loop: Future>(_: fn(A, B, C) -> Loop) {}
+    takes_one::<eviction::Evictor, _>(eviction::Evictor::run);
+    takes_one::<heartbeat::Heartbeat, _>(heartbeat::Heartbeat::run);
+    takes_three::<_, _, tokio::sync::mpsc::Receiver<_>, _>(images::collector::run);
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apiserver::authentication::Authenticator;
 use apiserver::authorization::{Attributes, Authorizer, Decision, SystemRules};
 use apiserver::kinds::validation::{Errors, Path};
 use apiserver::kinds::{self, fields::Fields};
@@ -62,4 +63,9 @@ fn a_kind_is_described_by_literals() {
     assert!(
         matches!(Subresource::scale(paths).action, Action::Scale(paths) if paths.fields().spec_replicas == "spec.crew")
     );
+}
+
+#[test]
+fn an_authenticator_needs_no_files() {
+    assert!(Authenticator::default().service_accounts().is_none());
 }

@@ -57,7 +57,12 @@ const OVER_LIMIT: &str = "ephemeralpodfs.limit";
 
 impl Evictor {
     /// Runs until the process stops.
-    pub async fn run(&mut self) -> Result<(), BoxError> {
+    pub async fn run(mut self) -> Result<(), BoxError> {
+        self.keep().await
+    }
+
+    /// The same, and can be called again after a panic.
+    pub(crate) async fn keep(&mut self) -> Result<(), BoxError> {
         loop {
             if let Err(error) = self.look().await {
                 tracing::warn!(%error, "cannot tell whether the node is short of anything, or relieve it");

@@ -60,7 +60,12 @@ impl Collector {
 }
 
 /// Runs until the process stops.
-pub async fn run(context: Context, policy: Policy, wishes: &mut mpsc::Receiver<Wish>) -> Result<(), BoxError> {
+pub async fn run(context: Context, policy: Policy, mut wishes: mpsc::Receiver<Wish>) -> Result<(), BoxError> {
+    keep(context, policy, &mut wishes).await
+}
+
+/// The same, and can be called again after a panic.
+pub(crate) async fn keep(context: Context, policy: Policy, wishes: &mut mpsc::Receiver<Wish>) -> Result<(), BoxError> {
     let mut known = HashMap::new();
     let mut wish = None;
     loop {

@@ -58,7 +58,12 @@ pub struct Heartbeat {
 
 impl Heartbeat {
     /// Runs until the process stops.
-    pub async fn run(&self) -> Result<(), BoxError> {
+    pub async fn run(self) -> Result<(), BoxError> {
+        self.keep().await
+    }
+
+    /// The same, and can be called again after a panic.
+    pub(crate) async fn keep(&self) -> Result<(), BoxError> {
         let Some(node) = self.register().await else { return Ok(()) };
         self.registered.set_ok();
         self.announce("Starting", "Starting kubelet.");

@@ -62,16 +62,23 @@ pub struct Authenticator {
     pub(crate) failures: failure::Log,
 }
 
-impl Authenticator {
-    pub fn new(token_file: Option<&PathBuf>, service_accounts: Option<Verifier>) -> Result<Authenticator, Error> {
-        Ok(Authenticator {
+impl Default for Authenticator {
+    fn default() -> Authenticator {
+        Authenticator {
             anonymous: Arc::new(User::anonymous()),
-            tokens: token_file.map(|path| token_file::read(path)).transpose()?.unwrap_or_default(),
-            service_accounts,
+            tokens: HashMap::new(),
+            service_accounts: None,
             config: flags::Config::default(),
             revocations: revocation::Revocations::default(),
             failures: failure::Log::default(),
-        })
+        }
+    }
+}
+
+impl Authenticator {
+    pub fn new(token_file: Option<&PathBuf>, service_accounts: Option<Verifier>) -> Result<Authenticator, Error> {
+        let tokens = token_file.map(|path| token_file::read(path)).transpose()?.unwrap_or_default();
+        Ok(Authenticator { tokens, service_accounts, ..Authenticator::default() })
     }
 
     pub fn configured(self, config: flags::Config) -> Authenticator {
