@@ -1,4 +1,4 @@
-//! The cluster explains itself: `keelson why`, `plan` and `trace`, with the rights of who asks. `doors/keelson.rs` has the routes.
+//! The cluster explains itself: `keelson why`, `plan` and `trace`, with the rights of who asks. The listeners have the routes.
 //!
 //! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
 //! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `agent`).

@@ -87,11 +87,11 @@ fn uses(source: &str) -> Vec<(&str, &str)> {
 
 #[test]
 fn every_field_that_a_rule_names_is_in_the_schema() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let declared = Regex::new(r#"Kind::new\(\s*"([^"]*)",\s*"(\w+)",\s*"(\w+)""#).expect("a pattern");
     let of_all_kinds = Fields::below(builtin().kinds());
     let (mut checked, mut unknown) = (0, Vec::new());
-    for file in ["kinds", "validation", "admission", "subresources", "quota"]
+    for file in ["kinds/src", "validation/src", "admission/src", "handlers/src/subresources"]
         .iter()
         .flat_map(|folder| sources(&root.join(folder)))
     {
@@ -99,6 +99,8 @@ fn every_field_that_a_rule_names_is_in_the_schema() {
         // A kind's own file, or a file in its folder. Other files serve several kinds.
         let home = source.clone() + &without_tests(&file.with_file_name("mod.rs"));
         let kinds = declared.captures_iter(&home).filter_map(|kind| builtin().kind(&kind[1], &kind[2], &kind[3]));
+        let pod = builtin().kind("", "v1", "Pod").filter(|_| file.starts_with(root.join("validation/src/pods")));
+        let kinds = kinds.chain(pod);
         let own = Some(Fields::below(kinds)).filter(|own| !own.types.is_empty() && !home.contains(".translation("));
         let own = own.filter(|_| !SHARED.iter().any(|shared| file.ends_with(shared)));
         for (method, name) in uses(&source) {

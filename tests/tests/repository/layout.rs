@@ -61,7 +61,8 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
     let dependencies = dependencies();
     for component in COMPONENTS {
         for needed in &dependencies[component] {
-            assert!(needed.starts_with("keelson-"), "{component} depends on {needed}");
+            let is_own_part = needed.starts_with(&format!("{component}-"));
+            assert!(needed.starts_with("keelson-") || is_own_part, "{component} depends on {needed}");
         }
     }
 }
@@ -87,6 +88,22 @@ fn the_crates_under_proto_are_layered() {
     for (package, may) in allowed {
         for needed in &dependencies[package] {
             assert!(may.contains(&needed.as_str()), "{package} depends on {needed}");
+        }
+    }
+}
+
+/// Whatever depends on the built-in kinds is compiled again after a change to one of them.
+#[test]
+fn only_the_api_server_itself_depends_on_its_kinds_and_listeners() {
+    for (package, needs) in dependencies().iter().filter(|(package, _)| *package != "apiserver") {
+        let is_part = package.starts_with("apiserver-");
+        for needed in needs {
+            let is_on_top = matches!(needed.as_str(), "apiserver-kinds" | "apiserver-listeners");
+            let is_allowed = match needed.starts_with("apiserver-") {
+                true => is_part && !is_on_top,
+                false => !is_part || needed.starts_with("keelson-"),
+            };
+            assert!(is_allowed, "{package} depends on {needed}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The admission surface: what a plugin sees, and the order in which plugins run.
 //!
-//! Plugins live in `admission/`. Mutating calls run in chain order, then the object is defaulted again and validated,
+//! Plugins live in the crate `admission`. Mutating calls run in chain order, then the object is defaulted again and validated,
 //! then the validating calls run in the same order. A plugin that says through `handles` or `is_idle` that it has no
 //! interest costs nothing.
 

@@ -1,6 +1,6 @@
 //! The one request pipeline: decode, admit, default, validate, store, respond. It is the same for REST and gRPC.
 //!
-//! The listeners authenticate and authorize a request before they read its body (`doors/gate.rs`), and then call
+//! The listeners authenticate and authorize a request before they read its body (their `gate.rs`), and then call
 //! `Pipeline::serve`. Requests from within the server go through [`Pipeline::handle`], which authorizes them itself.
 
 pub mod admission;

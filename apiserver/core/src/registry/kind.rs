@@ -41,7 +41,7 @@ impl SelectableField {
     }
 }
 
-/// Built with [`Kind::new`] and the `with_*`/setter methods below; see `kinds/` for every built-in one.
+/// Built with [`Kind::new`] and the `with_*`/setter methods below; see the crate `kinds` for every built-in one.
 pub struct Kind {
     /// Empty for the core group.
     pub group: Text,

@@ -1,6 +1,6 @@
 //! Subresources as data: status and scale are generic, the rest name a handler.
 //!
-//! Handlers live in `subresources/` and `streams/`. By the time that one is called the request is authenticated,
+//! Handlers live in the crate `handlers`. By the time that one is called the request is authenticated,
 //! authorized and counted against the limits; a body is decoded and its schema checked.
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The list of revoked certificates: one key of the store, outside of what the API serves.
 //!
-//! API servers read it every second (apiserver/src/authentication/revocation.rs).
+//! API servers read it every second (apiserver/core/src/authentication/revocation.rs).
 
 use std::time::Duration;
 
