@@ -72,7 +72,7 @@ impl fmt::Display for Failure {
 }
 
 /// Logs failures at a bounded rate, since anybody can cause them.
-pub(crate) struct Log {
+pub struct Log {
     rate: RateLimit,
     omitted: AtomicU64,
 }

@@ -59,7 +59,7 @@ pub struct Authenticator {
     service_accounts: Option<Verifier>,
     config: flags::Config,
     pub revocations: revocation::Revocations,
-    pub(crate) failures: failure::Log,
+    pub failures: failure::Log,
 }
 
 impl Default for Authenticator {
