@@ -5,7 +5,7 @@ pub(super) mod received;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, future::BoxFuture};
 use keelson_process::{
     Shutdown,
     identity::{self, ClientAuth, TlsFiles},
@@ -45,7 +45,17 @@ pub async fn serve(
     serve_through(address, tls, Gate::plain(pipeline), shutdown).await
 }
 
-pub async fn serve_through(
+/// Boxed, or the whole gRPC server would be compiled in the crate that awaits it, after every change to a kind.
+pub fn serve_through(
+    address: SocketAddr,
+    tls: &TlsFiles,
+    gate: Arc<Gate>,
+    shutdown: Shutdown,
+) -> BoxFuture<'_, Result<SocketAddr, Error>> {
+    Box::pin(bind_and_spawn(address, tls, gate, shutdown))
+}
+
+async fn bind_and_spawn(
     address: SocketAddr,
     tls: &TlsFiles,
     gate: Arc<Gate>,

@@ -34,6 +34,7 @@ mod write;
 
 use std::{ops::Deref, sync::Arc, time::Instant};
 
+use futures::future::BoxFuture;
 use keelson_objects::status::StatusError;
 
 pub use admission::{Attributes, Chain, Company, Operation, Plugin};
@@ -120,13 +121,9 @@ impl Pipeline {
         Ok(answer)
     }
 
-    /// Writes are boxed: a future is as large as its largest branch, and is copied at every level on its way to the door.
     async fn dispatch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
-        if let Some(translation) = &request.kind.translation {
-            return Box::pin(self.translate(request, translation)).await;
-        }
-        if !request.subresource.is_empty() {
-            return Box::pin(self.dispatch_subresource(request)).await;
+        if request.kind.translation.is_some() || !request.subresource.is_empty() {
+            return self.dispatch_boxed(request).await;
         }
         if !request.kind.allows(request.verb) {
             return Err(not_supported(&request.kind, request.verb));
@@ -143,11 +140,24 @@ impl Pipeline {
             Verb::Get => self.get(request).await,
             Verb::List => self.list(request).await,
             Verb::Watch => self.watch(request).await,
-            Verb::Create => Box::pin(self.create(request)).await,
-            Verb::Update => Box::pin(self.update(request)).await,
-            Verb::Patch => Box::pin(self.patch(request)).await,
-            Verb::Delete => Box::pin(self.delete(request)).await,
-            Verb::DeleteCollection => Box::pin(self.delete_collection(request)).await,
+            _ => self.dispatch_boxed(request).await,
+        }
+    }
+
+    /// All but plain reads. A future is as large as its largest branch, and is copied at every level on its way to the listener.
+    /// And what is not boxed here would be compiled once more in each crate that awaits it.
+    fn dispatch_boxed<'a>(self: &'a Arc<Pipeline>, request: &'a Request) -> BoxFuture<'a, Result<Answer, StatusError>> {
+        if let Some(translation) = &request.kind.translation {
+            return Box::pin(self.translate(request, translation));
+        }
+        match request.verb {
+            _ if !request.subresource.is_empty() => Box::pin(self.dispatch_subresource(request)),
+            Verb::Create => Box::pin(self.create(request)),
+            Verb::Update => Box::pin(self.update(request)),
+            Verb::Patch => Box::pin(self.patch(request)),
+            Verb::Delete => Box::pin(self.delete(request)),
+            Verb::DeleteCollection => Box::pin(self.delete_collection(request)),
+            Verb::Get | Verb::List | Verb::Watch => unreachable!("`dispatch` serves plain reads itself"),
         }
     }
 
