@@ -28,7 +28,7 @@ pub struct Kinds {
 
 impl Kinds {
     /// Where two kinds have the same place in the API, the first one is served.
-    pub(crate) fn new(number: u64, all: Vec<Arc<Kind>>, extensions: Vec<Arc<Extension>>) -> Kinds {
+    pub fn new(number: u64, all: Vec<Arc<Kind>>, extensions: Vec<Arc<Extension>>) -> Kinds {
         let mut by_resource: ByName<ByName<ByName<usize>>> = HashMap::new();
         for (index, kind) in all.iter().enumerate() {
             let of_group = by_resource.entry(kind.group.to_string()).or_default();
