@@ -1,0 +1,175 @@
+//! The store transaction of a write, and the newest state of what is to be written.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use keelson_objects::status::StatusError;
+use serde_json::Value;
+
+use super::{Pipeline, Request, author, trace};
+use crate::{
+    cache::{self, Entry, converted},
+    registry::Kind,
+    storage::{Companion, Outcome, Stored, Write, author::Author},
+};
+
+/// How often the Lease of a guard may turn out to be renewed meanwhile.
+const GUARD_ATTEMPTS: usize = 5;
+
+/// An object as it was read, for a write that depends on it.
+pub(super) struct Current {
+    /// With its resourceVersion.
+    pub value: Value,
+    pub revision: i64,
+    pub json: Bytes,
+    trace: Option<String>,
+    /// Read from the store just now; the cache's may be some milliseconds old.
+    pub exact: bool,
+    /// Stored in a version or under an encryption key that is not used for writes any more: an update rewrites it even unchanged.
+    pub is_outdated: bool,
+}
+
+/// What became of a write.
+pub(super) enum Written {
+    /// The stored object with its resourceVersion (of a delete: nothing).
+    Done { json: Bytes },
+    /// Somebody else was faster; this is what is there now.
+    Changed(Option<Current>),
+    /// A key of a companion was not as expected.
+    Companion,
+}
+
+impl Pipeline {
+    /// The object to base a write on: the cached one, or the store's when the cache has none.
+    pub(super) async fn current(
+        &self,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Current>, StatusError> {
+        match self.cache.get(kind, namespace, name) {
+            Some(entry) => Ok(Some(Current::cached(kind, entry).await?)),
+            None => self.exact(kind, namespace, name).await,
+        }
+    }
+
+    /// The object as the store has it now.
+    pub(super) async fn exact(
+        &self,
+        kind: &Arc<Kind>,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Current>, StatusError> {
+        let (stored, _, is_stale) = self.store.get_with_staleness(&kind.storage_key(namespace, name)).await?;
+        let current = Current::stored(kind, namespace, name, stored).await?;
+        Ok(current.map(|current| Current { is_outdated: current.is_outdated || is_stale, ..current }))
+    }
+
+    /// Writes `value` (None deletes) if the object is still as it was `before` (None: absent).
+    pub(super) async fn commit(
+        &self,
+        request: &Request,
+        kind: &Arc<Kind>,
+        (namespace, name): (&str, &str),
+        before: Option<&Current>,
+        value: Option<&Value>,
+        companions: Vec<Companion>,
+    ) -> Result<Written, StatusError> {
+        let expected = before.map_or(0, |before| before.revision);
+        let (old, old_trace) = (before.map(|before| &before.value), before.and_then(|before| before.trace.as_deref()));
+        let trace = value.filter(|_| kind.traced).and_then(|value| trace::of(request, value, old, old_trace));
+        let (shown, stored) = match value {
+            Some(value) => Some(converted::written(kind, value, trace.as_deref()).await?).unzip(),
+            None => (None, None),
+        };
+        let guard = self.guard_condition(request.guard.as_ref(), false).await?;
+        let key = kind.storage_key(namespace, name);
+        let lease = match kind.time_to_live {
+            Some(time) if value.is_some() => self.store.lease(time).await?,
+            _ => 0,
+        };
+        let mut write = Write { key, expected, value: stored, guard, companions, lease };
+        let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
+        let is_renewal = author.is_none()
+            && old
+                .zip(value)
+                .is_some_and(|(old, new)| super::heartbeat::is_renewal(request, kind, &write.key, old, new));
+        let own_write = self.cache.own_write();
+        for _ in 0..GUARD_ATTEMPTS {
+            match self.transact(request, &write, author.as_ref(), is_renewal).await? {
+                Outcome::Committed { revision, is_certain } => {
+                    if is_certain && write.companions.is_empty() {
+                        own_write.committed(kind, namespace, name, write.value.as_ref(), revision);
+                    }
+                    let json = match &shown {
+                        Some(shown) => cache::with_version(shown, revision)
+                            .ok_or_else(|| StatusError::internal("a written object has no metadata"))?,
+                        None => Bytes::new(),
+                    };
+                    let hides_trace = kind.traced && !request.options.with_trace;
+                    return Ok(Written::Done { json: if hides_trace { cache::without_trace(json) } else { json } });
+                }
+                Outcome::Refused { current, guard_failed, companion_failed } => {
+                    let present = current.as_ref().map_or(0, |stored| stored.revision);
+                    if present != expected {
+                        let current = Current::stored(kind, namespace, name, current).await?;
+                        return Ok(Written::Changed(current));
+                    }
+                    if guard_failed {
+                        write.guard = self.guard_condition(request.guard.as_ref(), true).await?;
+                    } else if companion_failed {
+                        return Ok(Written::Companion);
+                    }
+                    // Nothing differs any more: what stood in the way is gone again, so try again.
+                }
+            }
+        }
+        Err(StatusError::server_timeout(&kind.as_group_resource(), request.verb.name(), 1))
+    }
+
+    async fn transact(
+        &self,
+        request: &Request,
+        write: &Write,
+        author: Option<&Author>,
+        is_renewal: bool,
+    ) -> Result<Outcome, StatusError> {
+        if is_renewal {
+            return Ok(self.store.commit_renewal(write).await?);
+        }
+        if !request.kind.traced {
+            return Ok(self.store.commit_by(write, author).await?);
+        }
+        let span =
+            tracing::info_span!(target: keelson_process::telemetry::TRACE, "store transaction", key = %write.key);
+        Ok(tracing::Instrument::instrument(self.store.commit_by(write, author), span).await?)
+    }
+}
+
+impl Current {
+    async fn cached(kind: &Kind, entry: Arc<Entry>) -> Result<Current, StatusError> {
+        let entry = converted::one(kind, entry).await?;
+        Ok(Current {
+            value: entry.value()?,
+            revision: entry.revision(),
+            json: entry.json().clone(),
+            trace: entry.traceparent().map(str::to_owned),
+            exact: false,
+            is_outdated: false,
+        })
+    }
+
+    async fn stored(
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        stored: Option<Stored>,
+    ) -> Result<Option<Current>, StatusError> {
+        let Some(stored) = stored else { return Ok(None) };
+        let key = kind.relative_key(namespace, name);
+        let entry = cache::decode(kind, &key, &stored.value, stored.revision)
+            .map_err(|error| StatusError::internal(format!("stored object {key} cannot be read: {error}")))?;
+        let is_outdated = kind.form.as_ref().is_some_and(|form| form.is_outdated(&stored.value));
+        Ok(Some(Current { exact: true, is_outdated, ..Current::cached(kind, Arc::new(entry)).await? }))
+    }
+}

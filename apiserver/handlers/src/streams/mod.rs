@@ -1,0 +1,30 @@
+//! What a client streams with a container: logs, exec, attach and port-forward, all relayed to the agent of the pod's
+//! node over its gRPC door.
+//!
+//! Nothing is buffered beyond a few messages in each direction: a slow side slows the other down.
+
+mod channels;
+mod container;
+mod forwarder;
+pub mod link;
+mod log;
+mod portforward;
+mod query;
+mod remote;
+mod session;
+mod spdy;
+mod target;
+pub mod websocket;
+
+pub use log::Log;
+pub use portforward::PortForward;
+pub use remote::{Attach, Exec};
+pub use spdy::is_wanted as wants_spdy;
+
+pub use crate::reach::agents::{agent, agent_place, node_name};
+
+/// The subresources of a pod that take over their connection.
+pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
+
+/// Messages under way in one direction of one stream.
+const IN_FLIGHT: usize = 16;

@@ -1,0 +1,179 @@
+//! pods/portforward: connections to a pod's ports, each a pair of streams, one for data and one for errors.
+//!
+//! The streams are SPDY's, bare or within a WebSocket as kubectl has them, or the channels of a WebSocket itself
+//! ([`Channels`]). [`Forwarder`] and [`Channels`] are the pure parts: messages in, what to send where out.
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::LocalBoxStream;
+use futures::{StreamExt, TryStreamExt};
+use keelson_objects::status::StatusError;
+use keelson_wire::node::port_forward_input::Input;
+use keelson_wire::node::{PortForwardInput, PortForwardOutput, PortForwardStart};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::channels::Channels;
+use super::forwarder::{Action, Forwarder};
+use super::link::Link;
+use super::query::Query;
+use super::spdy;
+use super::{IN_FLIGHT, target, websocket};
+use crate::cluster::Cluster;
+use crate::fields::Fields;
+use crate::reach::agents;
+use crate::registry::Connect;
+use crate::request::Request;
+
+const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
+const PROTOCOLS: &[&str] = &[TUNNEL, "v4.channel.k8s.io", ""];
+/// A channel's number is a byte, and each port has two.
+const MOST_PORTS: usize = 127;
+
+pub struct PortForward;
+
+#[async_trait(?Send)]
+impl Connect for PortForward {
+    async fn connect(
+        &self,
+        cluster: &Cluster,
+        request: Request,
+        http: HttpRequest,
+        payload: web::Payload,
+    ) -> Result<HttpResponse, StatusError> {
+        let is_spdy = spdy::is_wanted(&http) || websocket::offers(&http).contains(&TUNNEL);
+        // Streams of SPDY name their own ports.
+        let ports = if is_spdy { Vec::new() } else { ports(&Query::parse(http.query_string()))? };
+        target::admit(cluster, &request, json!({ "ports": ports })).await?;
+        let pod = target::pod(cluster, &request).await?;
+        let mut agent = agents::agent(cluster, agents::node_name(&pod)?).await?;
+        let start = PortForwardStart {
+            namespace: request.namespace.clone(),
+            pod: request.name.clone(),
+            pod_uid: pod.sub("metadata").text("uid").to_owned(),
+        };
+        let streams = match is_spdy {
+            true => Streams::Tunnel(spdy::Reader::new(), Forwarder::default()),
+            false => Streams::Channels(Channels::new(ports)),
+        };
+        let (response, mut client) = if spdy::is_wanted(&http) {
+            let (response, connection, _) = spdy::accept(&http, payload, &["portforward.k8s.io"])?;
+            (response, Link::from(connection))
+        } else {
+            let (response, session, messages, _) = websocket::accept(&http, payload, PROTOCOLS)?;
+            (response, websocket::link(session, messages))
+        };
+        actix_web::rt::spawn(async move {
+            let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
+            let first = PortForwardInput { connection: 0, input: Some(Input::Start(start)) };
+            if to_agent.try_send(first).is_err() {
+                return;
+            }
+            // the agent may begin its answer with the first data, which may need a request first
+            let outputs = futures::stream::once(async move {
+                agent.port_forward(ReceiverStream::new(inputs)).await.map(tonic::Response::into_inner)
+            });
+            let outputs = outputs.try_flatten().boxed_local();
+            let failure = carry(streams, to_agent, outputs, &mut client).await.err();
+            if let Some(status) = &failure {
+                tracing::debug!(%status, "port forward broke off");
+            }
+            client.close(failure.as_ref().map(tonic::Status::message)).await;
+        });
+        Ok(response)
+    }
+}
+
+/// Carries frames and messages until the client goes or the agent breaks off.
+async fn carry(
+    mut streams: Streams,
+    to_agent: mpsc::Sender<PortForwardInput>,
+    mut outputs: LocalBoxStream<'static, Result<PortForwardOutput, tonic::Status>>,
+    client: &mut Link,
+) -> Result<(), tonic::Status> {
+    let mut actions = streams.begin();
+    while perform(actions, &to_agent, client).await && !streams.are_over() {
+        actions = tokio::select! {
+            output = outputs.next() => match output {
+                Some(output) => streams.output(output?),
+                None => break,
+            },
+            message = client.input.next() => match message {
+                Some(message) => {
+                    streams.message(&message).map_err(|error| tonic::Status::invalid_argument(error.to_string()))?
+                }
+                None => break,
+            },
+        };
+    }
+    Ok(())
+}
+
+/// How the connections lie in the client's.
+enum Streams {
+    Tunnel(spdy::Reader, Forwarder),
+    Channels(Channels),
+}
+
+impl Streams {
+    fn begin(&self) -> Vec<Action> {
+        match self {
+            Streams::Tunnel(..) => Vec::new(),
+            Streams::Channels(channels) => channels.begin(),
+        }
+    }
+
+    fn message(&mut self, message: &Bytes) -> Result<Vec<Action>, spdy::Error> {
+        let (reader, forwarder) = match self {
+            Streams::Tunnel(reader, forwarder) => (reader, forwarder),
+            Streams::Channels(channels) => return Ok(channels.message(message)),
+        };
+        reader.push(message);
+        let mut actions = Vec::new();
+        while let Some(frame) = reader.next()? {
+            actions.extend(forwarder.frame(frame));
+        }
+        Ok(actions)
+    }
+
+    fn output(&mut self, output: PortForwardOutput) -> Vec<Action> {
+        match self {
+            Streams::Tunnel(_, forwarder) => forwarder.output(output),
+            Streams::Channels(channels) => channels.output(output),
+        }
+    }
+
+    /// Channels cannot be opened again; through a tunnel there may always come another connection.
+    fn are_over(&self) -> bool {
+        matches!(self, Streams::Channels(channels) if channels.are_over())
+    }
+}
+
+/// The ports of PodPortForwardOptions: several parameters, or several in one.
+fn ports(query: &Query) -> Result<Vec<u16>, StatusError> {
+    let texts = query.all("ports").flat_map(|text| text.split(','));
+    let ports: Option<Vec<u16>> = texts.map(|text| text.trim().parse().ok().filter(|port| *port > 0)).collect();
+    match ports {
+        Some(ports) if (1..=MOST_PORTS).contains(&ports.len()) => Ok(ports),
+        Some(ports) if ports.is_empty() => Err(StatusError::bad_request("query parameter \"ports\" is required")),
+        _ => Err(StatusError::bad_request(format!("query parameter \"ports\" must name 1 to {MOST_PORTS} ports"))),
+    }
+}
+
+/// False when one of the two sides is gone.
+async fn perform(actions: Vec<Action>, to_agent: &mpsc::Sender<PortForwardInput>, client: &mut Link) -> bool {
+    for action in actions {
+        let done = match action {
+            Action::Client(frame) => client.output.send(frame, false).await.is_ok(),
+            Action::Agent(connection, input) => {
+                to_agent.send(PortForwardInput { connection, input: Some(input) }).await.is_ok()
+            }
+        };
+        if !done {
+            return false;
+        }
+    }
+    true
+}

@@ -1,0 +1,174 @@
+//! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service,
+//! the Service at whose address the cluster's DNS answers, and the StorageClass of
+//! claims that name none.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use keelson_objects::status::StatusError;
+use keelson_objects::storage::{DEFAULT_CLASS, directories};
+use serde_json::{Value, json};
+
+use crate::{
+    authentication::User,
+    pipeline::{Body, Options, Pipeline, Request},
+    registry::Verb,
+};
+
+const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
+const PAUSE: Duration = Duration::from_millis(200);
+/// Somebody may delete what every pod relies on (upstream looks as often).
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// Makes what is missing, says so by `made`, and puts back what goes missing until the future is dropped.
+pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
+    begin(pipeline).await;
+    ensure(pipeline).await;
+    made();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        ensure(pipeline).await;
+    }
+}
+
+/// What only a new cluster is given, because people may want to do without: one that has no namespaces yet.
+async fn begin(pipeline: &Arc<Pipeline>) {
+    let namespaces = pipeline.registry.served("", "v1", "namespaces");
+    if namespaces.is_some_and(|kind| pipeline.cache.get(&kind, "", NAMESPACES[0]).is_none()) {
+        persist(pipeline, "storage.k8s.io", "v1", "storageclasses", "", directories::CLASS, storage_class()).await;
+        let class = json!({
+            "metadata": { "name": "keelson", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } },
+            "spec": { "controller": "keelson.dev/gateway" },
+        });
+        persist(pipeline, "networking.k8s.io", "v1", "ingressclasses", "", "keelson", class).await;
+    }
+}
+
+fn storage_class() -> Value {
+    json!({
+        "metadata": { "name": directories::CLASS, "annotations": { DEFAULT_CLASS: "true" } },
+        "provisioner": directories::PROVISIONER,
+        "reclaimPolicy": "Delete",
+        "volumeBindingMode": "WaitForFirstConsumer",
+        "allowVolumeExpansion": true,
+    })
+}
+
+/// Comes back when all of it is there.
+async fn ensure(pipeline: &Arc<Pipeline>) {
+    for namespace in NAMESPACES {
+        let object =
+            json!({ "metadata": { "name": namespace, "labels": { "kubernetes.io/metadata.name": namespace } } });
+        persist(pipeline, "", "v1", "namespaces", "", namespace, object).await;
+    }
+    let Some(address) = pipeline.settings.service_cidr.hosts().next() else { return };
+    let port = pipeline.settings.secure_port;
+    persist(pipeline, "", "v1", "services", "default", "kubernetes", service(address, port)).await;
+    if let Some(address) = pipeline.settings.cluster_dns {
+        persist(pipeline, "", "v1", "services", "kube-system", "kube-dns", dns_service(address)).await;
+    }
+}
+
+fn service(address: IpAddr, port: u16) -> Value {
+    json!({
+        "metadata": {
+            "name": "kubernetes",
+            "namespace": "default",
+            "labels": { "component": "apiserver", "provider": "kubernetes" },
+        },
+        "spec": {
+            "clusterIP": address.to_string(),
+            "clusterIPs": [address.to_string()],
+            "ports": [{ "name": "https", "port": 443, "protocol": "TCP", "targetPort": port }],
+            "sessionAffinity": "None",
+            "type": "ClusterIP",
+        },
+    })
+}
+
+/// As upstream's add-on has it, since clients look for the cluster's DNS by its name and labels. Each node answers at this
+/// address itself, so the selector finds nobody.
+fn dns_service(address: IpAddr) -> Value {
+    json!({
+        "metadata": {
+            "name": "kube-dns",
+            "namespace": "kube-system",
+            "labels": {
+                "k8s-app": "kube-dns",
+                "kubernetes.io/cluster-service": "true",
+                "kubernetes.io/name": "CoreDNS",
+            },
+        },
+        "spec": {
+            "clusterIP": address.to_string(),
+            "clusterIPs": [address.to_string()],
+            "selector": { "k8s-app": "kube-dns" },
+            "ports": [
+                { "name": "dns", "port": 53, "protocol": "UDP", "targetPort": 53 },
+                { "name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53 },
+            ],
+            "sessionAffinity": "None",
+            "type": "ClusterIP",
+        },
+    })
+}
+
+fn request(
+    pipeline: &Pipeline,
+    group: &str,
+    version: &str,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+) -> Option<Request> {
+    let kind = pipeline.registry.served(group, version, resource)?;
+    Some(Request {
+        user: Arc::new(User::api_server()),
+        verb: Verb::Create,
+        kind,
+        subresource: String::new(),
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        rest: String::new(),
+        options: Options::default(),
+        body: Body::default(),
+        guard: None,
+        traceparent: None,
+        user_agent: "kube-apiserver".to_owned(),
+    })
+}
+
+async fn persist(
+    pipeline: &Arc<Pipeline>,
+    group: &str,
+    version: &str,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+    object: Value,
+) {
+    let Some(mut request) = request(pipeline, group, version, resource, namespace, name) else { return };
+    if pipeline.cache.get(&request.kind, namespace, name).is_some() {
+        return;
+    }
+    request.body.bytes = Bytes::from(object.to_string());
+    loop {
+        match pipeline.handle(request.clone()).await.map(drop) {
+            Ok(()) => return,
+            Err(error) if error.is_already_exists() => return,
+            Err(error) if is_final(&error) => {
+                tracing::error!(%error, resource, name, "an initial object is refused");
+                return;
+            }
+            Err(error) => {
+                tracing::warn!(%error, resource, name, "cannot create an initial object yet");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Asking again would not help.
+fn is_final(error: &StatusError) -> bool {
+    matches!(error.code(), 400 | 403 | 409 | 413 | 422)
+}
