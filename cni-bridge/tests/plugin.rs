@@ -299,6 +299,51 @@ fn ports_of_the_node_lead_to_pods() {
 }
 
 #[test]
+fn pods_have_ipv6_at_once_and_the_node_keeps_its_router_advertisements() {
+    let node = Node::new();
+    let ip = |namespace: &Namespace, words: &str| {
+        let output = namespace.run(|| Command::new("ip").args(words.split(' ')).output().expect("ip"));
+        assert!(output.status.success(), "ip {words}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).expect("text")
+    };
+    let (outside, web, other) = (Namespace::new(), Namespace::new(), Namespace::new());
+    ip(&node.namespace, &format!("link add uplink type veth peer name eth0 netns {}", outside.path()));
+    for (namespace, link, address) in [(&node.namespace, "uplink", "2001:db8::1"), (&outside, "eth0", "2001:db8::2")] {
+        ip(namespace, &format!("address add {address}/64 dev {link} nodad"));
+        ip(namespace, &format!("link set {link} up"));
+        ip(namespace, "link set lo up");
+    }
+
+    let mut plain = node.config("10.244.3.0/24");
+    plain["ipam"]["ranges"] = json!([[{ "subnet": "10.244.3.0/24" }], [{ "subnet": "fd00:3::/64" }]]);
+    plain["ipam"]["routes"] = json!([{ "dst": "0.0.0.0/0" }, { "dst": "::/0" }]);
+    let mut config = plain.clone();
+    config["runtimeConfig"] = json!({"portMappings": [{"hostPort": 8080, "containerPort": 80}]});
+    let result = node.add("web", &web, &config);
+    node.add("other", &other, &plain);
+    assert!(ip(&node.namespace, "link show").contains("alias pod 10.244.3.2 fd00:3::2\n"));
+    assert_eq!(ip(&web, "-6 address show dev eth0 tentative"), "");
+    succeeded(node.call("CHECK", "web", &web.path(), &with_previous(&config, &result, "1.0.0")));
+    let setting = |name: &str| node.namespace.run(|| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")));
+    let settings = ["uplink/forwarding", "uplink/accept_ra", "cnio0/accept_ra", "cnio0/accept_dad"];
+    assert_eq!(settings.map(|name| setting(name).expect("a setting")).concat(), "1\n2\n0\n0\n");
+
+    let listener = web.run(|| TcpListener::bind("[fd00:3::2]:80").expect("listen"));
+    for (from, address, seen) in [
+        (&other, "[fd00:3::2]:80", "fd00:3::3"),
+        (&outside, "[2001:db8::1]:8080", "2001:db8::2"),
+        (&node.namespace, "[2001:db8::1]:8080", "2001:db8::1"),
+        (&other, "[2001:db8::1]:8080", "fd00:3::1"),
+    ] {
+        assert_eq!(reach(from, address, &listener).as_deref(), Some(seen), "{address}");
+    }
+    let far = outside.run(|| TcpListener::bind("[2001:db8::2]:80").expect("listen"));
+    assert_eq!(reach(&web, "[2001:db8::2]:80", &far).as_deref(), Some("2001:db8::1"));
+    // The kernel routes no packet from ::1 to a pod: such a connection is refused, and does not hang.
+    assert_eq!(reach(&node.namespace, "[::1]:8080", &listener), None);
+}
+
+#[test]
 fn a_thousand_adds_and_dels_leak_nothing() {
     const WORKERS: usize = 4;
     const ROUNDS: usize = 250;

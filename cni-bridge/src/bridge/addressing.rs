@@ -16,7 +16,8 @@ pub fn complete_gateways(result: &mut CniResult, config: &BridgeConfig) {
     let mut defaults: Vec<Route> = Vec::new();
     for ip in &mut result.ips {
         if is_gateway && ip.gateway.is_none() {
-            ip.gateway = ip.address.trunc().hosts().next();
+            // Of IPv6, the network's own address counts as a host's.
+            ip.gateway = ip.address.trunc().hosts().nth(usize::from(ip.address.addr().is_ipv6()));
         }
         let everything: IpNet =
             if ip.address.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" }.parse().expect("a network");
@@ -28,12 +29,30 @@ pub fn complete_gateways(result: &mut CniResult, config: &BridgeConfig) {
     result.routes.append(&mut defaults);
 }
 
-/// Runs in the container's namespace: a host may have IPv6 off there by default.
-pub fn prepare_family(result: &CniResult, interface: &str) -> Result<(), Error> {
-    if result.ips.iter().any(|ip| ip.address.addr().is_ipv6()) {
-        sysctl::set(&format!("net/ipv6/conf/{interface}/disable_ipv6"), "0")?;
+pub fn has_ipv6(result: &CniResult) -> bool {
+    result.ips.iter().any(|ip| ip.address.addr().is_ipv6())
+}
+
+/// For a link of the thread's namespace, best before it comes up. A host may have IPv6 off on new links. And until duplicate
+/// address detection has passed a link's link-local address, which takes a second or two, it finds no neighbours for what it
+/// forwards.
+pub fn prepare_ipv6(link: &str) -> Result<(), Error> {
+    ["accept_dad", "disable_ipv6"].iter().try_for_each(|name| sysctl::set(&format!("net/ipv6/conf/{link}/{name}"), "0"))
+}
+
+/// Runs in the container's namespace.
+pub fn prepare_container(result: &CniResult, interface: &str, has_gateway: bool) -> Result<(), Error> {
+    // Neighbours that knew the address under another MAC learn at once.
+    let _ = sysctl::set(&format!("net/ipv4/conf/{interface}/arp_notify"), "1");
+    if !has_ipv6(result) {
+        return Ok(());
     }
-    Ok(())
+    let _ = sysctl::set(&format!("net/ipv6/conf/{interface}/ndisc_notify"), "1");
+    if has_gateway {
+        // Only other pods could advertise routes on such a bridge.
+        sysctl::set(&format!("net/ipv6/conf/{interface}/accept_ra"), "0")?;
+    }
+    prepare_ipv6(interface)
 }
 
 pub fn configure(netlink: &mut Netlink, link: &Link, result: &CniResult) -> Result<(), Error> {
@@ -76,8 +95,11 @@ pub fn ensure_gateways(netlink: &mut Netlink, bridge: &Link, result: &CniResult,
         if !present.contains(&wanted) {
             netlink.add_address(bridge.index, wanted).map_err(refused("could not add IP address to the bridge"))?;
         }
-        let forwarding = if gateway.is_ipv4() { "net/ipv4/ip_forward" } else { "net/ipv6/conf/all/forwarding" };
-        sysctl::set(forwarding, "1")?;
+        match gateway {
+            IpAddr::V4(_) => sysctl::set("net/ipv4/ip_forward", "1")?,
+            IpAddr::V6(_) => keelson_nftables::forwarding::enable_ipv6()
+                .map_err(|error| Error::io(format!("switching IPv6 forwarding on: {error}")))?,
+        }
     }
     Ok(())
 }
@@ -114,6 +136,9 @@ mod tests {
         // A route of the configuration's own is not doubled.
         complete_gateways(&mut result, &config);
         assert_eq!(result.routes.len(), 1);
+        result.ips.push(IpConfig { address: network("fd00::7/64"), gateway: None, interface: None });
+        complete_gateways(&mut result, &config);
+        assert_eq!(result.routes[1].gw, Some("fd00::1".parse().expect("address")));
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub fn check_config(config: &BridgeConfig) -> Result<(), Error> {
 }
 
 /// Several pods may come at once to a node without a bridge: whoever loses the race takes the winner's.
-pub fn ensure_bridge(netlink: &mut Netlink, config: &BridgeConfig) -> Result<Link, Error> {
+pub fn ensure_bridge(netlink: &mut Netlink, config: &BridgeConfig, routes_ipv6: bool) -> Result<Link, Error> {
     let name = bridge_name(config);
     let mut found = netlink.link(name).map_err(refused("looking for the bridge"))?;
     if found.is_none() {
@@ -53,6 +53,9 @@ pub fn ensure_bridge(netlink: &mut Netlink, config: &BridgeConfig) -> Result<Lin
     }
     if config.promisc_mode && !bridge.promiscuous {
         netlink.set_promiscuous(bridge.index).map_err(refused("could not set promiscuous mode"))?;
+    }
+    if routes_ipv6 {
+        super::addressing::prepare_ipv6(name)?;
     }
     if !bridge.up {
         netlink.set_up(bridge.index).map_err(refused("bringing the bridge up"))?;

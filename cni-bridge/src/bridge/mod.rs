@@ -10,7 +10,7 @@ use rand::RngCore;
 use crate::netlink::{Failure, Link, Netlink, PortOptions, VethPair};
 use crate::netns::NetworkNamespace;
 use crate::protocol::{CniResult, Error, Interface, Request};
-use crate::{nft, portmap, sysctl};
+use crate::{nft, portmap};
 
 pub use check::check;
 
@@ -47,7 +47,8 @@ fn attach(
 ) -> Result<CniResult, Error> {
     let config = &request.config.bridge;
     let mut host = Netlink::open().map_err(refused("opening netlink"))?;
-    let bridge = host::ensure_bridge(&mut host, config)?;
+    let is_gateway = config.is_gateway || config.is_default_gateway;
+    let bridge = host::ensure_bridge(&mut host, config, is_gateway && addressing::has_ipv6(&addresses))?;
     let host_name = create_pair(&mut host, request, namespace, &bridge)?;
     let port = host
         .link(&host_name)
@@ -57,6 +58,9 @@ fn attach(
         let options = PortOptions { hairpin: config.hairpin_mode, isolated: config.port_isolation };
         host.set_port(port.index, options).map_err(refused("setting the bridge port"))?;
     }
+    // By it the node proxy finds the port of a pod that NetworkPolicies isolate. Five addresses fit into an alias.
+    let alias = addresses.ips.iter().take(5).fold("pod".to_owned(), |alias, ip| format!("{alias} {}", ip.address.addr()));
+    host.set_alias(port.index, alias).map_err(refused("naming the bridge port"))?;
     let link = inside
         .link(&request.interface)
         .map_err(refused("reading the container's veth"))?
@@ -66,15 +70,11 @@ fn attach(
     addressing::complete_gateways(&mut result, config);
     if !config.disable_container_interface {
         if !result.ips.is_empty() {
-            // Neighbours that knew the address under another MAC learn at once.
-            namespace.run(|| {
-                let _ = sysctl::set(&format!("net/ipv4/conf/{}/arp_notify", request.interface), "1");
-                addressing::prepare_family(&result, &request.interface)
-            })?;
+            namespace.run(|| addressing::prepare_container(&result, &request.interface, is_gateway))?;
         }
         addressing::configure(&mut inside, &link, &result)?;
     }
-    if config.is_gateway || config.is_default_gateway {
+    if is_gateway {
         addressing::ensure_gateways(&mut host, &bridge, &result, config.force_address)?;
         // The host may know an address under the MAC of whoever had it before, and believe so for half a minute: the
         // announcement is lost where the bridge has not opened its port yet.

@@ -149,6 +149,13 @@ impl Netlink {
         self.change(RouteNetlinkMessage::SetLink(message), 0)
     }
 
+    pub fn set_alias(&mut self, index: u32, alias: String) -> Result<(), Failure> {
+        let mut message = LinkMessage::default();
+        message.header.index = index;
+        message.attributes.push(LinkAttribute::IfAlias(alias));
+        self.change(RouteNetlinkMessage::SetLink(message), 0)
+    }
+
     pub fn set_port(&mut self, index: u32, options: PortOptions) -> Result<(), Failure> {
         let mut message = LinkMessage::default();
         message.header.index = index;

@@ -6,7 +6,7 @@
 //! the later one has it: agents let no two in, so the other one is gone.
 
 use std::collections::HashSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 use keelson_nftables::fields::{fib, ip, ip6, meta, th};
@@ -59,9 +59,14 @@ impl Maps {
         let (source, destination) = if self.is_ipv6() { (ip6::SADDR, ip6::DADDR) } else { (ip::SADDR, ip::DADDR) };
         let to_node = || Rule::new().is(fib::DADDR_TYPE, Data::number(fib::LOCAL));
         let port: [Field; 2] = [meta::L4PROTO, th::DPORT];
+        // Nothing from ::1 can leave the node. A client of `localhost` that is refused there goes on to 127.0.0.1.
+        let from_node = match self.is_ipv6() {
+            true => to_node().is_not(destination, IpAddr::from(Ipv6Addr::LOCALHOST)),
+            false => to_node(),
+        };
         let mut rules = vec![
             (IN, "to the node".to_owned(), to_node().verdict(Verdict::jump(TO_PODS))),
-            (LOCAL, "to the node".to_owned(), to_node().verdict(Verdict::jump(TO_PODS))),
+            (LOCAL, "to the node".to_owned(), from_node.verdict(Verdict::jump(TO_PODS))),
             (TO_PODS, "of one address".to_owned(), Rule::new().dnat_by(&[destination, port[0], port[1]], &self.one)),
             (TO_PODS, "of all addresses".to_owned(), Rule::new().dnat_by(&port, &self.all)),
             (OUT, "from pods beside".to_owned(), Rule::new().has(meta::MARK, MARK).masquerade()),
