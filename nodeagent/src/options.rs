@@ -28,7 +28,7 @@ pub struct Options {
     /// Name of the Node; the host name by default.
     #[arg(long)]
     pub hostname_override: Option<String>,
-    /// IP address of the node; that of the default route by default.
+    /// IP address of the node, or with dual stack one of each family, the primary first; that of the default route by default.
     #[arg(long)]
     pub node_ip: Option<IpAddr>,
     /// Directory for pod volumes and the agent's state.
@@ -143,7 +143,8 @@ pub struct Options {
     /// network is left to another plugin: the agent writes no configuration, and makes no routes to other nodes.
     #[arg(long, default_value = "cnio0")]
     pub cni_bridge: String,
-    /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr.
+    /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr: pods get addresses of
+    /// a second family only if it has a range of that family.
     #[arg(long, default_value = "10.244.0.0/16")]
     pub non_masquerade_cidr: IpNet,
     /// Maximum number of parallel image pulls. A pull waits at most 15s for pulls from other registries.

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use keelson_process::{allocator, configuration};
 
-use crate::{Options, kubelet_configuration};
+use crate::command_line::CommandLine;
+use crate::kubelet_configuration;
 
 pub fn process() -> ExitCode {
     allocator::one_heap();
@@ -20,10 +21,10 @@ pub fn process() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let options: Options = match configuration::parse_from(arguments) {
-        Ok(options) => options,
+    let line: CommandLine = match configuration::parse_from(arguments) {
+        Ok(line) => line,
         Err(error) => error.exit(),
     };
-    let telemetry = options.telemetry.clone();
-    keelson_process::main("nodeagent", &telemetry, |process| crate::run(options, process))
+    let telemetry = line.options.telemetry.clone();
+    keelson_process::main("nodeagent", &telemetry, |process| crate::run::run_with(line, process))
 }

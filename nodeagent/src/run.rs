@@ -15,6 +15,7 @@ use keelson_process::identity::TlsFiles;
 use keelson_process::{BoxError, Process, supervised};
 use tokio::sync::{Notify, Semaphore, watch as state};
 
+use crate::command_line::CommandLine;
 use crate::context::{Context, NodeFacts, Parts};
 use crate::csi::Csi;
 use crate::eviction::{Evictor, Soft};
@@ -63,6 +64,11 @@ pub enum Error {
 }
 
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
+    run_with(options.into(), process).await
+}
+
+pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), Error> {
+    let CommandLine { options, second_ip, second_range } = line;
     let name = match &options.hostname_override {
         Some(name) => name.to_lowercase(),
         None => addresses::hostname()?,
@@ -85,7 +91,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let allocatable = huge_pages::in_allocatable(allocatable, huge_pages::pools());
     let facts = NodeFacts {
         name: name.clone(),
-        ips: vec![options.node_ip.unwrap_or_else(addresses::default_ip)],
+        ips: [options.node_ip.unwrap_or_else(addresses::default_ip)].into_iter().chain(second_ip).collect(),
         root_dir: std::path::absolute(&options.root_dir)?,
         cgroup_root: options.cgroup_root.clone().unwrap_or_else(|| format!("/keelson/{name}")),
         dns: ClusterDns {
@@ -104,12 +110,12 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
 
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeagent/", env!("CARGO_PKG_VERSION")))?;
     if let Some(at_most) = options.end_pods {
-        let runtime = Runtime::connect(settings(&options)?).await?;
+        let runtime = Runtime::connect_on(settings(&options)?, facts.ips[0]).await?;
         let ended = crate::pods::farewell::end_all(&runtime, &client, &facts.root_dir, at_most).await;
         return ended.map_err(|source| Error::Part { part: "the end of the pods", source });
     }
     share_resolv_conf(&options)?;
-    let Some(runtime) = connect(&options, &process).await? else { return Ok(()) };
+    let Some(runtime) = connect(&options, facts.ips[0], &process).await? else { return Ok(()) };
     let version = runtime.version().await?;
     // Nothing is being made yet: what no sandbox claims was left by an agent that died.
     if let Err(error) = runtime.collect_garbage(&format!("{}/kubepods", facts.cgroup_root)).await {
@@ -179,7 +185,8 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
         addresses: options.cni_state_dir.join("addresses"),
         pods: options.non_masquerade_cidr,
     };
-    let forwarding = supervised!("firewall", forwarding::run(context.clone(), options.non_masquerade_cidr));
+    let pod_ranges: Vec<_> = [options.non_masquerade_cidr].into_iter().chain(second_range).collect();
+    let forwarding = supervised!("firewall", forwarding::run_for(context.clone(), &pod_ranges));
     let (collector, mut wishes) = Collector::new();
     let policy = image_policy(&options)?;
     let collection = supervised!("image-gc", collector::run(context.clone(), policy, &mut wishes));
@@ -208,7 +215,7 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
     let drivers = supervised!("csi-registration", context.csi.run(nodes.clone(), shutdown));
     let network =
-        supervised!("pod-network", watch::run(context.clone(), nodes.clone(), network.clone(), changed.clone()));
+        supervised!("pod-network", watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone()));
     let keeper = supervised!("volume-removal", keeper::run(context.clone(), directories.clone()));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
@@ -274,11 +281,11 @@ fn forget_images(node: &mut Node) {
 }
 
 /// Waits for containerd, which may be starting just now. `None` when the process stops before it is there.
-async fn connect(options: &Options, process: &Process) -> Result<Option<Runtime>, Error> {
+async fn connect(options: &Options, node_ip: IpAddr, process: &Process) -> Result<Option<Runtime>, Error> {
     let settings = settings(options)?;
     let begun = tokio::time::Instant::now();
     loop {
-        let error = match Runtime::connect(settings.clone()).await {
+        let error = match Runtime::connect_on(settings.clone(), node_ip).await {
             Ok(runtime) => return Ok(Some(runtime)),
             Err(error) if begun.elapsed() > RUNTIME_PATIENCE => return Err(error.into()),
             Err(error) => error,

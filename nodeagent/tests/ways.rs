@@ -2,6 +2,7 @@
 //! root and ip (Debian: iproute2).
 
 use std::fs::File;
+use std::io::{Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::process::Command;
@@ -10,7 +11,7 @@ use std::thread;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use nix::sched::{CloneFlags, setns, unshare};
-use nodeagent::node::routes::{Kernel, Notices, pod_mtu, ways};
+use nodeagent::node::routes::{Kernel, Notices, pod_mtu, ways, ways_by};
 use serde_json::json;
 
 /// A network namespace held by an open file.
@@ -67,8 +68,13 @@ fn two_links() -> [Machine; 3] {
         router.ip(&format!("address add 192.168.{number}.1/24 dev port{number}"));
         router.ip(&format!("link set port{number} up"));
         machine.ip(&format!("route add default via 192.168.{number}.1"));
+        machine.ip(&format!("address add 2001:db8:{number}::10/64 dev eth0 nodad"));
+        machine.ip(&format!("address add fd00:{number}::5/128 dev lo"));
+        router.ip(&format!("address add 2001:db8:{number}::1/64 dev port{number} nodad"));
+        machine.ip(&format!("route add default via 2001:db8:{number}::1"));
     }
     router.run(|| std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("a router"));
+    router.run(|| keelson_nftables::forwarding::enable_ipv6().expect("a router"));
     [one, two, router]
 }
 
@@ -94,6 +100,54 @@ async fn look(kernel: &mut Kernel, number: u8) -> u32 {
     let subnet: IpNet = format!("10.244.{number}.0/24").parse().expect("a network");
     kernel.apply(&routes, Some(&uplink), Some(subnet)).await.expect("applied");
     pod_mtu(&uplink, &routes)
+}
+
+#[test]
+fn a_tunnel_over_either_family_carries_both() {
+    let subnets = |number: u8| [format!("10.244.{number}.0/24"), format!("fd00:{number}::/64")];
+    let four: fn(u8) -> String = |number| format!("192.168.{number}.10");
+    for (ip, mtu) in [(four, 1450), (|number| format!("2001:db8:{number}::10"), 1430)] {
+        let [one, two, _router] = two_links();
+        let nodes: [Node; 2] = [1, 2].map(|number| {
+            let node = json!({
+                "metadata": {"name": number.to_string()},
+                "spec": {"podCIDRs": subnets(number)},
+                "status": {"addresses": [{"type": "InternalIP", "address": ip(number)}]},
+            });
+            serde_json::from_value(node).expect("a node")
+        });
+        for (number, machine) in [(1, &one), (2, &two)] {
+            machine.run_async(async || {
+                let (mut kernel, own) = (Kernel::start().expect("started"), address(&ip(number)));
+                let uplinks = [kernel.uplink(own).await.expect("looked up").expect("an interface")];
+                let routes = ways_by(&number.to_string(), &[own], &uplinks, nodes.iter());
+                let own = subnets(number).map(|subnet| subnet.parse().expect("a network"));
+                // The second time it finds its own routes and addresses.
+                for _ in 0..2 {
+                    kernel.read().await.expect("read");
+                    kernel.apply_for(&routes, uplinks.first(), &own).await.expect("applied");
+                }
+                assert_eq!(pod_mtu(&uplinks[0], &routes), mtu);
+            });
+        }
+        for (pod, source) in [("10.244.2.5", "10.244.1.0"), ("fd00:2::5", "fd00:1::ffff:ffff:ffff:ffff")] {
+            let listener = two.run(|| TcpListener::bind((pod, 0)).expect("listen"));
+            let mut client = one.run(|| TcpStream::connect(listener.local_addr().expect("bound")).expect("connect"));
+            let (mut server, peer) = listener.accept().expect("accept");
+            assert_eq!(peer.ip(), address(source));
+            // Packets of the full size.
+            client.write_all(&[7; 8000]).expect("written");
+            server.read_exact(&mut [0; 8000]).expect("read");
+        }
+    }
+}
+
+#[test]
+fn an_address_from_dhcpv6_is_on_the_link_that_the_router_names() {
+    let [one, _two, _router] = two_links();
+    one.ip("address add 2001:db8:1::77/128 dev eth0 nodad");
+    let uplink = one.run_async(async || Kernel::start().expect("started").uplink(address("2001:db8:1::77")).await);
+    assert_eq!(uplink.expect("looked up").expect("an interface").network.prefix_len(), 64);
 }
 
 #[test]

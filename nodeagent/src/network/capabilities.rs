@@ -14,8 +14,8 @@ pub struct Capabilities<'a> {
     /// Servers, searches and options.
     pub dns: [&'a [String]; 3],
     pub cgroup: &'a str,
-    /// The node's podCIDR.
-    pub subnet: Option<IpNet>,
+    /// The node's podCIDRs.
+    pub subnets: &'a [IpNet],
 }
 
 impl Capabilities<'_> {
@@ -26,7 +26,9 @@ impl Capabilities<'_> {
         values.insert("dns".into(), json!({ "servers": servers, "searches": searches, "options": options }));
         values.insert("cgroupPath".into(), self.cgroup.into());
         values.insert("io.kubernetes.cri.pod-annotations".into(), json!(self.annotations));
-        values.extend(self.subnet.map(|subnet| ("ipRanges".into(), json!([[{ "subnet": subnet }]]))));
+        if !self.subnets.is_empty() {
+            values.insert("ipRanges".into(), self.subnets.iter().map(|subnet| json!([{ "subnet": subnet }])).collect());
+        }
         values
     }
 

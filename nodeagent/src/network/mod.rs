@@ -218,7 +218,7 @@ fn addresses(result: &Value) -> Result<Vec<IpAddr>, Error> {
     if found.is_empty() {
         return Err(Error::InvalidResult { what: "no IP address".into() });
     }
-    // The first is the pod's podIP, and Services are IPv4.
+    // Whatever order the plugins chose. A node whose first address is of IPv6 turns it round.
     found.sort_by_key(IpAddr::is_ipv6);
     Ok(found)
 }

@@ -23,7 +23,8 @@ pub struct Network {
 /// that share a machine must not share the place, or one would go on where another left off, and give out again what has
 /// just been freed. Pods see each other by their own addresses, whatever node they are on. A node may get another subnet:
 /// then the bridge takes the new gateway's address in the place of the old one.
-fn document(network: &Network, subnet: IpNet, mtu: Option<u32>) -> Value {
+fn document(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> Value {
+    let default_route = |subnet: &IpNet| json!({"dst": if subnet.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" }});
     let mut document = json!({
         "cniVersion": "1.0.0",
         "name": "bridge",
@@ -36,12 +37,12 @@ fn document(network: &Network, subnet: IpNet, mtu: Option<u32>) -> Value {
             "hairpinMode": true,
             "capabilities": {"portMappings": true},
             "ipMasq": true,
-            "masqueradeExcept": [network.pods.to_string()],
+            "masqueradeExcept": pods,
             "ipam": {
                 "type": "host-local",
                 "dataDir": network.addresses,
-                "ranges": [[{"subnet": subnet}]],
-                "routes": [{"dst": "0.0.0.0/0"}],
+                "ranges": subnets.iter().map(range_set).collect::<Value>(),
+                "routes": subnets.iter().map(default_route).collect::<Value>(),
             },
         }],
     });
@@ -49,6 +50,14 @@ fn document(network: &Network, subnet: IpNet, mtu: Option<u32>) -> Value {
         document["plugins"][0]["mtu"] = mtu.into();
     }
     document
+}
+
+/// The last address of an IPv6 subnet is the tunnel's.
+fn range_set(subnet: &IpNet) -> Value {
+    match subnet {
+        IpNet::V4(_) => json!([{"subnet": subnet}]),
+        IpNet::V6(six) => json!([{"subnet": subnet, "rangeEnd": six.hosts().nth_back(1)}]),
+    }
 }
 
 /// Which configuration is in force.
@@ -64,13 +73,18 @@ pub enum Outcome {
 
 /// Writes the configuration if the directory holds none but ours. `mtu` is that of the pods' interfaces, where it is known.
 pub fn keep(network: &Network, subnet: IpNet, mtu: Option<u32>) -> io::Result<Outcome> {
+    keep_for(network, &[network.pods], &[subnet], mtu)
+}
+
+/// The same with one of the cluster's ranges `pods`, and one subnet, of each family.
+pub(super) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> io::Result<Outcome> {
     let directory = &network.cni_conf_dir;
     std::fs::create_dir_all(directory)?;
     let path = directory.join(OWN_CONFIGURATION);
     if network::has_foreign_configuration(directory)? {
         return Ok(Outcome::Foreign);
     }
-    let text = serde_json::to_vec_pretty(&document(network, subnet, mtu))?;
+    let text = serde_json::to_vec_pretty(&document(network, pods, subnets, mtu))?;
     if std::fs::read(&path).is_ok_and(|known| known == text) {
         return Ok(Outcome::Kept);
     }
@@ -109,6 +123,11 @@ mod tests {
         assert_eq!(keep(&network, first, None).expect("unchanged"), Outcome::Kept);
         assert!(matches!(keep(&network, second, None), Ok(Outcome::Written(_))));
         assert!(matches!(keep(&network, second, Some(1450)), Ok(Outcome::Written(_))));
+
+        let both = [first, "fd00:0:0:1::/64".parse().expect("a network")];
+        let ipam = &document(&network, &[], &both, None)["plugins"][0]["ipam"];
+        assert_eq!(ipam["routes"], json!([{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]));
+        assert_eq!(ipam["ranges"][1], json!([{"subnet": both[1], "rangeEnd": "fd00::1:ffff:ffff:ffff:fffe"}]));
 
         let other = tempfile::tempdir().expect("a directory");
         std::fs::write(other.path().join("05-mine.conf"), "{}").expect("written");

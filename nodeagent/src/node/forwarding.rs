@@ -18,20 +18,26 @@ const PLUGINS: &str = "keelson-cni";
 
 /// Runs until the process stops. `pods` are the addresses of all pods of the cluster.
 pub async fn run(context: Context, pods: IpNet) -> Result<(), BoxError> {
+    run_for(context, &[pods]).await
+}
+
+/// The same with a range of each family.
+pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxError> {
     let mut seen = None;
     // So that a flush is noticed that came while the agent was away.
-    let mut had_rules = true;
+    let mut had_rules = pods.len();
     loop {
         let now = dump::generation().ok();
         if now.is_none() || now != seen {
-            let opened = tokio::task::spawn_blocking(move || barriers::let_through(NAME, &[Passage::Network(pods)]));
+            let passages: Vec<Passage> = pods.iter().copied().map(Passage::Network).collect();
+            let opened = tokio::task::spawn_blocking(move || barriers::let_through(NAME, &passages));
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from each other and the world");
             }
-            if had_rules && !has_rules()? {
+            if families_with_rules(pods)? < had_rules {
                 context.runtime.check_networks().await;
             }
-            had_rules = has_rules()?;
+            had_rules = families_with_rules(pods)?;
             seen = now;
         }
         tokio::select! {
@@ -41,6 +47,11 @@ pub async fn run(context: Context, pods: IpNet) -> Result<(), BoxError> {
     }
 }
 
-fn has_rules() -> Result<bool, Error> {
-    Ok(dump::tables(Family::Ipv4)?.iter().any(|table| table == PLUGINS))
+fn families_with_rules(pods: &[IpNet]) -> Result<usize, Error> {
+    let mut count = 0;
+    for range in pods {
+        let family = if range.addr().is_ipv4() { Family::Ipv4 } else { Family::Ipv6 };
+        count += usize::from(dump::tables(family)?.iter().any(|table| table == PLUGINS));
+    }
+    Ok(count)
 }

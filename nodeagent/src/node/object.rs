@@ -130,6 +130,10 @@ pub fn status_patch(known: &NodeStatus, wanted: &NodeStatus) -> Option<Patch> {
     let known = fields(known);
     let mut changed: serde_json::Map<String, Value> =
         fields(wanted).into_iter().filter(|(name, value)| known.get(name) != Some(value)).collect();
+    // Addresses are merged by their type, which those of two families share.
+    if let Some(Value::Array(addresses)) = changed.get_mut("addresses") {
+        addresses.push(json!({"$patch": "replace"}));
+    }
     // A patch adds to a map: what has left the capacity has to be named.
     if let (Some(Value::Object(before)), Some(Value::Object(now))) =
         (known.get("allocatable"), changed.get_mut("allocatable"))
@@ -195,6 +199,17 @@ mod tests {
             Some(Patch::Strategic(patch)) => assert_eq!(patch, json!({"status": {"images": []}})),
             other => panic!("not a strategic patch: {other:?}"),
         }
+    }
+
+    #[test]
+    fn a_second_address_stands_beside_the_first() {
+        let of = |ips: &[&str]| -> NodeStatus {
+            let addresses: Value = ips.iter().map(|ip| json!({"type": "InternalIP", "address": ip})).collect();
+            serde_json::from_value(json!({"addresses": addresses})).expect("a status")
+        };
+        let patch = status_patch(&of(&["192.0.2.1"]), &of(&["192.0.2.1", "2001:db8::1"]));
+        let Some(Patch::Strategic(patch)) = patch else { panic!("no strategic patch") };
+        assert_eq!(patch["status"]["addresses"][2], json!({"$patch": "replace"}));
     }
 
     #[test]

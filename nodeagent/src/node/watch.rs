@@ -26,13 +26,31 @@ pub async fn run(
     network: Network,
     changed: Arc<Notify>,
 ) -> Result<(), BoxError> {
+    let pods = [network.pods];
+    run_for(context, nodes, network, &pods, changed).await
+}
+
+/// The same where `pods` has the cluster's range of each family.
+pub(crate) async fn run_for(
+    context: Context,
+    nodes: Informer<Node>,
+    network: Network,
+    pods: &[IpNet],
+    changed: Arc<Notify>,
+) -> Result<(), BoxError> {
     std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap_or_else(
         |error| tracing::warn!(%error, "cannot switch IP forwarding on: pods reach their own node only"),
     );
+    if pods.iter().any(|range| range.addr().is_ipv6())
+        && let Err(error) = keelson_nftables::forwarding::enable_ipv6()
+    {
+        tracing::warn!(%error, "cannot switch IPv6 forwarding on: by IPv6, pods reach their own node only");
+    }
     let mut notices = Notices::open()?;
     let mut keeper = Keeper {
         kernel: Kernel::start()?,
-        uplink: None,
+        uplinks: Vec::new(),
+        pods: pods.to_vec(),
         uid: None,
         context: context.clone(),
         nodes: nodes.clone(),
@@ -52,7 +70,7 @@ pub async fn run(
         tokio::select! {
             batch = changes.batch() => if batch.is_none() { return Ok(()) },
             synced = nodes.synced(), if !nodes.has_synced() => if !synced { return Ok(()) },
-            heard = notices.disturbed(keeper.uplink.as_ref()) => {
+            heard = notices.disturbed_on(&keeper.uplinks) => {
                 tokio::time::sleep(SETTLE).await;
                 if !heard {
                     notices = Notices::open()?;
@@ -71,8 +89,10 @@ struct Keeper {
     network: Network,
     changed: Arc<Notify>,
     kernel: Kernel,
-    /// The interface that has the node's address.
-    uplink: Option<Uplink>,
+    /// The cluster's range of each family.
+    pods: Vec<IpNet>,
+    /// The interfaces that have the node's addresses, in their order; none while the first address is missing.
+    uplinks: Vec<Uplink>,
     /// Of the node's object.
     uid: Option<String>,
 }
@@ -83,10 +103,11 @@ impl Keeper {
         let facts = &self.context.node;
         if disturbed {
             self.kernel.read().await?;
-            self.uplink = match facts.ips.first() {
-                Some(ip) => self.kernel.uplink(*ip).await?,
-                None => None,
-            };
+            self.uplinks.clear();
+            for ip in &facts.ips {
+                let Some(uplink) = self.kernel.uplink(*ip).await? else { break };
+                self.uplinks.push(uplink);
+            }
         }
         let own = self.nodes.get("", &facts.name);
         let uid = own.as_ref().and_then(|node| node.metadata.uid.clone());
@@ -95,28 +116,33 @@ impl Keeper {
             self.uid = uid;
             self.changed.notify_one();
         }
-        let subnet = own.and_then(|node| routes::subnets(&node).into_iter().next());
-        self.context.runtime.set_pod_cidr(subnet);
+        let mut subnets = own.map(|node| routes::subnets(&node)).unwrap_or_default();
+        // A second family waits until the node has been told its range: the proxy, which enforces policies, is told with it.
+        let first = subnets.first().copied();
+        let is_in_use = |subnet: &IpNet| first.iter().chain(&self.pods).any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4());
+        subnets.retain(is_in_use);
+        self.context.runtime.set_pod_cidrs(&subnets);
         if self.network.bridge.is_empty() {
             // Another plugin makes the routes. Those of an earlier agent go.
             return self.kernel.apply(&routes::Ways::new(), None, None).await;
         }
         let store = self.nodes.store();
         let others = store.values().map(|node| -> &Node { node });
-        let wanted = routes::ways(&facts.name, &facts.ips, self.uplink.as_ref(), others);
-        if let Some(subnet) = subnet {
-            self.configure(subnet, self.uplink.as_ref().map(|uplink| routes::pod_mtu(uplink, &wanted)));
+        let mut wanted = routes::ways_by(&facts.name, &facts.ips, &self.uplinks, others);
+        wanted.retain(|subnet, _| is_in_use(subnet));
+        if !subnets.is_empty() {
+            self.configure(&subnets, routes::pod_mtu_by(&self.uplinks, &wanted));
         }
-        self.kernel.apply(&wanted, self.uplink.as_ref(), subnet).await
+        self.kernel.apply_for(&wanted, self.uplinks.first(), &subnets).await
     }
 
-    /// Gives the node's pods their addresses in its subnet, also when that is another than before.
-    fn configure(&self, subnet: IpNet, mtu: Option<u32>) {
-        match cni_config::keep(&self.network, subnet, mtu) {
+    /// Gives the node's pods their addresses in its subnets, also when those are others than before.
+    fn configure(&self, subnets: &[IpNet], mtu: Option<u32>) {
+        match cni_config::keep_for(&self.network, &self.pods, subnets, mtu) {
             Ok(Outcome::Foreign) => return,
             Ok(Outcome::Kept) => {}
             Ok(Outcome::Written(path)) => {
-                tracing::info!(path = %path.display(), %subnet, "wrote the CNI configuration");
+                tracing::info!(path = %path.display(), ?subnets, "wrote the CNI configuration");
                 self.changed.notify_one();
             }
             Err(error) => {
@@ -124,6 +150,6 @@ impl Keeper {
                 tracing::warn!(%error, %directory, "cannot write the CNI configuration");
             }
         }
-        self.context.runtime.keep_pods_in(subnet);
+        self.context.runtime.keep_pods_in_all(subnets);
     }
 }

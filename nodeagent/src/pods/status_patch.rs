@@ -20,7 +20,10 @@ pub fn patch(uid: &str, known: &PodStatus, wanted: &PodStatus) -> Option<Value> 
         let change = match name.as_str() {
             // Others' conditions are not ours to take away.
             "conditions" => keyed("type", before, value, |kind| RESIZE.contains(&kind)),
-            "podIPs" | "hostIPs" => keyed("ip", before, value, |_| true),
+            // Whole, since their order counts: a merge would put a second family's address first.
+            "podIPs" | "hostIPs" if before.is_some() => {
+                value.as_array().into_iter().flatten().cloned().chain([json!({"$patch": "replace"})]).collect()
+            }
             _ => value.clone(),
         };
         status.insert(name.clone(), change);
@@ -86,7 +89,7 @@ mod tests {
         let want = json!({"metadata": {"uid": "u"}, "status": {
             "phase": "Running",
             "reason": null,
-            "podIPs": [{"ip": "10.0.0.2"}, {"$patch": "delete", "ip": "10.0.0.1"}],
+            "podIPs": [{"ip": "10.0.0.2"}, {"$patch": "replace"}],
             "conditions": [{"type": "Ready", "status": "True", "reason": null}]}});
         assert_eq!(patch("u", &known, &wanted), Some(want));
         assert_eq!(patch("u", &wanted, &wanted.clone()), None);

@@ -84,10 +84,12 @@ struct Inner {
     /// The logger's program.
     logger: PathBuf,
     table: table::Table,
-    /// Where the pods' addresses have to be; `None` where the network's plugins alone know.
-    pod_subnet: Mutex<Option<IpNet>>,
-    /// The node's podCIDR, whoever gives out the addresses.
-    pod_cidr: Mutex<Option<IpNet>>,
+    /// Where the pods' addresses have to be; empty where the network's plugins alone know.
+    pod_subnets: Mutex<Vec<IpNet>>,
+    /// The node's podCIDRs, whoever gives out the addresses.
+    pod_cidrs: Mutex<Vec<IpNet>>,
+    /// A pod's first address, its podIP, is of the family of the node's first.
+    prefers_ipv6: bool,
     listeners: Mutex<Listeners>,
     /// By container: commands that are being started in it.
     exec_starts: KeyedSemaphore,
@@ -96,6 +98,11 @@ struct Inner {
 impl Runtime {
     /// Connects, takes up what runs, imports the pause image. Fails when containerd is not there.
     pub async fn connect(options: Options) -> Result<Runtime, Error> {
+        Self::connect_on(options, std::net::Ipv4Addr::LOCALHOST.into()).await
+    }
+
+    /// The same on a node whose first address is `node_ip`.
+    pub(crate) async fn connect_on(options: Options, node_ip: std::net::IpAddr) -> Result<Runtime, Error> {
         let containerd = containerd::Containerd::connect(&options.endpoint, &options.namespace).await?;
         let cgroups = cgroup::Cgroups::discover()?;
         // The state directory itself stays open: the root of a pod's user namespace has to pass through it.
@@ -120,8 +127,9 @@ impl Runtime {
             limits: oci::HostLimits::of_this_process(),
             logger: logs::install_logger(&options.data_dir)?,
             table: table::Table::default(),
-            pod_subnet: Mutex::new(None),
-            pod_cidr: Mutex::new(None),
+            pod_subnets: Mutex::default(),
+            pod_cidrs: Mutex::default(),
+            prefers_ipv6: node_ip.is_ipv6(),
             listeners: Mutex::default(),
             exec_starts: KeyedSemaphore::new(exec::PARALLEL_STARTS),
             containerd,

@@ -55,7 +55,7 @@ impl Runtime {
         let mut found = sandbox::from_record(id, record);
         if !record.host_network {
             found.netns = Some(self.inner.namespaces.path(id));
-            found.ips = self.inner.network.addresses(id).unwrap_or_default();
+            found.ips = self.primary_first(self.inner.network.addresses(id).unwrap_or_default());
         }
         // Without an address, or the file that is written last, it was never finished: it is to be made anew.
         let has_files = record.directory.join("resolv.conf").exists();

@@ -160,13 +160,14 @@ impl Runtime {
             uid: &spec.pod.uid,
             port_mappings: port_mappings(spec),
         };
+        let subnets = self.inner.pod_cidrs.lock().clone();
         let capabilities = network::Capabilities {
             annotations: &details.annotations,
             dns: [&spec.dns.servers, &spec.dns.searches, &spec.dns.options],
             cgroup: &spec.cgroup_parent,
-            subnet: *self.inner.pod_cidr.lock(),
+            subnets: &subnets,
         };
-        self.inner.network.add_with(&pod, Some(&capabilities)).await.map_err(Error::Network)
+        self.inner.network.add_with(&pod, Some(&capabilities)).await.map(|ips| self.primary_first(ips)).map_err(Error::Network)
     }
 
     async fn prepare_pause(

@@ -9,30 +9,41 @@ use crate::network::has_foreign_configuration;
 
 impl Runtime {
     /// For plugins that declare the capability `ipRanges`.
-    pub(crate) fn set_pod_cidr(&self, subnet: Option<IpNet>) {
-        *self.inner.pod_cidr.lock() = subnet;
+    pub(crate) fn set_pod_cidrs(&self, subnets: &[IpNet]) {
+        subnets.clone_into(&mut self.inner.pod_cidrs.lock());
+    }
+
+    pub(super) fn primary_first(&self, mut ips: Vec<IpAddr>) -> Vec<IpAddr> {
+        ips.sort_by_key(|ip| ip.is_ipv6() != self.inner.prefers_ipv6);
+        ips
     }
 
     /// Traffic for `subnet`, and for no other, comes to this node. Sandboxes with an address outside are no longer ready:
     /// to their pods it is as if they had died.
     pub fn keep_pods_in(&self, subnet: IpNet) {
+        self.keep_pods_in_all(&[subnet]);
+    }
+
+    /// The same with a subnet of each family. A sandbox from before the second one stays as it is.
+    pub(crate) fn keep_pods_in_all(&self, subnets: &[IpNet]) {
         // Said before the sandboxes are looked at: one that is being made looks after it is ready.
-        if self.inner.pod_subnet.lock().replace(subnet) != Some(subnet) {
+        let before = std::mem::replace(&mut *self.inner.pod_subnets.lock(), subnets.to_vec());
+        if before != subnets {
             self.retire_misplaced();
         }
     }
 
     pub(super) fn retire_misplaced(&self) {
-        let Some(subnet) = *self.inner.pod_subnet.lock() else { return };
+        let subnets = self.inner.pod_subnets.lock().clone();
         let table = &self.inner.table;
         let mut misplaced = table.sandboxes();
-        misplaced.retain(|sandbox| sandbox.ready && leads_out(&sandbox.ips, &subnet));
+        misplaced.retain(|sandbox| sandbox.ready && subnets.iter().any(|subnet| leads_out(&sandbox.ips, subnet)));
         // Another network's plugins give out addresses as they like, and it may have been installed a moment ago.
         if misplaced.is_empty() || has_foreign_configuration(&self.inner.options.cni_conf_dir).unwrap_or(false) {
             return;
         }
         for sandbox in misplaced {
-            tracing::info!(pod = sandbox.pod.name, ips = ?sandbox.ips, %subnet, "its address leads to another node now");
+            tracing::info!(pod = sandbox.pod.name, ips = ?sandbox.ips, ?subnets, "its address leads to another node now");
             table.change_sandbox(&sandbox.id, |sandbox| sandbox.ready = false);
             table.announce(Event::SandboxExited { pod_uid: sandbox.pod.uid, sandbox_id: sandbox.id });
         }

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteIp6Tunnel, RouteIpTunnel, RouteLwEnCapType, RouteLwTunnelEncap, RouteMessage,
+    RouteAddress, RouteAttribute, RouteIp6Tunnel, RouteIp6TunnelFlags, RouteIpTunnel, RouteLwEnCapType, RouteLwTunnelEncap, RouteMessage,
     RouteProtocol, RouteScope,
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
@@ -23,15 +23,15 @@ pub struct Kernel {
     handle: Handle,
     /// Ours, as far as is known.
     current: Ways,
-    /// The subnet from which the tunnel has its address.
-    own: Option<IpNet>,
+    /// The subnets from which the tunnel has its addresses.
+    own: Vec<IpNet>,
 }
 
 impl Kernel {
     pub fn start() -> Result<Kernel, Error> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         tokio::spawn(connection);
-        Ok(Kernel { handle, current: Ways::new(), own: None })
+        Ok(Kernel { handle, current: Ways::new(), own: Vec::new() })
     }
 
     /// Reads the routes that are there: those of an earlier agent, or what somebody has left of ours.
@@ -57,6 +57,7 @@ impl Kernel {
             }
         }
         let Some((index, length)) = found else { return Ok(None) };
+        let length = if length == 128 { self.on_link_prefix(index, own).await? } else { length };
         let link = self.handle.link().get().match_index(index).execute().try_next().await;
         let link = link.map_err(failed("look up the node's interface".to_owned()))?;
         let mtu = link.iter().flat_map(|link| &link.attributes).find_map(|attribute| match attribute {
@@ -66,9 +67,32 @@ impl Kernel {
         Ok(IpNet::new(own, length).ok().zip(mtu).map(|(network, mtu)| Uplink { index, network, mtu }))
     }
 
+    /// DHCPv6 gives addresses without a prefix. Which are on the link is said by the router, and shows in the routes.
+    async fn on_link_prefix(&self, index: u32, own: IpAddr) -> Result<u8, Error> {
+        let mut routes = Box::pin(self.handle.route().get(RouteMessageBuilder::<Ipv6Addr>::new().build()).execute());
+        let mut shortest = 128;
+        while let Some(route) = routes.try_next().await.map_err(failed("read the routes".to_owned()))? {
+            let length = route.header.destination_prefix_length;
+            let is_around = |attribute: &RouteAttribute| match attribute {
+                RouteAttribute::Destination(start) => ip(start).is_some_and(|start| IpNet::new(start, length).is_ok_and(|it| it.contains(&own))),
+                _ => false,
+            };
+            let has_gateway = route.attributes.iter().any(|attribute| matches!(attribute, RouteAttribute::Gateway(_)));
+            if route.attributes.contains(&RouteAttribute::Oif(index)) && !has_gateway && route.attributes.iter().any(is_around) {
+                shortest = shortest.min(length);
+            }
+        }
+        Ok(shortest)
+    }
+
     /// Makes the kernel's table show exactly `wanted` among our routes. What fails is tried again at the next call. `own` is
     /// the subnet of this node's pods.
     pub async fn apply(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: Option<IpNet>) -> Result<(), Error> {
+        self.apply_for(wanted, uplink, own.as_slice()).await
+    }
+
+    /// The same for a node with a subnet of each family. `uplink` has the node's first address.
+    pub async fn apply_for(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: &[IpNet]) -> Result<(), Error> {
         let has_tunnel = wanted.values().any(|way| matches!(way, Way::Tunnel(_)));
         let device = match uplink {
             Some(uplink) if has_tunnel => Some(tunnel::ensure(&self.handle, uplink, own).await?),
@@ -77,7 +101,7 @@ impl Kernel {
         if own != self.own {
             // A device that loses its address loses its routes, and the kernel tells nobody.
             self.read().await?;
-            self.own = own;
+            self.own = own.to_vec();
         }
         let mut first_error = None;
         let gone: Vec<(IpNet, Way)> =
@@ -153,6 +177,8 @@ fn message(subnet: IpNet, way: Way, device: Option<u32>) -> RouteMessage {
                     vec![
                         RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Id(tunnel::NETWORK_ID)),
                         RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Destination(ip)),
+                        // Over IPv6, UDP without a checksum is dropped.
+                        RouteLwTunnelEncap::Ip6(RouteIp6Tunnel::Flags(RouteIp6TunnelFlags::Checksum)),
                     ],
                 ),
             };

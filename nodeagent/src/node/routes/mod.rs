@@ -3,7 +3,8 @@
 //! Which one it is follows from addresses and a label, so both ends of a pair come to the same answer: two nodes share a link if
 //! the one's address lies in the network of the interface that has the other's. The tunnel is VXLAN in its form for IP packets
 //! (VXLAN-GPE): one device for all nodes, and each route says where its packets are sent, so nothing else has to be kept for
-//! a node.
+//! a node. The tunnel runs between the nodes' first addresses and carries both families, so pods have the second family also
+//! where their nodes lack it.
 
 mod error;
 mod kernel;
@@ -24,6 +25,7 @@ pub use notices::Notices;
 
 /// What a tunnel adds to each packet, at most: the figure that upstream's network plugins reckon with.
 const TUNNEL_OVERHEAD: u32 = 50;
+const TUNNEL_OVERHEAD_IPV6: u32 = 70;
 /// Of interfaces that carry more than any Ethernet does, such as loopback.
 const LARGEST_MTU: u32 = 9000;
 
@@ -36,6 +38,16 @@ pub struct Uplink {
     pub index: u32,
     pub network: IpNet,
     pub mtu: u32,
+}
+
+impl Uplink {
+    fn tunnel_mtu(&self) -> u32 {
+        self.mtu.saturating_sub(self.tunnel_overhead())
+    }
+
+    fn tunnel_overhead(&self) -> u32 {
+        if self.network.addr().is_ipv4() { TUNNEL_OVERHEAD } else { TUNNEL_OVERHEAD_IPV6 }
+    }
 }
 
 /// How a node is reached.
@@ -55,6 +67,16 @@ pub fn ways<'a>(
     uplink: Option<&Uplink>,
     nodes: impl Iterator<Item = &'a Node>,
 ) -> Ways {
+    ways_by(own_name, own_ips, uplink.map(std::slice::from_ref).unwrap_or_default(), nodes)
+}
+
+/// The same with an uplink for each of the node's addresses, in their order.
+pub fn ways_by<'a>(
+    own_name: &str,
+    own_ips: &[IpAddr],
+    uplinks: &[Uplink],
+    nodes: impl Iterator<Item = &'a Node>,
+) -> Ways {
     let mut routes = Ways::new();
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name.as_deref() == Some(own_name));
     let own_wish = own.into_iter().any(wants_tunnels);
@@ -64,16 +86,18 @@ pub fn ways<'a>(
             .filter(|address| address.type_ == "InternalIP")
             .filter_map(|address| address.address.parse().ok())
             .collect();
+        // A node at our own address is this machine under another name: there is no way to route to it.
+        if internal.iter().any(|ip| own_ips.contains(ip)) {
+            continue;
+        }
+        let of_family = |like: IpNet| internal.iter().copied().find(|ip| ip.is_ipv4() == like.addr().is_ipv4());
+        let is_near = |ip: &IpAddr| {
+            let shares_a_link = uplinks.iter().any(|uplink| uplink.network.contains(ip));
+            uplinks.is_empty() || (shares_a_link && !own_wish && !wants_tunnels(node))
+        };
+        let tunnel = uplinks.first().and_then(|uplink| of_family(uplink.network)).map(Way::Tunnel);
         for subnet in subnets(node) {
-            let ip = internal.iter().find(|ip| ip.is_ipv4() == subnet.addr().is_ipv4());
-            // A node at our own address is this machine under another name: there is no way to route to it.
-            if let Some(ip) = ip.filter(|ip| !own_ips.contains(ip)) {
-                let is_near = uplink.is_none_or(|uplink| {
-                    uplink.network.addr().is_ipv4() != ip.is_ipv4()
-                        || (uplink.network.contains(ip) && !own_wish && !wants_tunnels(node))
-                });
-                routes.insert(subnet, if is_near { Way::Link(*ip) } else { Way::Tunnel(*ip) });
-            }
+            routes.extend(of_family(subnet).filter(is_near).map(Way::Link).or(tunnel).map(|way| (subnet, way)));
         }
     }
     routes
@@ -97,7 +121,12 @@ pub fn subnets(node: &Node) -> Vec<IpNet> {
 pub fn pod_mtu(uplink: &Uplink, routes: &Ways) -> u32 {
     let mtu = uplink.mtu.min(LARGEST_MTU);
     let has_tunnel = routes.values().any(|way| matches!(way, Way::Tunnel(_)));
-    if has_tunnel { mtu.saturating_sub(TUNNEL_OVERHEAD) } else { mtu }
+    if has_tunnel { mtu.saturating_sub(uplink.tunnel_overhead()) } else { mtu }
+}
+
+/// The same with the uplinks of [`ways_by`]; none without any.
+pub(super) fn pod_mtu_by(uplinks: &[Uplink], routes: &Ways) -> Option<u32> {
+    Some(uplinks.iter().map(|uplink| uplink.mtu).fold(pod_mtu(uplinks.first()?, routes), u32::min))
 }
 
 #[cfg(test)]
@@ -129,6 +158,24 @@ mod tests {
         };
         assert_eq!(shown(Some(&uplink)), ["10.244.1.0/24 Link(192.0.2.2)", "10.244.5.0/24 Tunnel(198.51.100.2)"]);
         assert_eq!(shown(None), ["10.244.1.0/24 Link(192.0.2.2)", "10.244.5.0/24 Link(198.51.100.2)"]);
+    }
+
+    #[test]
+    fn the_second_family_takes_the_link_where_both_nodes_have_it_and_else_the_tunnel_of_the_first() {
+        let uplinks = ["192.0.2.1/24", "2001:db8::1/64"]
+            .map(|network| Uplink { index: 2, network: network.parse().expect("a network"), mtu: 1500 });
+        for (uplinks, second_ip, expected) in [
+            (&uplinks[..], "2001:db8::2", "Link(2001:db8::2)"),
+            (&uplinks[..], "2001:db8:1::2", "Tunnel(192.0.2.2)"),
+            (&uplinks[..], "none", "Tunnel(192.0.2.2)"),
+            (&uplinks[..1], "2001:db8::2", "Tunnel(192.0.2.2)"),
+        ] {
+            let addresses = ["192.0.2.2", second_ip].map(|ip| json!({"type": "InternalIP", "address": ip}));
+            let node = json!({"spec": {"podCIDRs": ["10.244.1.0/24", "fd00:1::/64"]}, "status": {"addresses": addresses}});
+            let node: Node = serde_json::from_value(node).expect("a node");
+            let ways: Vec<Way> = ways_by("a", &[], uplinks, [&node].into_iter()).into_values().collect();
+            assert_eq!(format!("{ways:?}"), format!("[Link(192.0.2.2), {expected}]"));
+        }
     }
 
     #[test]

@@ -35,9 +35,14 @@ impl Notices {
     /// Returns when the ways to other nodes may no longer be as they were made; false when nothing more will be heard. It can be
     /// given up and called again.
     pub async fn disturbed(&mut self, uplink: Option<&Uplink>) -> bool {
+        self.disturbed_on(uplink.map(std::slice::from_ref).unwrap_or_default()).await
+    }
+
+    /// The same with an uplink for each of the node's addresses.
+    pub(crate) async fn disturbed_on(&mut self, uplinks: &[Uplink]) -> bool {
         while let Some((message, _)) = self.messages.next().await {
             match message.payload {
-                NetlinkPayload::InnerMessage(change) if !matters(&change, uplink) => {}
+                NetlinkPayload::InnerMessage(change) if !matters(&change, uplinks) => {}
                 // Also where some were lost: who knows what they said.
                 _ => return true,
             }
@@ -46,8 +51,8 @@ impl Notices {
     }
 }
 
-fn matters(change: &RouteNetlinkMessage, uplink: Option<&Uplink>) -> bool {
-    let is_uplink = |index: u32| uplink.is_none_or(|uplink| uplink.index == index);
+fn matters(change: &RouteNetlinkMessage, uplinks: &[Uplink]) -> bool {
+    let is_uplink = |index: u32| uplinks.is_empty() || uplinks.iter().any(|uplink| uplink.index == index);
     match change {
         RouteNetlinkMessage::DelRoute(route) => route.header.protocol == PROTOCOL,
         // A virtual IP, whose holder renews it all the time.
@@ -58,7 +63,7 @@ fn matters(change: &RouteNetlinkMessage, uplink: Option<&Uplink>) -> bool {
             is_uplink(address.header.index)
         }
         // With a link that goes down its routes go, and nothing is said of them.
-        RouteNetlinkMessage::NewLink(link) => uplink.is_some() && is_uplink(link.header.index),
+        RouteNetlinkMessage::NewLink(link) => !uplinks.is_empty() && is_uplink(link.header.index),
         RouteNetlinkMessage::DelLink(link) => is_uplink(link.header.index) || is_tunnel(link),
         _ => false,
     }

@@ -9,7 +9,7 @@ use netlink_packet_route::link::{InfoVxlan, LinkAttribute, LinkFlags, LinkMessag
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
 
 use super::error::{Error, failed, is_missing};
-use super::{TUNNEL_OVERHEAD, Uplink};
+use super::Uplink;
 
 pub const NAME: &str = "keelson-vxlan";
 /// Of VXLAN-GPE by IANA; other network plugins use other forms, on other ports.
@@ -17,10 +17,10 @@ const PORT: u16 = 4790;
 /// Both ends have to say the same.
 pub const NETWORK_ID: u64 = 75;
 
-/// Makes it as it should be, and gives its index. Traffic of the node's own goes out under `address`, to which replies find their
-/// way through the tunnel.
-pub async fn ensure(links: &Handle, uplink: &Uplink, address: Option<IpNet>) -> Result<u32, Error> {
-    let mtu = uplink.mtu.saturating_sub(TUNNEL_OVERHEAD);
+/// Makes it as it should be, and gives its index. Traffic of the node's own goes out under an address in each of its `subnets`,
+/// to which replies find their way through the tunnel.
+pub async fn ensure(links: &Handle, uplink: &Uplink, subnets: &[IpNet]) -> Result<u32, Error> {
+    let mtu = uplink.tunnel_mtu();
     let mut found = find(links).await?;
     if found.is_none() {
         let device = LinkVxlan::new(NAME, 0)
@@ -40,7 +40,7 @@ pub async fn ensure(links: &Handle, uplink: &Uplink, address: Option<IpNet>) -> 
         let changed = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
         links.link().set(changed).execute().await.map_err(failed(format!("set the link {NAME} up")))?;
     }
-    set_address(links, index, address).await?;
+    set_addresses(links, index, subnets).await?;
     Ok(index)
 }
 
@@ -60,9 +60,13 @@ async fn find(links: &Handle) -> Result<Option<LinkMessage>, Error> {
     }
 }
 
-async fn set_address(links: &Handle, index: u32, wanted: Option<IpNet>) -> Result<(), Error> {
-    let wanted = wanted.map(|subnet| subnet.network());
-    let mut present = false;
+/// One that no pod gets. The first of an IPv6 subnet is the anycast address of its routers.
+fn own_address(subnet: &IpNet) -> IpAddr {
+    if subnet.addr().is_ipv4() { subnet.network() } else { subnet.broadcast() }
+}
+
+async fn set_addresses(links: &Handle, index: u32, subnets: &[IpNet]) -> Result<(), Error> {
+    let mut missing: Vec<IpAddr> = subnets.iter().map(own_address).collect();
     let mut addresses = Box::pin(links.address().get().set_link_index_filter(index).execute());
     while let Some(message) = addresses.try_next().await.map_err(failed(format!("read the addresses of {NAME}")))? {
         let ip = message.attributes.iter().find_map(|attribute| match attribute {
@@ -70,16 +74,22 @@ async fn set_address(links: &Handle, index: u32, wanted: Option<IpNet>) -> Resul
             _ => None,
         });
         match ip {
-            Some(ip) if Some(ip) == wanted => present = true,
-            Some(IpAddr::V4(_)) => {
+            Some(ip) if missing.contains(&ip) => missing.retain(|other| *other != ip),
+            // The kernel's own.
+            Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {}
+            _ => {
                 let removed = links.address().del(message).execute().await;
                 removed.map_err(failed(format!("take an old address from {NAME}")))?;
             }
-            // A link-local address of the kernel's own.
-            _ => {}
         }
     }
-    let Some(ip) = wanted.filter(|_| !present) else { return Ok(()) };
-    let longest = if ip.is_ipv4() { 32 } else { 128 };
-    links.address().add(index, ip, longest).execute().await.map_err(failed(format!("give {ip} to {NAME}")))
+    for ip in missing {
+        if ip.is_ipv6() {
+            // A host may have IPv6 off on new links. If it stays off, the next step says so.
+            let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{NAME}/disable_ipv6"), "0");
+        }
+        let longest = if ip.is_ipv4() { 32 } else { 128 };
+        links.address().add(index, ip, longest).execute().await.map_err(failed(format!("give {ip} to {NAME}")))?;
+    }
+    Ok(())
 }
