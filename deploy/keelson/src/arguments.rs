@@ -72,7 +72,7 @@ impl Process {
 
     /// Where a listener is reached from this machine.
     pub fn address(&self, address_flag: &str, port_flag: &str) -> SocketAddr {
-        let address = self.get(address_flag).and_then(|address| address.parse::<IpAddr>().ok());
+        let address = self.get(address_flag).and_then(|list| list.split(',').next()?.parse::<IpAddr>().ok());
         let address = address.filter(|address| !address.is_unspecified()).unwrap_or(Ipv4Addr::LOCALHOST.into());
         SocketAddr::new(address, self.get(port_flag).and_then(|port| port.parse().ok()).unwrap_or_default())
     }

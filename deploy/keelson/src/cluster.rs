@@ -1,18 +1,22 @@
 //! The cluster as it was first made: written once, taken up by every later `keelson up`.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use crate::families::{Family, PerFamily};
 use crate::layout::Layout;
 use crate::networking::Networking;
 use crate::ranges::Ranges;
 
 /// The version of `cluster.json`; a newer one is refused.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
+/// Of a cluster without IPv6.
+const IPV4_FORMAT: u32 = 2;
 /// Of a cluster that has the default ranges and node names, which are all that a release of that format knows.
 const FIRST_FORMAT: u32 = 1;
 
@@ -48,6 +52,11 @@ pub struct Cluster {
     /// The user named `address`, so no other one takes its place unasked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub address_is_given: bool,
+    /// With dual stack: the machine's address of the second family, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_address: Option<IpAddr>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub second_address_is_given: bool,
     /// Where others reach the API server, if not at `address`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advertise_address: Option<IpAddr>,
@@ -78,7 +87,7 @@ pub struct Cluster {
     pub node_name: Option<String>,
     /// The address of the cluster DNS, if it is not the default of the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_dns: Option<Ipv4Addr>,
+    pub cluster_dns: Option<IpAddr>,
     /// Of the names of Services, if it is not [`DOMAIN`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_domain: Option<String>,
@@ -170,6 +179,8 @@ impl Cluster {
             recovering: None,
             address: None,
             address_is_given: false,
+            second_address: None,
+            second_address_is_given: false,
             advertise_address: None,
             virtual_ip: None,
             tls_sans: Vec::new(),
@@ -220,7 +231,11 @@ impl Cluster {
     }
 
     pub fn save(&self, layout: &Layout) -> Result<()> {
-        let format = if self.ranges.is_default() && self.node_name.is_none() { self.format } else { FORMAT };
+        let format = match self.ranges {
+            ranges if ranges.has(Family::V6) => FORMAT,
+            ranges if ranges.is_default() && self.node_name.is_none() => self.format,
+            _ => IPV4_FORMAT,
+        };
         let text = serde_json::to_vec_pretty(&Self { format, ..self.clone() }).expect("a cluster is always JSON");
         crate::files::write(&layout.cluster_file(), &text, 0o600)
     }
@@ -317,7 +332,7 @@ impl Cluster {
     }
 
     /// Where pods ask for names.
-    pub fn dns_address(&self) -> Ipv4Addr {
+    pub fn dns_address(&self) -> IpAddr {
         self.cluster_dns.unwrap_or(self.ranges.dns_address())
     }
 
@@ -341,15 +356,46 @@ impl Cluster {
         format!("keelson{}-{node}", self.slot)
     }
 
-    /// The machine's own address on the nodes' bridge: a /24 of 172.29.0.0/16 for each cluster.
-    pub fn gateway(&self) -> Ipv4Addr {
-        Ipv4Addr::new(172, 29, self.slot, 1)
+    /// The families on the nodes' bridge. With IPv6 alone, IPv4 is there as a way out, such as to registries.
+    pub fn bridge_families(&self) -> PerFamily<Family> {
+        PerFamily { first: Family::V4, second: self.ranges.has(Family::V6).then_some(Family::V6) }
+    }
+
+    /// The machine's own address on the nodes' bridge, with the length of the bridge's network.
+    pub fn gateway(&self, family: Family) -> IpNet {
+        self.on_bridge(family, 1)
     }
 
     /// A node's address on the bridge; `index` counts from 0.
-    pub fn node_address(&self, index: usize) -> Ipv4Addr {
-        let host = u8::try_from(index + 10).expect("there are fewer than 200 nodes");
-        Ipv4Addr::new(172, 29, self.slot, host)
+    pub fn node_address(&self, family: Family, index: usize) -> IpNet {
+        self.on_bridge(family, u8::try_from(index + 10).expect("there are fewer than 200 nodes"))
+    }
+
+    /// 172.29.SLOT.HOST/24, or with the same digits fd00:172:29:SLOT::HOST/64.
+    fn on_bridge(&self, family: Family, host: u8) -> IpNet {
+        let digits = |number: u8| u16::from_str_radix(&number.to_string(), 16).expect("three digits fit");
+        match family {
+            Family::V4 => IpNet::new_assert(Ipv4Addr::new(172, 29, self.slot, host).into(), 24),
+            Family::V6 => {
+                IpNet::new_assert(Ipv6Addr::new(0xfd00, 0x172, 0x29, digits(self.slot), 0, 0, 0, digits(host)).into(), 64)
+            }
+        }
+    }
+
+    /// Where nodes in namespaces reach the API server.
+    pub fn api_on_bridge(&self) -> IpAddr {
+        self.gateway(self.ranges.primary()).addr()
+    }
+
+    /// By which a node in a namespace is known.
+    pub fn node_addresses(&self, index: usize) -> PerFamily<IpAddr> {
+        self.ranges.pods.families().map(|family| self.node_address(family, index).addr())
+    }
+
+    /// What the cluster's listeners for other machines are bound to.
+    pub fn any_address(&self) -> IpAddr {
+        let has_ipv6 = self.ranges.has(Family::V6) || self.virtual_ip.is_some_and(|address| address.is_ipv6());
+        if has_ipv6 { Family::V6 } else { Family::V4 }.unspecified()
     }
 
     pub fn cgroup_root(&self, node: &str) -> String {
@@ -375,7 +421,7 @@ mod tests {
     fn a_file_from_before_address_and_domain_could_be_chosen_is_read() {
         let old = r#"{"format":1,"slot":0,"network":"host","nodes":1,"members":1,"binaries":"/opt/keelson"}"#;
         let cluster: Cluster = serde_json::from_str(old).expect("readable");
-        assert_eq!((cluster.dns_address(), cluster.domain()), (Ipv4Addr::new(10, 96, 0, 10), DOMAIN));
+        assert_eq!((cluster.dns_address(), cluster.domain()), (IpAddr::from([10, 96, 0, 10]), DOMAIN));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::process::Command;
 use crate::check::{Outcome, Status, fail, pass, warn};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
+use crate::families::Family;
 use crate::layout::Layout;
 use crate::networking::{CNI_CONFIGURATIONS, Part};
 use crate::output::{self, say};
@@ -25,6 +26,7 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
         vec![("binaries", found.map_or_else(|error| Outcome::of(Status::Fail, &error), |_| pass("all are installed")))];
     all.extend(checks(layout, cluster.as_ref()));
     all.push(("address ranges", ranges(cluster.as_ref())));
+    all.extend(cluster.iter().filter(|cluster| cluster.ranges.has(Family::V6)).map(|cluster| ("IPv6", ipv6(cluster))));
     all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));
     output::lines(all.iter().map(|(name, outcome)| format!("{:<4} {name}: {outcome}", outcome.status.label())))?;
     match all.iter().filter(|(_, outcome)| outcome.status == Status::Fail).count() {
@@ -228,6 +230,20 @@ fn pod_network(cluster: &Cluster, directory: &Path) -> Outcome {
     }
 }
 
+fn ipv6(cluster: &Cluster) -> Outcome {
+    if let Err(error) = machine::need_ipv6() {
+        return Outcome::of(Status::Fail, &error);
+    }
+    match cluster.address.into_iter().chain(cluster.second_address).find(|address| address.is_ipv6()) {
+        _ if cluster.network == Network::Namespaces => pass("it is enabled"),
+        Some(address) => pass(format!("the node has {address}")),
+        None => warn(
+            "the machine has no IPv6 address, so by IPv6 its pods reach only the cluster, through the tunnel",
+            "give it one if they need more; the node takes it up by itself",
+        ),
+    }
+}
+
 fn ranges(cluster: Option<&Cluster>) -> Outcome {
     if cluster.is_some_and(|cluster| !cluster.networking.has(Part::Cni)) {
         return Outcome {
@@ -239,7 +255,7 @@ fn ranges(cluster: Option<&Cluster>) -> Outcome {
         let routes = machine::routes()?;
         let ranges = match cluster {
             Some(cluster) => cluster.ranges,
-            None => crate::ranges::Options::default().choose(&routes, 1, false)?,
+            None => crate::ranges::Options::default().choose(&routes, machine::Addresses::default().families(), 1, false)?,
         };
         ranges.refuse_overlap(&routes).map(|()| ranges)
     };

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use keelson_nftables::barriers::{self, Door, Passage};
-use keelson_nftables::{Family, dump};
+use keelson_nftables::dump;
 
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
+use crate::families::Family;
 
 /// What the CNI plugin and the node proxy put into the network where they run; a node's namespace takes its own with it.
-const NODE_TABLES: [&str; 4] = ["keelson-cni", "keelson-dns", "keelson-services", "keelson-policies"];
+const NODE_TABLES: [&str; 6] = ["keelson-cni", "keelson-dns", "keelson-services", "keelson-policies", "keelson-policies6", "keelson-pod-ports"];
 const FAMILIES: [&str; 3] = ["ip", "ip6", "bridge"];
 
 /// Where nodes and pods have their addresses, as far as the machine forwards for them.
 pub fn networks(cluster: &Cluster) -> Vec<IpNet> {
-    let pods = cluster.ranges.pods.into();
-    let nodes = IpNet::new(cluster.gateway().into(), 24).expect("a length that there is").trunc();
-    if cluster.network == Network::Host { vec![pods] } else { vec![pods, nodes] }
+    let nodes = cluster.bridge_families().iter().map(|family| cluster.gateway(family).trunc());
+    cluster.ranges.pods.iter().chain(nodes.filter(|_| cluster.network == Network::Namespaces)).collect()
 }
 
 /// Under it a cluster's rules are found in the tables of others. Those of a node that is the machine itself are its agent's.
@@ -32,7 +32,10 @@ pub async fn keep(cluster: &Cluster) {
     loop {
         let now = dump::generation().ok();
         if now != seen {
-            let is_there = dump::tables(Family::Ipv4).is_ok_and(|tables| tables.contains(&nft_table(cluster)));
+            let is_there = table_families(cluster).all(|family| {
+                let family = if family == Family::V4 { keelson_nftables::Family::Ipv4 } else { keelson_nftables::Family::Ipv6 };
+                dump::tables(family).is_ok_and(|tables| tables.contains(&nft_table(cluster)))
+            });
             let mended = if is_there { open_firewalls(cluster) } else { ensure(cluster) };
             if let Err(error) = mended {
                 tracing::warn!(%error, "nodes may not reach each other and the world");
@@ -49,8 +52,7 @@ fn open_firewalls(cluster: &Cluster) -> Result<()> {
         return Ok(());
     }
     // Nodes find the API server at the machine's address on their bridge.
-    let address = cluster.gateway().into();
-    let from = IpNet::new(address, 24).expect("a length that there is").trunc();
+    let (address, from) = (cluster.api_on_bridge(), cluster.gateway(cluster.ranges.primary()).trunc());
     let door = |port| Passage::Door(Door { from, address, protocol: nix::libc::IPPROTO_TCP as u8, port });
     let ports = cluster.ports();
     let doors = [ports.api, ports.api_grpc].map(door);
@@ -79,35 +81,34 @@ pub fn remove(cluster: &Cluster) -> Result<()> {
 /// Nodes in namespaces reach what the machine reaches, also past firewalls of others. To pods they speak under their own
 /// addresses.
 pub fn ensure(cluster: &Cluster) -> Result<()> {
-    let (table, pods, services) = (nft_table(cluster), cluster.ranges.pods, cluster.ranges.services);
+    nft(&table_families(cluster).map(|family| script(cluster, family)).collect::<String>())?;
+    open_firewalls(cluster)
+}
+
+fn table_families(cluster: &Cluster) -> impl Iterator<Item = Family> {
+    if cluster.network == Network::Host { cluster.ranges.pods.families() } else { cluster.bridge_families() }.iter()
+}
+
+fn script(cluster: &Cluster, family: Family) -> String {
+    let (table, ip) = (nft_table(cluster), if family == Family::V4 { "ip" } else { "ip6" });
+    let (pods, services) = (cluster.ranges.pods.of(family), cluster.ranges.services.of(family));
+    let drop = |condition: &str| services.map(|range| format!("{condition} {ip} daddr {range} drop")).unwrap_or_default();
+    let chain = |hook: &str, kind: &str, priority: &str, rule: String| {
+        format!("chain {hook} {{\ntype {kind} hook {hook} priority {priority}; policy accept;\n{rule}\n}}\n")
+    };
     let chains = match cluster.network {
-        Network::Host => format!(
-            "chain forward {{\n\
-               type filter hook forward priority filter; policy accept;\n\
-               ip daddr {services} drop\n\
-             }}\n\
-             chain output {{\n\
-               type filter hook output priority filter; policy accept;\n\
-               oifname != lo ip daddr {services} drop\n\
-             }}\n"
-        ),
+        Network::Host => {
+            chain("forward", "filter", "filter", drop("")) + &chain("output", "filter", "filter", drop("oifname != lo"))
+        }
         Network::Namespaces => {
-            let [a, b, c, _] = cluster.gateway().octets();
-            let (subnet, bridge) = (format!("{a}.{b}.{c}.0/24"), cluster.bridge());
-            format!(
-                "chain forward {{\n\
-                   type filter hook forward priority filter; policy accept;\n\
-                   iifname {bridge} ip daddr {services} drop\n\
-                 }}\n\
-                 chain postrouting {{\n\
-                   type nat hook postrouting priority srcnat; policy accept;\n\
-                   ip saddr {subnet} ip daddr != {{ {subnet}, {pods} }} masquerade\n\
-                 }}\n"
-            )
+            let subnet = cluster.gateway(family).trunc();
+            let pods = pods.map(|range| format!(", {range}")).unwrap_or_default();
+            let masquerade = format!("{ip} saddr {subnet} {ip} daddr != {{ {subnet}{pods} }} masquerade");
+            chain("forward", "filter", "filter", drop(&format!("iifname {}", cluster.bridge())))
+                + &chain("postrouting", "nat", "srcnat", masquerade)
         }
     };
-    nft(&format!("table ip {table} {{}}\ndelete table ip {table}\ntable ip {table} {{\n{chains}}}\n"))?;
-    open_firewalls(cluster)
+    format!("table {ip} {table} {{}}\ndelete table {ip} {table}\ntable {ip} {table} {{\n{chains}}}\n")
 }
 
 fn nft_table(cluster: &Cluster) -> String {
@@ -160,19 +161,26 @@ mod tests {
                 "ip link set eth0 up",
                 "ip address add 198.18.0.2/24 dev eth0",
                 "ip route add default dev eth0",
+                "ip address add 2001:db8::2/64 dev eth0 nodad",
+                "ip -6 route add default dev eth0",
                 "nft add table ip judge",
                 "nft add chain ip judge leaving { type filter hook postrouting priority 300 ; }",
                 "nft add rule ip judge leaving udp dport 9 counter",
             ] {
                 run(line);
             }
-            let cluster = Cluster::new(0, Network::Host, 1, 1, "/opt/keelson".into());
+            let mut cluster = Cluster::new(0, Network::Host, 1, 1, "/opt/keelson".into());
+            cluster.ranges.pods.second = "fd00:1::/56".parse().ok();
+            cluster.ranges.services.second = "fd00:2::/112".parse().ok();
             ensure(&cluster).expect("written");
             let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
             socket.send_to(b"x", "10.97.0.1:9").expect("sent");
             assert!(run("nft list table ip judge").contains("packets 1 "));
             socket.send_to(b"x", "10.96.77.77:9").expect_err("dropped");
             assert!(run("nft list table ip judge").contains("packets 1 "));
+            let socket = UdpSocket::bind("[::]:0").expect("a socket");
+            socket.send_to(b"x", "[fd00:3::7]:9").expect("sent");
+            socket.send_to(b"x", "[fd00:2::7]:9").expect_err("dropped");
         };
         std::thread::spawn(test).join().expect("the test");
     }

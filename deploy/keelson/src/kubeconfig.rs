@@ -102,7 +102,7 @@ pub fn write(layout: &Layout, name: &str, server: &str, embedded: bool) -> Resul
 /// Writes the kubeconfigs of this machine's components, which follow their changes.
 pub fn write_for_components(layout: &Layout, cluster: &Cluster, others: &[Server]) -> Result<()> {
     let doors = grpc_doors(cluster, others).join(",");
-    let bridge = url(cluster.gateway().into(), cluster.ports().api_grpc);
+    let bridge = url(cluster.api_on_bridge(), cluster.ports().api_grpc);
     for node in cluster.node_names() {
         write(layout, &node, if cluster.network == Network::Host { &doors } else { &bridge }, false)?;
     }

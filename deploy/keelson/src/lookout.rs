@@ -1,5 +1,5 @@
 //! What the supervisor keeps an eye on beside its processes: which servers the cluster has, whether the machine still has its
-//! address, and whether it was removed from the cluster.
+//! addresses, whether the cluster has gained an IP family, and whether the machine was removed from the cluster.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -7,17 +7,19 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::Client;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::servers::{self, Server};
 use crate::standing::{Mark, REMOVED};
-use crate::{api, kubeconfig, machine};
+use crate::{api, kubeconfig, machine, second_family};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(5);
+/// After this machine could not take up the second family.
+const RETRY: Duration = Duration::from_secs(60);
 /// Where the API servers list those of them that work.
 const SERVERS: &str = "keelson.dev/servers";
 
@@ -37,17 +39,27 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
         Ok(client) => client,
         Err(error) => return tracing::error!(%error, "this machine will not hear of other servers"),
     };
+    let mut next_attempt = Instant::now();
     loop {
         let learnt = timeout(PATIENCE, learn_servers(layout, cluster, &client)).await;
         if !matches!(learnt, Ok(Ok(()))) {
             tracing::debug!(?learnt, "the servers stay as they are known");
         }
-        if timeout(PATIENCE, is_removed(cluster, &client)).await == Ok(true) {
+        let node = timeout(PATIENCE, client.all::<Node>().get(&cluster.node_names()[0])).await.ok().and_then(|node| node.ok());
+        if node.as_ref().is_some_and(is_removed) {
             tracing::warn!("this machine was removed from the cluster, and stops");
             if let Err(error) = Mark::Removed.set(layout) {
                 tracing::error!(%error, "the next `keelson up` will bring the node back");
             }
             keelson(layout, cluster, &["down".as_ref()]).await;
+        }
+        if may_lack_a_family(cluster, node.as_ref())
+            && Instant::now() >= next_attempt
+            && let Ok(Some(ranges)) = timeout(PATIENCE, second_family::published(&client, &cluster.ranges)).await
+        {
+            tracing::info!(pods = %ranges.pods, services = %ranges.services, "the cluster has a second IP family");
+            up(layout, cluster, &ranges.as_flags()).await;
+            next_attempt = Instant::now() + RETRY;
         }
         sleep(LOOK_EVERY).await;
     }
@@ -75,25 +87,36 @@ async fn learn_servers(layout: &Layout, cluster: &Cluster, client: &Client) -> R
     servers::remember(layout, &all)
 }
 
-async fn is_removed(cluster: &Cluster, client: &Client) -> bool {
-    let node = client.all::<Node>().get(&cluster.node_names()[0]).await;
-    node.is_ok_and(|node| node.metadata.annotations.is_some_and(|notes| notes.contains_key(REMOVED)))
+fn is_removed(node: &Node) -> bool {
+    node.metadata.annotations.as_ref().is_some_and(|notes| notes.contains_key(REMOVED))
+}
+
+/// A worker waits for its node's second podCIDR, which costs no request. A server cannot: its controllers may be the leaders.
+fn may_lack_a_family(cluster: &Cluster, node: Option<&Node>) -> bool {
+    let pod_cidrs = node.and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref());
+    cluster.ranges.pods.second.is_none() && (cluster.is_server() || pod_cidrs.is_some_and(|all| all.len() > 1))
 }
 
 async fn follow_address(layout: &Layout, cluster: &Cluster) {
     loop {
         sleep(LOOK_EVERY).await;
         let (place, before) = (layout.clone(), cluster.clone());
-        let chosen = tokio::task::spawn_blocking(move || machine::choose_address(&place, &before)).await;
+        let choose = move || machine::choose_address(&place, &before).map(|first| (first, machine::choose_second_address(&before)));
         // A machine that is off every network waits for the next one.
-        if let Ok(Ok(address)) = chosen
+        if let Ok(Ok((address, second))) = tokio::task::spawn_blocking(choose).await
             && !address.is_loopback()
-            && Some(address) != cluster.address
+            && (Some(address) != cluster.address || second.is_some() && second != cluster.second_address)
         {
-            tracing::warn!(%address, before = ?cluster.address, "this machine has another address");
-            keelson(layout, cluster, &["up".as_ref(), "--binaries".as_ref(), cluster.binaries.as_ref()]).await;
+            tracing::warn!(%address, ?second, before = ?cluster.address, "this machine has another address");
+            up(layout, cluster, &[]).await;
         }
     }
+}
+
+async fn up(layout: &Layout, cluster: &Cluster, flags: &[String]) {
+    let mut words: Vec<&OsStr> = vec!["up".as_ref(), "--binaries".as_ref(), cluster.binaries.as_ref()];
+    words.extend(flags.iter().map(OsStr::new));
+    keelson(layout, cluster, &words).await;
 }
 
 /// As a process of its own, since it ends or reloads the supervisor. What it prints goes into the supervisor's log.

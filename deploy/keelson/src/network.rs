@@ -2,12 +2,13 @@
 //!
 //! Every step looks first and acts then, so it can be run again at any time.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use futures::TryStreamExt;
-use netlink_packet_route::address::AddressAttribute;
+use ipnet::IpNet;
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags};
 use netlink_packet_route::link::LinkAttribute;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
@@ -15,6 +16,7 @@ use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
+use crate::families::{Family, PerFamily};
 use crate::firewall;
 use crate::networking::Part;
 
@@ -28,7 +30,7 @@ pub fn namespace_file(name: &str) -> PathBuf {
 
 /// Makes what is missing.
 pub async fn ensure(cluster: &Cluster) -> Result<()> {
-    write_sysctl("net/ipv4/ip_forward", "1")?;
+    cluster.bridge_families().iter().try_for_each(forward)?;
     // It has the address that another plugin will give to its own bridge.
     let left_over = (!cluster.networking.has(Part::Cni)).then(|| cluster.pod_bridge());
     if cluster.network == Network::Host {
@@ -43,8 +45,9 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
         let namespace = cluster.namespace(node);
         ensure_namespace(&namespace)?;
         ensure_node_link(&links, cluster, index, bridge, &namespace).await?;
-        let (address, gateway) = (cluster.node_address(index), cluster.gateway());
-        within(&namespace, move || configure_node(address, gateway)).await?;
+        let addresses = cluster.bridge_families().map(|family| cluster.node_address(family, index));
+        let gateways = cluster.bridge_families().map(|family| cluster.gateway(family).addr());
+        within(&namespace, move || configure_node(addresses, gateways)).await?;
         if let Some(bridge) = left_over {
             within(&namespace, move || async move { remove_link(&connect()?, bridge).await }).await?;
         }
@@ -127,7 +130,7 @@ async fn ensure_bridge(links: &Handle, cluster: &Cluster) -> Result<u32> {
     let name = cluster.bridge();
     if link(links, &name).await?.is_none() {
         // A fixed address: else the bridge takes that of a port, and changes it when ports come and go.
-        let message = LinkBridge::new(&name).address(vec![0x02, 0x6b, 0x65, 0x65, 0x6c, cluster.slot]).up().build();
+        let message = LinkBridge::new(&name).address(vec![0x02, 0x6b, 0x65, 0x65, 0x6c, cluster.slot]).build();
         links
             .link()
             .add(message)
@@ -136,20 +139,48 @@ async fn ensure_bridge(links: &Handle, cluster: &Cluster) -> Result<u32> {
             .map_err(|error| Error::tried(format!("make bridge {name}"), error))?;
     }
     let index = link(links, &name).await?.ok_or_else(|| Error::new(format!("bridge {name} vanished")))?;
-    ensure_address(links, index, cluster.gateway()).await?;
+    for family in cluster.bridge_families().iter() {
+        prepare_link(&name, family)?;
+        ensure_address(links, index, cluster.gateway(family)).await?;
+    }
+    set_up(links, index, &name).await?;
     Ok(index)
 }
 
-async fn ensure_address(links: &Handle, index: u32, address: Ipv4Addr) -> Result<()> {
+async fn set_up(links: &Handle, index: u32, name: &str) -> Result<()> {
+    let up = LinkUnspec::new_with_index(index).up().build();
+    links.link().set(up).execute().await.map_err(|error| Error::tried(format!("set {name} up"), error))
+}
+
+/// Until duplicate address detection has passed its link-local address, a link finds no neighbours for what it forwards.
+fn prepare_link(name: &str, family: Family) -> Result<()> {
+    let mut settings = ["accept_dad", "accept_ra", "disable_ipv6"].into_iter().filter(|_| family == Family::V6);
+    settings.try_for_each(|setting| write_sysctl(&format!("net/ipv6/conf/{name}/{setting}"), "0"))
+}
+
+fn forward(family: Family) -> Result<()> {
+    match family {
+        Family::V4 => write_sysctl("net/ipv4/ip_forward", "1"),
+        Family::V6 => {
+            keelson_nftables::forwarding::enable_ipv6().map_err(|error| Error::tried("switch IPv6 forwarding on", error))
+        }
+    }
+}
+
+async fn ensure_address(links: &Handle, index: u32, network: IpNet) -> Result<()> {
+    let address = network.addr();
     let mut addresses = links.address().get().set_link_index_filter(index).execute();
     while let Some(message) = addresses.try_next().await.map_err(|error| Error::tried("list addresses", error))? {
-        let same = |attribute: &AddressAttribute| *attribute == AddressAttribute::Address(IpAddr::V4(address));
+        let same = |attribute: &AddressAttribute| *attribute == AddressAttribute::Address(address);
         if message.attributes.iter().any(same) {
             return Ok(());
         }
     }
-    let added = links.address().add(index, IpAddr::V4(address), 24).execute().await;
-    added.map_err(|error| Error::tried(format!("give {address} to a link"), error))
+    let mut request = links.address().add(index, address, network.prefix_len());
+    if address.is_ipv6() {
+        request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+    }
+    request.execute().await.map_err(|error| Error::tried(format!("give {address} to a link"), error))
 }
 
 /// Takes from the loopback interface the address from which the gateway reaches pods.
@@ -162,8 +193,8 @@ pub async fn remove_gateway_address(cluster: &Cluster) -> Result<()> {
     let listed = links.address().get().set_link_index_filter(index).execute().try_collect::<Vec<_>>().await;
     for attribute in listed.map_err(|error| Error::tried("list addresses", error))?.iter().flat_map(|it| &it.attributes)
     {
-        if let AddressAttribute::Address(IpAddr::V4(address)) = attribute
-            && cluster.ranges.pods.contains(address)
+        if let AddressAttribute::Address(address) = attribute
+            && cluster.ranges.pods.iter().any(|range| range.contains(address))
         {
             remove_address(&links, "lo", *address).await?;
         }
@@ -171,11 +202,11 @@ pub async fn remove_gateway_address(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-async fn remove_address(links: &Handle, name: &str, address: Ipv4Addr) -> Result<()> {
+async fn remove_address(links: &Handle, name: &str, address: IpAddr) -> Result<()> {
     let Some(index) = link(links, name).await? else { return Ok(()) };
     let mut addresses = links.address().get().set_link_index_filter(index).execute();
     while let Some(message) = addresses.try_next().await.map_err(|error| Error::tried("list addresses", error))? {
-        if message.attributes.contains(&AddressAttribute::Address(IpAddr::V4(address))) {
+        if message.attributes.contains(&AddressAttribute::Address(address)) {
             let removed = links.address().del(message).execute().await;
             return removed.map_err(|error| Error::tried(format!("take {address} from {name}"), error));
         }
@@ -210,19 +241,25 @@ async fn ensure_node_link(links: &Handle, cluster: &Cluster, index: usize, bridg
 }
 
 /// Runs inside the node's namespace: loopback, address, way out.
-async fn configure_node(address: Ipv4Addr, gateway: Ipv4Addr) -> Result<()> {
+async fn configure_node(addresses: PerFamily<IpNet>, gateways: PerFamily<IpAddr>) -> Result<()> {
     let links = connect()?;
-    for name in ["lo", "eth0"] {
-        let index = link(&links, name).await?.ok_or_else(|| Error::new(format!("a node's namespace has no {name}")))?;
-        let up = LinkUnspec::new_with_index(index).up().build();
-        links.link().set(up).execute().await.map_err(|error| Error::tried(format!("set {name} up"), error))?;
-        if name == "eth0" {
-            ensure_address(&links, index, address).await?;
-        }
+    let index = async |name: &str| {
+        link(&links, name).await?.ok_or_else(|| Error::new(format!("a node's namespace has no {name}")))
+    };
+    let (loopback, uplink) = (index("lo").await?, index("eth0").await?);
+    addresses.families().iter().try_for_each(|family| prepare_link("eth0", family))?;
+    set_up(&links, loopback, "lo").await?;
+    set_up(&links, uplink, "eth0").await?;
+    for (address, gateway) in addresses.iter().zip(gateways.iter()) {
+        ensure_address(&links, uplink, address).await?;
+        let route = match gateway {
+            IpAddr::V4(gateway) => RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build(),
+            IpAddr::V6(gateway) => RouteMessageBuilder::<Ipv6Addr>::new().gateway(gateway).build(),
+        };
+        let added = links.route().add(route).replace().execute().await;
+        added.map_err(|error| Error::tried("set the default route", error))?;
     }
-    let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build();
-    links.route().add(route).replace().execute().await.map_err(|error| Error::tried("set the default route", error))?;
-    write_sysctl("net/ipv4/ip_forward", "1")
+    addresses.families().iter().try_for_each(forward)
 }
 
 /// Makes a named network namespace, as `ip netns add` does.

@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
+use crate::families::{Family, PerFamily};
 use crate::layout::{Layout, program};
 use crate::networking::{CNI_BINARIES, CNI_CONFIGURATIONS, Part};
 use crate::ranges::Ranges;
@@ -127,11 +128,16 @@ pub fn host_address(cluster: &Cluster, facts: &Facts) -> IpAddr {
     cluster.address.unwrap_or(facts.host_address)
 }
 
+/// The same, and its address of a second family.
+pub fn host_addresses(cluster: &Cluster, facts: &Facts) -> Vec<IpAddr> {
+    [host_address(cluster, facts)].into_iter().chain(cluster.second_address).collect()
+}
+
 /// The address under which nodes and people reach the API server.
 pub fn api_address(cluster: &Cluster, facts: &Facts) -> IpAddr {
     match cluster.network {
         Network::Host => cluster.advertise_address.unwrap_or_else(|| host_address(cluster, facts)),
-        Network::Namespaces => IpAddr::from(cluster.gateway()),
+        Network::Namespaces => cluster.api_on_bridge(),
     }
 }
 
@@ -253,7 +259,7 @@ fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSpec {
         .set("etcd-servers", servers.join(","))
         .ca("etcd-cafile")
         .certificate("etcd-certfile", "etcd-keyfile", "apiserver")
-        .set("bind-address", "0.0.0.0")
+        .set("bind-address", cluster.any_address())
         .set("secure-port", ports.api)
         .set("grpc-port", ports.api_grpc)
         .set("advertise-address", api_address(cluster, facts))
@@ -297,8 +303,12 @@ fn controllers(cluster: &Cluster, layout: &Layout) -> ProcessSpec {
         .set("allocate-node-cidrs", "true")
         .traces("controllers");
     // The default is left out, so that the controllers' own configuration file can set it.
-    let mask = cluster.ranges.node_mask;
-    let flags = if mask == Ranges::default().node_mask { flags } else { flags.set("node-cidr-mask-size", mask) };
+    let ranges = &cluster.ranges;
+    let mask = ranges.mask(Family::V4).filter(|mask| *mask != Ranges::default().node_mask);
+    let flags = match ranges.mask(Family::V6) {
+        None => flags.optional("node-cidr-mask-size", mask),
+        Some(of_ipv6) => flags.optional("node-cidr-mask-size-ipv4", mask).set("node-cidr-mask-size-ipv6", of_ipv6),
+    };
     ProcessSpec {
         name: "controllers".to_owned(),
         program: program(&cluster.binaries, "controllers"),
@@ -345,10 +355,10 @@ fn containerd(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -
     }
 }
 
-fn node_address(cluster: &Cluster, facts: &Facts, index: usize) -> IpAddr {
+fn node_addresses(cluster: &Cluster, facts: &Facts, index: usize) -> PerFamily<IpAddr> {
     match cluster.network {
-        Network::Host => host_address(cluster, facts),
-        Network::Namespaces => IpAddr::from(cluster.node_address(index)),
+        Network::Host => PerFamily { first: host_address(cluster, facts), second: cluster.second_address },
+        Network::Namespaces => cluster.node_addresses(index),
     }
 }
 
@@ -359,7 +369,7 @@ fn nodeproxy(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
     let flags = Flags::new(layout)
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
-        .set("node-ip", node_address(cluster, facts, index))
+        .set("node-ip", node_addresses(cluster, facts, index))
         .set("cluster-cidr", cluster.ranges.pods)
         .set("cluster-dns", cluster.dns_address())
         .set("cluster-domain", cluster.domain())
@@ -386,7 +396,7 @@ fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> P
     let flags = Flags::new(layout)
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
-        .set("node-ip", node_address(cluster, facts, index))
+        .set("node-ip", node_addresses(cluster, facts, index))
         .set("healthz-port", cluster.ports().gateway_health);
     // Another CNI plugin may give a pod the address from which the gateway would connect.
     let flags = if cluster.networking.has(Part::Cni) { flags.set("cluster-cidr", cluster.ranges.pods) } else { flags };
@@ -403,7 +413,6 @@ fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> P
 fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> ProcessSpec {
     let ports = cluster.ports();
     let node = &cluster.node_names()[index];
-    let address = node_address(cluster, facts, index);
     let state = layout.node_state(node);
     let own_plugins = layout.state().join("cni/bin").display().to_string();
     // The usual directory is read only on request: Podman and earlier clusters leave their configurations in it.
@@ -414,7 +423,8 @@ fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) ->
     let flags = Flags::new(layout)
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
-        .set("node-ip", address)
+        .set("node-ip", node_addresses(cluster, facts, index))
+        .optional("address", cluster.ranges.has(Family::V6).then(|| cluster.any_address()))
         .path("root-dir", state.join("agent"))
         .path("pod-logs-dir", layout.pod_logs())
         .path("runtime-dir", layout.node_runtime(node))
@@ -553,6 +563,28 @@ mod tests {
         assert!(has("apiserver", "--service-node-port-range=80-90") && !has("apiserver", "--cluster-dns=10.96.0.10"));
         assert!(has("nodeproxy", "--disable=dns") && has("nodeagent", "--cluster-dns=10.96.0.10"));
         assert!(has("nodeagent", "--cni-bridge=") && has("nodeagent", "--cni-conf-dir=/etc/cni/net.d"));
+    }
+
+    #[test]
+    fn both_families_reach_the_components_with_the_primary_one_first() {
+        let facts = Facts { host_address: IpAddr::from([192, 0, 2, 1]), containerd: "/usr/bin/containerd".into() };
+        let mut cluster = Cluster::new(12, Network::Namespaces, 1, 1, "/opt/keelson".into());
+        let ranges = serde_json::json!({
+            "pods": "fd00:1::/56,10.1.0.0/16", "services": "fd00:2::/112,10.2.0.0/16", "node_mask": 25, "node_mask_ipv6": 64,
+        });
+        cluster.ranges = serde_json::from_value(ranges).expect("ranges");
+        let all = processes(&cluster, &Layout::new("/tmp/x"), &facts);
+        for (kind, flag) in [
+            ("apiserver", "--bind-address=::"),
+            ("apiserver", "--advertise-address=fd00:172:29:12::1"),
+            ("apiserver", "--service-cluster-ip-range=fd00:2::/112,10.2.0.0/16"),
+            ("controllers", "--node-cidr-mask-size-ipv4=25"),
+            ("nodeproxy", "--cluster-dns=fd00:2::a"),
+            ("nodeagent", "--node-ip=fd00:172:29:12::10,172.29.12.10"),
+            ("nodeagent", "--non-masquerade-cidr=fd00:1::/56,10.1.0.0/16"),
+        ] {
+            assert!(all.iter().any(|it| it.is(kind) && it.arguments.iter().any(|own| own == flag)), "{kind} {flag}");
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::progress::Progress;
 use crate::standing::Mark;
 use crate::{
     api, backup, certs, containerd, doctor, firewall, kubeconfig, machine, network, node_metadata, permissions, person,
-    pki, plan, ranges, rollout, servers, slot, store, supervisor, upgrade,
+    pki, plan, ranges, rollout, second_family, servers, slot, store, supervisor, upgrade,
 };
 
 /// The names under which configurations ask for the CNI plugin.
@@ -169,6 +169,7 @@ async fn replace_programs(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
 /// Starts a server and what else runs on its machine, and returns when all of it is well. Takes six steps.
 pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     rollout::guarded(layout, cluster, start_server(layout, cluster, facts, progress)).await?;
+    second_family::publish(&api::client(layout)?, cluster).await;
     crate::gateway::withdraw(&api::client(layout)?, cluster).await;
     node_metadata::apply(&api::client(layout)?, cluster).await;
     Ok(())
@@ -267,6 +268,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
     let existing = Cluster::load(layout)?;
     // Held until the cluster's file is written.
     let reserved = slot::reserve(layout.root(), existing.as_ref().map(|cluster| cluster.slot))?;
+    let ranges_before = existing.as_ref().map(|cluster| cluster.ranges);
     let mut cluster = match existing {
         Some(cluster) => take_up(cluster, options)?,
         None => {
@@ -279,7 +281,8 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
                     .hint("leave --network=host out to put each node into a namespace"));
             }
             let mut cluster = Cluster::new(slot, network, nodes, options.members.unwrap_or(1), binaries.clone());
-            cluster.ranges = options.ranges.choose(&machine::routes()?, nodes, network == Network::Namespaces)?;
+            let (routes, families) = (machine::routes()?, options.addresses.families());
+            cluster.ranges = options.ranges.choose(&routes, families, nodes, network == Network::Namespaces)?;
             cluster.cluster_dns = options.ranges.cluster_dns;
             cluster.node_name = options.node_name.clone().filter(|name| name != "node-1");
             cluster.cluster_domain = options.cluster_domain.clone();
@@ -292,7 +295,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
     }
     cluster.binaries = binaries;
     options.networking.give(&mut cluster.networking, supervisor::is_running(layout))?;
-    options.addresses.refuse_overlap(layout, &cluster.ranges)?;
+    options.addresses.refuse_ranges(&cluster.ranges, ranges_before)?;
     options.addresses.give(layout, &mut cluster)?;
     options.flags.give(&mut cluster, layout, facts)?;
     permissions::restrict(layout, &cluster)?;
@@ -301,7 +304,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
     Ok(cluster)
 }
 
-/// What may change about a cluster that exists: it may gain nodes and members of the store.
+/// What may change about a cluster that exists: it may gain nodes, members of the store and a second IP family.
 fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
     if let Some(member) = &cluster.recovering {
         return Err(Error::new("a recovery of the store was cut short")
@@ -324,7 +327,17 @@ fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
     if options.network.is_some_and(|network| network != cluster.network) {
         return Err(Error::new("the network of a cluster cannot change").hint("leave --network out"));
     }
-    options.ranges.refuse_change(&cluster.ranges, cluster.dns_address())?;
+    let mut ranges = cluster.ranges;
+    if options.ranges.add_a_family(&ranges) {
+        ranges = options.ranges.extend(&ranges, &machine::routes()?, cluster.nodes, cluster.network == Network::Namespaces)?;
+    }
+    options.ranges.refuse_change(&ranges, cluster.dns_address())?;
+    // A worker's supervisor passes on what the servers say. One configuration file may serve all machines, so this is no error.
+    if cluster.is_server() || std::env::var_os(config::STORED_SETTINGS).is_some() {
+        cluster.ranges = ranges;
+    } else if ranges != cluster.ranges {
+        say!("\nA worker gets its second ranges from the servers, once one of them has been given them.");
+    }
     cluster.ranges.has_room_for(options.nodes.unwrap_or(1))?;
     if let Some(own) =
         cluster.node_names().first().filter(|own| options.node_name.as_ref().is_some_and(|name| name != *own))
@@ -356,7 +369,7 @@ fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
 
 fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
     crate::keys::ensure(layout, cluster)?;
-    pki::ensure(layout, cluster, &[plan::host_address(cluster, facts)])?;
+    pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
     let ports = cluster.ports();
     let local = IpAddr::from([127, 0, 0, 1]);
     kubeconfig::write(layout, "admin", &format!("https://{local}:{}", ports.api), true)?;

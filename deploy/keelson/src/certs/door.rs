@@ -3,7 +3,7 @@
 //! One JSON document goes each way, over mutual TLS.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,9 +78,7 @@ pub async fn ask(
 pub async fn serve(layout: &Layout, cluster: &Cluster) -> io::Result<()> {
     let config = identity(layout, "apiserver").server_config(ClientAuth::Required).map_err(io::Error::other)?;
     let acceptor = &TlsAcceptor::from(Arc::new(config));
-    let is_v6 = cluster.address.is_some_and(|address| address.is_ipv6());
-    let any = if is_v6 { IpAddr::from(Ipv6Addr::UNSPECIFIED) } else { IpAddr::from(Ipv4Addr::UNSPECIFIED) };
-    let listener = TcpListener::bind((any, cluster.ports().certificates)).await?;
+    let listener = TcpListener::bind((cluster.ranges.primary().unspecified(), cluster.ports().certificates)).await?;
     let callers = futures::stream::poll_fn(|context| listener.poll_accept(context).map(io::Result::ok));
     let served = callers.for_each_concurrent(AT_ONCE, |(stream, peer)| async move {
         if let Err(error) = in_time("respond", PATIENCE, converse(layout, acceptor, stream)).await {

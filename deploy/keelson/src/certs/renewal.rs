@@ -115,7 +115,7 @@ fn sign(layout: &Layout, all: bool) -> Result<()> {
     let pairs = Pairs::lock(layout)?;
     let cluster = Cluster::demand(layout)?;
     let address = cluster.address.unwrap_or_else(|| machine::facts().host_address);
-    pki::renew(&pairs, &cluster, &[address], all)?;
+    pki::renew(&pairs, &cluster, &[address].into_iter().chain(cluster.second_address).collect::<Vec<_>>(), all)?;
     kubeconfig::write(layout, "admin", &format!("https://127.0.0.1:{}", cluster.ports().api), true)
 }
 

@@ -13,7 +13,7 @@ pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processe
     let (mut anonymous, mut authorized, mut ciphers) = (Vec::new(), Vec::new(), Vec::new());
     for agent in processes.of("nodeagent") {
         let node = node_name(agent);
-        let is_bound = agent.get("address").is_some_and(|address| address != "0.0.0.0");
+        let is_bound = agent.get("address").is_some_and(|address| !["0.0.0.0", "::"].contains(&address.as_str()));
         let listener = Listener {
             layout,
             address: agent.address(if is_bound { "address" } else { "node-ip" }, "port"),

@@ -12,7 +12,7 @@ use crate::files;
 use crate::layout::Layout;
 
 /// Keys that are flags of `up` or `join`.
-pub const FLAGS: [&str; 19] = [
+pub const FLAGS: [&str; 20] = [
     "advertise-address",
     "allow-overlap",
     "binaries",
@@ -24,6 +24,7 @@ pub const FLAGS: [&str; 19] = [
     "name",
     "network",
     "node-cidr-mask-size",
+    "node-cidr-mask-size-ipv6",
     "node-ip",
     "node-name",
     "nodes",

@@ -5,6 +5,7 @@ use clap::ValueEnum;
 use super::file::{COMPONENTS, Config, Entry};
 use crate::cluster::{Cluster, Network};
 use crate::error::Result;
+use crate::families::{Family, PerFamily};
 use crate::layout::Layout;
 use crate::networking::{DEFAULT_NODE_PORTS, Networking, Part};
 use crate::{machine, output};
@@ -26,7 +27,7 @@ pub fn show(layout: &Layout) -> Result<()> {
     let mut lines = vec![line("KEY", "VALUE", "FROM")];
     for (key, value, fallback) in &rows {
         // Paths were made absolute.
-        let is_it = |own: &str| own == value || value.ends_with(&format!("/{own}"));
+        let is_it = |own: &str| own == value || value.ends_with(&format!("/{own}")) || is_first_of(key, own, value);
         let found =
             pending.iter().position(|(own_key, own, _)| own_key == key && is_it(own)).filter(|_| *fallback != "--flag");
         lines.push(line(key, value, &found.map_or((*fallback).to_owned(), |index| pending.remove(index).2.origin())));
@@ -47,6 +48,11 @@ pub fn show(layout: &Layout) -> Result<()> {
         lines.push(line(&key, &value, &format!("{} ({state})", entry.origin())));
     }
     output::lines(lines)
+}
+
+/// The second family's range may have come from another machine, and its address may have been found.
+fn is_first_of(key: &str, configured: &str, in_force: &str) -> bool {
+    ["cluster-cidr", "service-cidr", "node-ip"].contains(&key) && in_force.split(',').next() == Some(configured)
 }
 
 /// Under the keys by which [`in_force`] knows it.
@@ -85,11 +91,12 @@ fn in_force(cluster: &Cluster) -> Vec<Row> {
         ("nodes", Some(cluster.nodes.to_string())),
         ("members", Some(cluster.members.to_string())),
         ("network", Some(if cluster.network == Network::Host { "host" } else { "namespaces" }.to_owned())),
-        ("node-ip", cluster.address.map(|address| address.to_string())),
+        ("node-ip", cluster.address.map(|first| PerFamily { first, second: cluster.second_address }.to_string())),
         ("advertise-address", cluster.advertise_address.or(cluster.address).map(|address| address.to_string())),
         ("virtual-ip", cluster.virtual_ip.map(|address| address.to_string())),
         ("cluster-cidr", Some(cluster.ranges.pods.to_string())),
-        ("node-cidr-mask-size", Some(cluster.ranges.node_mask.to_string())),
+        ("node-cidr-mask-size", cluster.ranges.mask(Family::V4).map(|mask| mask.to_string())),
+        ("node-cidr-mask-size-ipv6", cluster.ranges.mask(Family::V6).map(|mask| mask.to_string())),
         ("service-cidr", Some(cluster.ranges.services.to_string())),
         (
             "service-node-port-range",

@@ -17,6 +17,8 @@ use super::pinned::fingerprint;
 use super::shared::KNOWS_KEYRING;
 use super::{Answer, PATIENCE, PROTOCOL, Request, Welcome, pinned, reach, receive, send};
 use crate::error::{Error, Result};
+use crate::families::{OfFamily, PerFamily};
+use crate::machine;
 use crate::pki::SigningRequest;
 use crate::servers::Server;
 
@@ -33,8 +35,8 @@ pub struct Asked {
     pub welcome: Welcome,
 }
 
-/// `from` is this machine's address, if the user named one.
-pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, slot: u8) -> Result<Asked> {
+/// `from` are this machine's addresses, if the user named them.
+pub async fn ask(server: &str, token: &Token, name: &str, from: Option<PerFamily<IpAddr>>, slot: u8) -> Result<Asked> {
     let started = Instant::now();
     let mut stream = loop {
         match secure(server, token, from).await {
@@ -61,6 +63,7 @@ pub async fn ask(server: &str, token: &Token, name: &str, from: Option<IpAddr>, 
         signing_request: request.pem,
         slot: Some(slot),
         knows_ranges: true,
+        knows_ipv6: true,
     };
     let spoken = async {
         send(&mut stream, &question).await?;
@@ -93,7 +96,7 @@ async fn reach_server(welcome: &Welcome) -> Result<()> {
     }
 }
 
-async fn secure(server: &str, token: &Token, from: Option<IpAddr>) -> Result<TlsStream<TcpStream>> {
+async fn secure(server: &str, token: &Token, from: Option<PerFamily<IpAddr>>) -> Result<TlsStream<TcpStream>> {
     let connector = TlsConnector::from(Arc::new(pinned::client(&token.authority)));
     let name = ServerName::try_from(pinned::SERVER).expect("a name");
     let secured = timeout(PATIENCE, connector.connect(name, connect(server, from).await?)).await;
@@ -114,15 +117,21 @@ fn distrusted(server: &str, error: &std::io::Error) -> Error {
     }
 }
 
-async fn connect(server: &str, from: Option<IpAddr>) -> Result<TcpStream> {
+async fn connect(server: &str, from: Option<PerFamily<IpAddr>>) -> Result<TcpStream> {
     let places = lookup_host(server).await.map_err(|error| {
         Error::tried(format!("find {server}"), error).hint("write HOST:PORT, as `keelson token create` did")
     })?;
-    let mut why = Error::new(format!("{server} has no IPv4 address, and nodes speak IPv4 with each other"))
-        .hint("connect the machines by a private IPv4 network or a tunnel");
-    for place in places.filter(SocketAddr::is_ipv4) {
+    let mut places: Vec<SocketAddr> = places.collect();
+    places.retain(|place| from.is_none_or(|from| from.of(place.ip().family()).is_some()));
+    // The family of the first --node-ip, or else IPv4, is the likelier to be the cluster's primary one.
+    places.sort_by_key(|place| place.is_ipv6() != from.is_some_and(|from| from.first.is_ipv6()));
+    let mut why = Error::new(format!("{server} has no address of the family of --node-ip"))
+        .hint("use the address that `keelson token create` printed, and a --node-ip of that family");
+    for place in places {
         let connected = async {
-            let socket = TcpSocket::new_v4()?;
+            let socket = if place.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            let given = from.and_then(|from| from.of(place.ip().family()));
+            let from = given.or_else(|| machine::source_towards(place.ip()).filter(IpAddr::is_ipv6));
             from.map(|from| socket.bind(SocketAddr::new(from, 0))).transpose()?;
             timeout(REACHABLE, socket.connect(place)).await?
         };

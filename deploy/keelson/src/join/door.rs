@@ -1,6 +1,6 @@
 //! Where machines that want to join knock. It is open while there is a token that is valid.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use super::{
 };
 use crate::cluster::{Cluster, Member, is_founders_name, url};
 use crate::error::{Error, Result};
+use crate::families::{Family, OfFamily};
 use crate::layout::Layout;
 use crate::pki::{Authority, Subject, api_names};
 use crate::servers::{self, Server};
@@ -33,7 +34,7 @@ type Refusal = (String, String);
 
 /// Returns when the last token has ended.
 pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
-    let place = SocketAddr::from((Ipv4Addr::UNSPECIFIED, cluster.ports().join));
+    let place = SocketAddr::new(cluster.any_address(), cluster.ports().join);
     if !cluster.is_server() || token::last_end(&layout).is_none() {
         return;
     }
@@ -68,7 +69,7 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
 }
 
 async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster, plan::Facts)) -> std::io::Result<()> {
-    let peer = stream.peer_addr()?.ip();
+    let peer = stream.peer_addr()?.ip().to_canonical();
     // Certificates are renewed while a token is valid.
     let acceptor = TlsAcceptor::from(Arc::new(pinned::server(layout).map_err(std::io::Error::other)?));
     let mut stream = acceptor.accept(stream).await?;
@@ -114,6 +115,14 @@ async fn judge(
     if !(request.knows_ranges || cluster.ranges.is_default() && cluster.networking.is_default()) {
         let why = format!("this machine's keelson {version} knows only the default address ranges and network");
         return refuse(why, "install the cluster's version here");
+    }
+    if cluster.ranges.has(Family::V6) && !request.knows_ipv6 {
+        return refuse(format!("this machine's keelson {version} knows no IPv6"), "install the cluster's version here");
+    }
+    let primary = cluster.ranges.primary();
+    if peer.family() != primary {
+        let why = format!("this machine came by {}, and the cluster's machines connect by {primary}", peer.family());
+        return refuse(why, "use the address that `keelson token create` printed");
     }
     let apart = Timestamp::now().as_second().abs_diff(request.now);
     if apart > CLOCKS {
@@ -161,7 +170,8 @@ async fn judge(
 
 /// The node whose member of the store has this name or address. Who asks has no data: a server that has does not ask.
 fn member_before<'a>(members: &'a [Member], name: &str, address: IpAddr) -> Option<&'a str> {
-    let is_here = |member: &Member| member.peer_url.starts_with(&format!("https://{address}:"));
+    let at = |member: &Member| member.peer_url.strip_prefix("https://")?.parse::<SocketAddr>().ok();
+    let is_here = |member: &Member| at(member).is_some_and(|peer| peer.ip() == address);
     let same = members.iter().find(|member| member.name == name || is_here(member))?;
     Some(if is_founders_name(&same.name) { "node-1" } else { &same.name })
 }
@@ -204,12 +214,7 @@ fn welcome(
     request: &Request,
     server: Option<ForServer>,
 ) -> Result<Welcome> {
-    let subject = Subject {
-        common_name: format!("system:node:{}", request.node),
-        organizations: vec!["system:nodes".to_owned()],
-        dns_names: vec![request.node.clone()],
-        addresses: vec![IpAddr::from(Ipv4Addr::LOCALHOST), request.address],
-    };
+    let subject = Subject::of_node(&request.node, request.address);
     let certificate = Authority::ensure(layout)?.sign(&request.signing_request, &subject)?;
     let file = layout.pki_file("ca", "crt");
     let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;

@@ -1,5 +1,6 @@
 //! `keelson join`: this machine becomes a worker or a server of a cluster that is elsewhere.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -11,6 +12,7 @@ use super::{pinned, shared};
 use crate::cluster::{Cluster, Joined, Network};
 use crate::config::ComponentFlags;
 use crate::error::{Error, Result};
+use crate::families::PerFamily;
 use crate::layout::Layout;
 use crate::output::say;
 use crate::plan::Facts;
@@ -69,10 +71,10 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     let mut cluster = existing.unwrap_or_else(|| Cluster::new(reserved.slot, Network::Host, 1, 0, binaries.clone()));
     cluster.binaries = binaries;
     if !goes_on {
-        let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given));
+        let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given).map(PerFamily::one));
         let asked = ask(&options.server, &options.token, &name, from, cluster.slot);
         let asked = progress.step("Asking the cluster", asked).await?;
-        options.addresses.refuse_overlap(layout, &asked.welcome.ranges)?;
+        options.addresses.refuse_ranges(&asked.welcome.ranges, Cluster::load(layout)?.map(|before| before.ranges))?;
         Mark::Joining.set(layout)?;
         take_over(layout, &mut cluster, name, asked)?;
     }
@@ -102,7 +104,7 @@ fn name_from_before(layout: &Layout, cluster: &Cluster, options: &Options) -> Re
     let leave =
         format!("take it out first: `keelson node remove {node}` on a server there, then `keelson down --purge` here");
     // A worker that was away while the CA changed knows its cluster by the servers alone.
-    let is_known = |server: &Server| options.server == format!("{}:{}", server.address, server.ports().join);
+    let is_known = |server: &Server| options.server == SocketAddr::new(server.address, server.ports().join).to_string();
     let returns = !cluster.is_server() && servers::known(layout).iter().any(is_known);
     if !returns && !pinned::is_trusted(layout, &options.token.authority) {
         return Err(Error::new(format!("this machine is the node {node} of another cluster")).hint(leave));
@@ -143,7 +145,7 @@ async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progre
     progress.left(6);
     // A rotation waits only for servers with a member of the store, and one may have run since this machine was sent the keys.
     if !store::has_data(layout, cluster) {
-        pki::ensure(layout, cluster, &[plan::host_address(cluster, facts)])?;
+        pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
         keys::follow(layout, cluster).await?;
     }
     up::serve(layout, cluster, facts, progress).await?;

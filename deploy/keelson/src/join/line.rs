@@ -63,4 +63,7 @@ pub struct Request {
     /// Whether it takes the address ranges from the response. An earlier release would use the default ones.
     #[serde(default)]
     pub knows_ranges: bool,
+    /// Whether it can read ranges of IPv6 in the response.
+    #[serde(default)]
+    pub knows_ipv6: bool,
 }

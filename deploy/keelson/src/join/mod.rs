@@ -49,7 +49,7 @@ struct Welcome {
     authority: String,
     /// The gRPC door of the API server.
     api: String,
-    cluster_dns: std::net::Ipv4Addr,
+    cluster_dns: std::net::IpAddr,
     /// None: the usual one.
     #[serde(default)]
     cluster_domain: Option<String>,

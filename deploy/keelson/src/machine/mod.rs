@@ -8,10 +8,12 @@ mod routes;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
+use crate::families::Family;
 use crate::layout::{COMPONENTS, program};
 use crate::plan::Facts;
 
-pub use choosing::{Addresses, choose_address};
+pub use address::source_towards;
+pub use choosing::{Addresses, choose_address, choose_second_address};
 pub use firewall::advice as firewall_advice;
 pub use routes::routes;
 
@@ -23,6 +25,17 @@ pub fn need_root() -> Result<()> {
         return Ok(());
     }
     Err(Error::new("a cluster needs root: it makes namespaces, mounts and links").hint("run the command with sudo"))
+}
+
+pub fn need_ipv6() -> Result<()> {
+    let switch = |interface: &str| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{interface}/disable_ipv6"));
+    match switch("lo").as_deref().map(str::trim) {
+        Ok("0") => Ok(()),
+        Ok(_) => Err(Error::new("the cluster has IPv6 ranges, and this machine has IPv6 switched off")
+            .hint("set net.ipv6.conf.all.disable_ipv6=0, also in /etc/sysctl.d")),
+        Err(_) => Err(Error::new("the cluster has IPv6 ranges, and this machine's kernel has no IPv6")
+            .hint("take ipv6.disable=1 from the kernel's command line, and reboot")),
+    }
 }
 
 /// Looks for everything that a cluster needs before anything is changed.
@@ -53,7 +66,7 @@ pub fn check(binaries: &Path) -> Result<Facts> {
 /// What is so about the machine, without a check.
 pub fn facts() -> Facts {
     Facts {
-        host_address: address::of_this_machine(),
+        host_address: address::of_this_machine(Family::V4),
         containerd: find("containerd").unwrap_or_else(|| "/usr/bin/containerd".into()),
     }
 }

@@ -1,7 +1,9 @@
-//! The IPv4 networks that the machine uses apart from Keelson.
+//! The networks that the machine uses apart from Keelson.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures::TryStreamExt;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
 use rtnetlink::RouteMessageBuilder;
 
@@ -18,8 +20,12 @@ pub fn routes() -> Result<Vec<Route>> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection()?;
             tokio::spawn(connection);
-            let all = handle.route().get(RouteMessageBuilder::<std::net::Ipv4Addr>::new().build());
-            all.execute().try_collect().await.map_err(std::io::Error::other)
+            let mut all = Vec::new();
+            for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
+                let listed = handle.route().get(family).execute().try_collect::<Vec<_>>().await;
+                all.extend(listed.map_err(std::io::Error::other)?);
+            }
+            Ok(all)
         })
     };
     let messages = std::thread::spawn(dump).join().expect("nothing in there panics");
@@ -34,16 +40,18 @@ fn foreign(message: &RouteMessage) -> Option<Route> {
     let (mut destination, mut link) = (None, "no link".to_owned());
     for attribute in &message.attributes {
         match attribute {
-            RouteAttribute::Destination(RouteAddress::Inet(address)) => destination = Some(*address),
+            RouteAttribute::Destination(RouteAddress::Inet(address)) => destination = Some(IpAddr::V4(*address)),
+            RouteAttribute::Destination(RouteAddress::Inet6(address)) => destination = Some(IpAddr::V6(*address)),
             RouteAttribute::Oif(index) => {
                 link = nix::net::if_::if_indextoname(*index).ok()?.to_string_lossy().into_owned()
             }
             _ => {}
         }
     }
-    let network = Ipv4Net::new(destination?, message.header.destination_prefix_length).ok()?;
+    let network = IpNet::new(destination?, message.header.destination_prefix_length).ok()?;
     // Wider ones are default routes in parts, as VPNs make them. The cluster DNS has its address on loopback.
     let is_ours =
         message.header.protocol == OF_AGENTS || link == "lo" || link == "cnio0" || link.starts_with("keelson");
-    (network.prefix_len() >= 8 && !is_ours).then_some(Route { network, link })
+    let widest = if network.addr().is_ipv4() { 8 } else { 16 };
+    (network.prefix_len() >= widest && !is_ours).then_some(Route { network, link })
 }

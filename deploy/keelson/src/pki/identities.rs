@@ -55,7 +55,8 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         addresses: addresses.to_vec(),
         ..subject
     };
-    let mut api_addresses = vec![local[0], IpAddr::from(cluster.ranges.api_address()), IpAddr::from(cluster.gateway())];
+    let mut api_addresses = vec![local[0], cluster.ranges.api_address()];
+    api_addresses.extend(cluster.bridge_families().iter().map(|family| cluster.gateway(family).addr()));
     let given: Vec<IpAddr> = cluster.tls_sans.iter().filter_map(|name| name.parse().ok()).collect();
     for address in host_addresses.iter().chain(&cluster.advertise_address).chain(&cluster.virtual_ip).chain(&given) {
         if !api_addresses.contains(address) {
@@ -84,7 +85,7 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         let mut addresses = local.to_vec();
         match cluster.network {
             Network::Host => addresses.extend_from_slice(host_addresses),
-            Network::Namespaces => addresses.push(IpAddr::from(cluster.node_address(index))),
+            Network::Namespaces => addresses.extend(cluster.node_addresses(index).iter()),
         }
         let subject = client(&format!("system:node:{node}"), Some("system:nodes"));
         table.push((node.clone(), served(subject, std::slice::from_ref(&node), &addresses)));

@@ -77,7 +77,9 @@ impl Access {
         let endpoint = endpoint.http2_keep_alive_interval(ANSWER);
         let endpoint = match &self.tls {
             Some(tls) if url.starts_with("https://") => {
-                endpoint.tls_config(tls.clone()).map_err(|error| failed(&error))?
+                // tonic would take the brackets of an IPv6 address for a part of the name.
+                let name = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+                endpoint.tls_config(tls.clone().domain_name(name)).map_err(|error| failed(&error))?
             }
             _ => endpoint,
         };
