@@ -10,6 +10,7 @@ use keelson_client::{Client, ObjectKey};
 use keelson_process::Process;
 
 use crate::Options;
+use crate::families::Families;
 
 /// The index of EndpointSlices by the Service that they belong to (`namespace/name`).
 pub const SERVICE: &str = "service";
@@ -32,6 +33,7 @@ pub struct Parts {
     pub process: Process,
     pub client: Client,
     pub options: Options,
+    pub families: Families,
     /// The node's name.
     pub node: String,
     /// The address that the node is known by.
@@ -42,16 +44,15 @@ pub struct Parts {
 }
 
 impl Context {
-    pub fn new(process: Process, client: Client, options: Options) -> Self {
+    pub fn new(process: Process, client: Client, options: Options, families: Families) -> Self {
         let services = Informer::start(&client, InformerOptions::default(), &process.shutdown);
         let by_service = InformerOptions::default()
             .index(SERVICE, |slice| service_of(slice).iter().map(ToString::to_string).collect());
         let endpoint_slices = Informer::start(&client, by_service, &process.shutdown);
         let namespaces = Informer::start(&client, InformerOptions::default(), &process.shutdown);
         let (node, node_ip) = (options.hostname_override.clone(), options.node_ip);
-        Self {
-            inner: Arc::new(Parts { process, client, options, node, node_ip, services, endpoint_slices, namespaces }),
-        }
+        let parts = Parts { process, client, options, families, node, node_ip, services, endpoint_slices, namespaces };
+        Self { inner: Arc::new(parts) }
     }
 }
 

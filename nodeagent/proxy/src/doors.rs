@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use keelson_nftables::barriers::{self, Door, Passage};
-use keelson_nftables::dump;
+use keelson_nftables::{IpVersion, dump};
 use keelson_process::BoxError;
 
 use crate::context::{API, Context, SERVICE};
@@ -42,18 +42,24 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
 
 fn doors(context: &Context) -> Vec<Passage> {
     let names = context.options.cluster_dns.iter().flat_map(|address| [TCP, UDP].map(|way| (*address, way, dns::PORT)));
-    let api = api_ports(context).into_iter().map(|port| (context.node_ip, TCP, port));
-    let from = context.options.cluster_cidr;
-    let door = |(address, protocol, port)| Passage::Door(Door { from, address, protocol, port });
-    names.chain(api).map(door).collect()
+    let api = context
+        .families
+        .node_ips
+        .iter()
+        .flat_map(|address| api_ports(context, *address).into_iter().map(|port| (*address, TCP, port)));
+    let door = |(address, protocol, port)| {
+        let from = context.families.cluster_cidr(IpVersion::of(address))?;
+        Some(Passage::Door(Door { from, address, protocol, port }))
+    };
+    names.chain(api).filter_map(door).collect()
 }
 
-/// At which ports of this node the API server serves.
-fn api_ports(context: &Context) -> Vec<u16> {
+/// At which ports of an address of this node the API server serves.
+fn api_ports(context: &Context, own: IpAddr) -> Vec<u16> {
     let mut ports = Vec::new();
     for slice in context.endpoint_slices.by_index(SERVICE, API) {
         let mut addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
-        if addresses.any(|address| address.parse::<IpAddr>() == Ok(context.node_ip)) {
+        if addresses.any(|address| address.parse::<IpAddr>() == Ok(own)) {
             let numbers = slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
             ports.extend(numbers);
         }

@@ -6,6 +6,7 @@
 mod context;
 mod dns;
 mod doors;
+mod families;
 mod listeners;
 mod options;
 mod parts;
@@ -13,6 +14,8 @@ mod policies;
 mod run;
 mod scraping;
 mod services;
+#[cfg(test)]
+mod twins;
 
 pub use options::Options;
 pub use run::{CommandLine, Error, run};

@@ -19,7 +19,7 @@ impl Part {
             Part::Services => remove_tables(services::TABLE),
             Part::NetworkPolicy => {
                 policies::pass_all(&options.runtime_dir)?;
-                remove_tables(policies::TABLE)
+                policies::TABLES.into_iter().try_for_each(remove_tables)
             }
             Part::Dns => {
                 for address in &options.cluster_dns {

@@ -6,6 +6,7 @@ use keelson_client::Client;
 use keelson_process::{BoxError, Process, supervised};
 
 use crate::context::Context;
+use crate::families::Families;
 use crate::parts::Part;
 use crate::{Options, dns, doors, policies, scraping, services};
 
@@ -21,8 +22,10 @@ pub enum Error {
 
 /// Implements Services, NetworkPolicies and the cluster DNS on this node.
 #[derive(Clone, Debug, clap::Parser)]
-#[command(name = "nodeproxy", version)]
+#[command(name = "nodeproxy", version, mut_args = Families::widen)]
 pub struct CommandLine {
+    #[command(flatten)]
+    pub(crate) families: Families,
     #[command(flatten)]
     pub options: Options,
     #[command(flatten)]
@@ -40,11 +43,13 @@ impl CommandLine {
 
 /// With the defaults for all flags that [`Options`] does not have.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    serve(CommandLine { options, metrics_ports: scraping::Ports::default(), disable: Vec::new() }, process).await
+    let families = Families::from(&options);
+    serve(CommandLine { families, options, metrics_ports: scraping::Ports::default(), disable: Vec::new() }, process)
+        .await
 }
 
 async fn serve(command_line: CommandLine, process: Process) -> Result<(), Error> {
-    let CommandLine { mut options, metrics_ports, disable } = command_line;
+    let CommandLine { families, mut options, metrics_ports, disable } = command_line;
     for part in &disable {
         part.remove(&options).await.map_err(|source| Error::Part { part: "the removal of a disabled part", source })?;
     }
@@ -58,7 +63,7 @@ async fn serve(command_line: CommandLine, process: Process) -> Result<(), Error>
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeproxy/", env!("CARGO_PKG_VERSION")))?;
-    let context = Context::new(process, client, options);
+    let context = Context::new(process, client, options, families);
     let scraped = context.clone();
     keelson_process::spawn(async move {
         keelson_process::supervised!("metrics-ports", scraping::run(scraped.clone(), metrics_ports.clone())).await;

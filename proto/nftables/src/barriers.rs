@@ -9,10 +9,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::fields::{ip, ip6, meta, th};
+use crate::fields::{meta, th};
 use crate::socket;
 use crate::wire::{self, Attributes, SUBSYSTEM};
-use crate::{Batch, Error, Family, Hook, Rule, Table, Verdict, dump};
+use crate::{Batch, Error, Family, Hook, IpVersion, Rule, Table, Verdict, dump};
 
 const GET_CHAIN: u16 = SUBSYSTEM << 8 | 4;
 
@@ -90,13 +90,11 @@ pub fn let_through(name: &str, passages: &[Passage]) -> Result<(), Error> {
 /// what it writes itself.
 fn rules(gate: &Gate, passage: &Passage) -> Vec<(String, Rule)> {
     let (Passage::Network(network) | Passage::Door(Door { from: network, .. })) = *passage;
-    let (own_family, number, source, destination) = match network {
-        IpNet::V4(_) => (Family::Ipv4, libc::NFPROTO_IPV4, ip::SADDR, ip::DADDR),
-        IpNet::V6(_) => (Family::Ipv6, libc::NFPROTO_IPV6, ip6::SADDR, ip6::DADDR),
-    };
+    let version = IpVersion::of(network.addr());
+    let (source, destination) = (version.source(), version.destination());
     let begun = match gate.table.family {
-        Family::Inet => Rule::new().is(meta::NFPROTO, number as u8),
-        family if family == own_family => Rule::new(),
+        Family::Inet => Rule::new().is(meta::NFPROTO, version.nfproto()),
+        family if family == version.family() => Rule::new(),
         _ => return Vec::new(),
     };
     let within = |field| begun.clone().within(field, network);

@@ -69,8 +69,17 @@ pub mod ip {
 /// See [`ip`].
 pub mod ip6 {
     use super::{Base, Field, payload};
+    /// What follows the fixed header, which may be an extension header. [`meta::L4PROTO`](super::meta::L4PROTO) looks past those.
+    pub const NEXTHDR: Field = payload(Base::Network, 6, 1);
+    pub const HOPLIMIT: Field = payload(Base::Network, 7, 1);
     pub const SADDR: Field = payload(Base::Network, 8, 16);
     pub const DADDR: Field = payload(Base::Network, 24, 16);
+}
+
+/// Of ICMP and of ICMPv6. Ask [`meta::L4PROTO`] first.
+pub mod icmp {
+    use super::{Base, Field, payload};
+    pub const TYPE: Field = payload(Base::Transport, 0, 1);
 }
 
 /// TCP, UDP and SCTP have their ports in the same place.

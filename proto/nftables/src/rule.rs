@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::fields::Field;
+use crate::fields::{Field, icmp, ip6, meta};
 use crate::wire::{Attributes, comment_data};
 use crate::{Data, Family, Set};
 
@@ -141,6 +141,15 @@ impl Rule {
             last.into().as_bytes(),
             length,
         )
+    }
+
+    /// Of IPv6 packets: a neighbor solicitation or advertisement that no router has forwarded (RFC 4861). They are IPv6's ARP,
+    /// but pass the same chains as all other packets.
+    pub fn neighbor_discovery(self) -> Rule {
+        const SOLICITATION: u8 = 135;
+        const ADVERTISEMENT: u8 = 136;
+        let icmpv6 = self.is(meta::L4PROTO, libc::IPPROTO_ICMPV6 as u8);
+        icmpv6.between(icmp::TYPE, SOLICITATION, ADVERTISEMENT).is(ip6::HOPLIMIT, u8::MAX)
     }
 
     /// The name of an interface begins so (`veth*`).

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use futures::TryStreamExt;
 use rtnetlink::Error;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
 
 /// The kernel numbers `lo` so in every network namespace.
 const LOOPBACK: u32 = 1;
@@ -13,7 +14,15 @@ pub async fn ensure(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
     let connection = tokio::spawn(connection);
     let whole = if address.is_ipv4() { 32 } else { 128 };
-    let added = links.address().add(LOOPBACK, address, whole).execute().await;
+    let mut request = links.address().add(LOOPBACK, address, whole);
+    if address.is_ipv6() {
+        // Usable at once, and deprecated: every node has the address, so none may choose it as the source of its own traffic.
+        let mut lifetimes = CacheInfo::default();
+        (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
+        request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+        request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetimes));
+    }
+    let added = request.execute().await;
     connection.abort();
     match added {
         Err(Error::NetlinkError(there)) if there.raw_code() == -nix::libc::EEXIST => Ok(()),

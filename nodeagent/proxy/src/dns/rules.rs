@@ -8,8 +8,8 @@
 
 use std::net::IpAddr;
 
-use keelson_nftables::fields::{Base, Field, ip, ip6, meta, th};
-use keelson_nftables::{Batch, Chain, Connection, Error, Family, Hook, Rule, Table, priority};
+use keelson_nftables::fields::{Base, Field, meta, th};
+use keelson_nftables::{Batch, Chain, Connection, Error, Hook, IpVersion, Rule, Table, priority};
 
 use super::PORT;
 
@@ -29,18 +29,18 @@ pub struct Ports {
 /// Replaces what an earlier run has left.
 pub fn write(connection: &mut Connection, servers: &[Ports]) -> Result<(), Error> {
     let mut batch = Batch::default();
-    for (family, is_ipv4) in [(Family::Ipv4, true), (Family::Ipv6, false)] {
-        let mut of_family = servers.iter().filter(|server| server.address.is_ipv4() == is_ipv4).peekable();
+    for version in IpVersion::BOTH {
+        let mut of_family = servers.iter().filter(|server| version.has(server.address)).peekable();
         if of_family.peek().is_none() {
             continue;
         }
-        let table = Table::new(family, TABLE);
+        let table = Table::new(version.family(), TABLE);
         batch.clear_table(&table);
         batch.add_table(&table);
         batch.add_chain(&table, &Chain::filter("prerouting", Hook::Prerouting, priority::RAW));
         batch.add_chain(&table, &Chain::filter("output", Hook::Output, priority::RAW));
         batch.add_chain(&table, &Chain::filter("input", Hook::Input, DELIVERY));
-        let (source, destination) = if is_ipv4 { (ip::SADDR, ip::DADDR) } else { (ip6::SADDR, ip6::DADDR) };
+        let (source, destination) = (version.source(), version.destination());
         for server in of_family {
             let query = || Rule::new().is(destination, server.address).is(th::DPORT, PORT);
             let response = |port: u16| Rule::new().is(source, server.address).is(th::SPORT, port);
@@ -85,36 +85,43 @@ mod tests {
         let own_namespace = std::thread::spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET).expect("run as root");
             assert!(std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip").success());
-            let _others = (
-                TcpListener::bind(("0.0.0.0", PORT)).expect("free"),
-                UdpSocket::bind(("0.0.0.0", PORT)).expect("free"),
-            );
-            let address = IpAddr::from([127, 0, 0, 10]);
-            let (tcp, udp) =
-                (TcpListener::bind((address, 1053)).expect("free"), UdpSocket::bind((address, 1054)).expect("free"));
-            let servers = [address, "fd00::a".parse().expect("an address")].map(|address| Ports {
-                address,
+            let _others =
+                (TcpListener::bind(("::", PORT)).expect("free"), UdpSocket::bind(("::", PORT)).expect("free"));
+            let servers = ["10.96.0.10", "fd00::a"].map(|address| Ports {
+                address: address.parse().expect("an address"),
                 tcp: 1053,
                 udp: 1054,
             });
             for _ in 0..2 {
                 write(&mut Connection::open().expect("netlink"), &servers).expect("the kernel takes them");
             }
-            for family in [Family::Ipv4, Family::Ipv6] {
-                assert_eq!(dump::rules(&Table::new(family, TABLE)).expect("readable").len(), 9);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            for (Ports { address, .. }, any) in servers.into_iter().zip(["0.0.0.0:0", "[::]:0"]) {
+                assert_eq!(
+                    dump::rules(&Table::new(IpVersion::of(address).family(), TABLE)).expect("readable").len(),
+                    9
+                );
+                runtime.block_on(super::super::address::ensure(address)).expect("the node has the address");
+                let (tcp, udp) = (
+                    TcpListener::bind((address, 1053)).expect("free"),
+                    UdpSocket::bind((address, 1054)).expect("free"),
+                );
+                let client = UdpSocket::bind(any).expect("a socket");
+                for socket in [&client, &udp] {
+                    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+                }
+                // The kernel adds the route to a new IPv6 address in the background.
+                while client.connect((address, PORT)).is_err() {
+                    std::thread::yield_now();
+                }
+                client.send(b"query").expect("sent");
+                let (_, sender) = udp.recv_from(&mut [0; 16]).expect("the query");
+                udp.send_to(b"response", sender).expect("sent");
+                assert_eq!(client.recv_from(&mut [0; 16]).expect("the response"), (8, (address, PORT).into()));
+                let stream = TcpStream::connect((address, PORT)).expect("connected");
+                tcp.set_nonblocking(true).expect("set");
+                assert_eq!(tcp.accept().expect("it came here").1, stream.local_addr().expect("an address"));
             }
-
-            let client = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-            for socket in [&client, &udp] {
-                socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
-            }
-            client.send_to(b"query", (address, PORT)).expect("sent");
-            let (_, sender) = udp.recv_from(&mut [0; 16]).expect("the query");
-            udp.send_to(b"response", sender).expect("sent");
-            assert_eq!(client.recv_from(&mut [0; 16]).expect("the response"), (8, (address, PORT).into()));
-            let stream = TcpStream::connect((address, PORT)).expect("connected");
-            tcp.set_nonblocking(true).expect("set");
-            assert_eq!(tcp.accept().expect("it came here").1, stream.local_addr().expect("an address"));
         });
         own_namespace.join().expect("no panic");
     }

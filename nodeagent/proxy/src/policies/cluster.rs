@@ -1,10 +1,11 @@
 //! The pods and namespaces that policies speak of, as the watches and the node's agent tell of them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use keelson_client::ObjectKey;
+use keelson_nftables::IpVersion;
 
 use super::pod::{LabelList, Pod};
 
@@ -96,10 +97,10 @@ impl Cluster {
     }
 
     /// Who has which address on this node. One may be another pod's already while the pod that had it goes away.
-    pub fn tenants(&self) -> BTreeMap<Ipv4Addr, &Arc<Pod>> {
-        let mut tenants: BTreeMap<Ipv4Addr, &Arc<Pod>> = BTreeMap::new();
+    pub fn tenants(&self, version: IpVersion) -> BTreeMap<IpAddr, &Arc<Pod>> {
+        let mut tenants: BTreeMap<IpAddr, &Arc<Pod>> = BTreeMap::new();
         for pod in self.local.iter().filter_map(|key| self.pods.get(key)) {
-            for address in pod.served() {
+            for address in pod.addresses_of(version) {
                 let tenant = tenants.entry(address).or_insert(pod);
                 if tenant.terminating {
                     *tenant = pod;

@@ -1,6 +1,5 @@
 //! Follows policies, and pods while there are policies: many clusters have none, and pods are many.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,10 +7,12 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use keelson_client::informer::{Event, Informer, InformerOptions, Subscription};
 use keelson_client::{Cached, ObjectKey};
+use keelson_nftables::IpVersion;
 use keelson_process::BoxError;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::bridge_ports::{self, BridgePorts, Isolated, Ports};
 use super::gate::{Gate, Question};
 use super::gateways::Gateway;
 use super::kernel::Kernel;
@@ -35,18 +36,20 @@ pub async fn enforce(context: Context) -> Result<(), BoxError> {
 
 async fn enforce_anew(context: Context) -> Result<(), BoxError> {
     let gate = Gate::open(&context.options.runtime_dir)?;
-    let name_servers = context.options.cluster_dns.iter().filter_map(|address| match address {
-        IpAddr::V4(address) => Some(*address),
-        IpAddr::V6(_) => None,
-    });
-    let kernel = Kernel::new(name_servers.collect());
-    Enforcer { context, gate, kernel, waiting: Vec::new() }.run().await
+    let kernels = IpVersion::BOTH.map(|version| Kernel::new(version, &context.options.cluster_dns));
+    let (ports, isolated) = (BridgePorts::default(), Isolated::new());
+    Enforcer { context, gate, kernels, ports, isolated, are_ports_stale: true, waiting: Vec::new() }.run().await
 }
 
 struct Enforcer {
     context: Context,
     gate: Gate,
-    kernel: Kernel,
+    /// For [`IpVersion::BOTH`]. Pods' addresses say which of them has rules, so no flag can leave a family open.
+    kernels: [Kernel; 2],
+    ports: BridgePorts,
+    isolated: Isolated,
+    /// Other pods are isolated, or the bridge may have other ports, since they were closed.
+    are_ports_stale: bool,
     /// Pods that start when their rules are in force.
     waiting: Vec<Question>,
 }
@@ -101,7 +104,8 @@ impl Enforcer {
     /// Leaves nothing in the kernel and no pod waiting until there is a policy. False when the process stops before.
     async fn rest(&mut self, policies: &Informer<NetworkPolicy>) -> Result<bool, BoxError> {
         let mut changes = policies.subscribe();
-        let mut is_clear = self.write(Ruleset::default());
+        let mut is_clear = self.write(Default::default());
+        self.close_ports().await;
         for question in self.waiting.drain(..) {
             // Who no longer waits needs no answer.
             let _ = question.answer.send(());
@@ -110,7 +114,7 @@ impl Enforcer {
         while policies.store().is_empty() {
             tokio::select! {
                 batch = changes.batch() => if batch.is_none() { return Ok(false) },
-                () = sleep(LOOK), if !is_clear => is_clear = self.write(Ruleset::default()),
+                () = sleep(LOOK), if !is_clear => is_clear = self.write(Default::default()),
             }
         }
         self.gate.ask_all()?;
@@ -120,7 +124,7 @@ impl Enforcer {
     async fn follow(&mut self, mut sources: Sources, policies: &Informer<NetworkPolicy>) -> Ending {
         let mut planner = Planner::new(&self.context.node, &self.context.options.cluster_dns);
         // Its names of sets begin anew.
-        self.kernel.forget();
+        self.kernels.iter_mut().for_each(Kernel::forget);
         let mut in_force = false;
         let mut look = Instant::now() + LOOK;
         if let Err(ending) = sources.take_ready(&mut planner) {
@@ -129,8 +133,11 @@ impl Enforcer {
         loop {
             let known = self.announce(&mut planner);
             if planner.is_stale() || !in_force {
-                in_force = self.write(planner.ruleset());
+                in_force = self.write(planner.rulesets());
             }
+            // A new sandbox has a new port, also if it has the same address.
+            self.are_ports_stale |= !known.is_empty();
+            self.close_ports().await;
             if in_force {
                 for question in known {
                     let _ = question.answer.send(());
@@ -144,6 +151,7 @@ impl Enforcer {
                 question = self.gate.next() => self.waiting.push(question),
                 () = sleep_until(look) => {
                     look = Instant::now() + LOOK;
+                    self.are_ports_stale = true;
                     in_force = in_force && self.is_intact();
                 }
             }
@@ -160,19 +168,39 @@ impl Enforcer {
         self.waiting.extract_if(.., is_known).collect()
     }
 
-    fn write(&mut self, ruleset: Ruleset) -> bool {
-        let outcome = block_in_place(|| self.kernel.write(ruleset));
-        if let Err(error) = &outcome {
-            tracing::error!(%error, "the rules of network policies cannot be written");
+    fn write(&mut self, rulesets: [Ruleset; 2]) -> bool {
+        let isolated: Isolated = rulesets.iter().flat_map(|ruleset| &ruleset.isolated).copied().collect();
+        self.are_ports_stale |= isolated != self.isolated;
+        self.isolated = isolated;
+        let mut in_force = true;
+        for (kernel, ruleset) in self.kernels.iter_mut().zip(rulesets) {
+            if let Err(error) = block_in_place(|| kernel.write(ruleset)) {
+                tracing::error!(%error, "the rules of network policies cannot be written");
+                in_force = false;
+            }
         }
-        outcome.is_ok()
+        in_force
+    }
+
+    /// No pod waits for a kernel that has no nftables for bridges: the rest of its policies holds there.
+    async fn close_ports(&mut self) {
+        if !std::mem::take(&mut self.are_ports_stale) {
+            return;
+        }
+        let closed = async {
+            let ports = if self.isolated.is_empty() { Ports::new() } else { bridge_ports::read().await? };
+            Ok::<_, BoxError>(block_in_place(|| self.ports.write(&ports, &self.isolated))?)
+        };
+        if let Err(error) = closed.await {
+            tracing::warn!(%error, "isolated pods may be reached at their link-local IPv6 addresses");
+        }
     }
 
     fn is_intact(&mut self) -> bool {
-        let is_intact = block_in_place(|| self.kernel.is_intact()).unwrap_or(true);
+        let is_intact = self.kernels.iter().all(|kernel| block_in_place(|| kernel.is_intact()).unwrap_or(true));
         if !is_intact {
             tracing::warn!("somebody has removed the rules of network policies; they are written anew");
-            self.kernel.forget();
+            self.kernels.iter_mut().for_each(Kernel::forget);
         }
         is_intact
     }

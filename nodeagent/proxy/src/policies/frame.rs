@@ -4,11 +4,13 @@
 //! ends a chain. What the node itself sends to its pods passes unless its gateway sent it. What pods send to their own node
 //! passes, as the API says, but for questions to the node's name server: upstream that is a pod, which policies must admit.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use keelson_nftables::fields::{Base, Field, ct, ip, meta, th};
-use keelson_nftables::{Batch, Chain, DataType, Element, Family, Hook, Rule, Set, Table, Verdict, priority};
+use keelson_nftables::fields::{Base, Field, ct, icmp, ip6, meta, th};
+use keelson_nftables::{
+    Batch, Chain, Comparison, DataType, Element, Family, Hook, IpVersion, Rule, Set, Table, Verdict, priority,
+};
 
 use super::gateways;
 use super::policy::{Direction, Protocol};
@@ -21,40 +23,48 @@ const ANSWERS: u32 = 65_536;
 const TCP_FLAGS: Field = Field::Payload { base: Base::Transport, offset: 13, length: 1 };
 const SYN: u32 = u32::from_ne_bytes([0x02, 0, 0, 0]);
 const ACK: u32 = u32::from_ne_bytes([0x10, 0, 0, 0]);
-const ICMP_TYPE: Field = Field::Payload { base: Base::Transport, offset: 0, length: 1 };
 const ECHO_REQUEST: u8 = 8;
 const FRAGMENT: Field = Field::Payload { base: Base::Network, offset: 6, length: 2 };
 const FRAGMENT_OFFSET: u32 = u32::from_ne_bytes([0x1f, 0xff, 0, 0]);
+/// Types of ICMPv6 below it are errors.
+const ECHO_REQUEST_6: u8 = 128;
+const ECHO_REPLY_6: u8 = 129;
+/// Of a fragment header that follows the fixed header.
+const FRAGMENT_6: Field = Field::Payload { base: Base::Network, offset: 42, length: 2 };
+const FRAGMENT_OFFSET_6: u32 = u32::from_ne_bytes([0xff, 0xf8, 0, 0]);
 
 /// From the addresses of pods to the chains that judge them.
-pub fn isolated(direction: Direction) -> Set {
-    Set::new(format!("isolated-{}", direction.name()), &[DataType::Ipv4Address]).to_verdicts()
+pub fn isolated(version: IpVersion, direction: Direction) -> Set {
+    Set::new(format!("isolated-{}", direction.name()), &[version.address_type()]).to_verdicts()
 }
 
-pub fn write(batch: &mut Batch, table: &Table, name_servers: &[Ipv4Addr]) {
+pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers: &[IpAddr]) {
     batch.add_table(table);
-    Direction::BOTH.iter().for_each(|direction| batch.add_set(table, &isolated(*direction)));
-    let judged = |rule: Rule, direction, field| rule.verdict_by(&[field], &isolated(direction));
-    let egress = judged(Rule::new(), Direction::Egress, ip::SADDR);
-    let ingress = judged(Rule::new(), Direction::Ingress, ip::DADDR);
+    Direction::BOTH.iter().for_each(|direction| batch.add_set(table, &isolated(version, *direction)));
+    let (source, destination) = (version.source(), version.destination());
+    let judged = |rule: Rule, direction, field| rule.verdict_by(&[field], &isolated(version, direction));
+    let egress = judged(Rule::new(), Direction::Egress, source);
+    let ingress = judged(Rule::new(), Direction::Ingress, destination);
     if table.family == Family::Bridge {
-        batch.add_set(table, &answers());
-        let expected = [Protocol::Udp, Protocol::Sctp].map(expect_answer);
-        base_chain(batch, table, "forward-egress", Hook::Forward, 0, &known_on_bridge(), &[egress]);
-        base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &known_on_bridge(), &[ingress]);
-        base_chain(batch, table, "forward-answers", Hook::Forward, 2, &known_on_bridge(), &expected);
+        batch.add_set(table, &answers(version));
+        let expected = [Protocol::Udp, Protocol::Sctp].map(|protocol| expect_answer(version, protocol));
+        let known = known_on_bridge(version);
+        base_chain(batch, table, "forward-egress", Hook::Forward, 0, &known, &[egress]);
+        base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &known, &[ingress]);
+        base_chain(batch, table, "forward-answers", Hook::Forward, 2, &known, &expected);
         return;
     }
-    base_chain(batch, table, "forward-egress", Hook::Forward, 0, &[known()], &[egress]);
-    base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &[known()], &[ingress]);
-    let from_gateway = judged(Rule::new().has(meta::MARK, gateways::MARK), Direction::Ingress, ip::DADDR);
-    base_chain(batch, table, "output-ingress", Hook::Output, 0, &[known()], &[from_gateway]);
+    let known = known(version);
+    base_chain(batch, table, "forward-egress", Hook::Forward, 0, &known, &[egress]);
+    base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &known, &[ingress]);
+    let from_gateway = judged(Rule::new().has(meta::MARK, gateways::MARK), Direction::Ingress, destination);
+    base_chain(batch, table, "output-ingress", Hook::Output, 0, &known, &[from_gateway]);
     if !name_servers.is_empty() {
-        let servers = Set::new("name-servers", &[DataType::Ipv4Address]);
+        let servers = Set::new("name-servers", &[version.address_type()]);
         batch.add_set(table, &servers);
         batch.add_elements(table, &servers, name_servers.iter().map(|address| Element::new(*address)));
-        let question = judged(Rule::new().among(&[ip::DADDR], &servers), Direction::Egress, ip::SADDR);
-        base_chain(batch, table, "input-egress", Hook::Input, 0, &[known()], &[question]);
+        let question = judged(Rule::new().among(&[destination], &servers), Direction::Egress, source);
+        base_chain(batch, table, "input-egress", Hook::Input, 0, &known, &[question]);
     }
 }
 
@@ -71,32 +81,45 @@ fn base_chain(
     known.iter().chain(rules).for_each(|rule| batch.add_rule(table, name, rule));
 }
 
-/// Packets of connections that were judged, and errors about them.
-fn known() -> Rule {
-    Rule::new().has(ct::STATE, ct::ESTABLISHED | ct::RELATED).verdict(Verdict::Accept)
+/// Packets of connections that were judged, errors about them, and what finds a neighbor.
+fn known(version: IpVersion) -> Vec<Rule> {
+    let discovery = (version == IpVersion::V6).then(|| Rule::new().neighbor_discovery());
+    let known = [Rule::new().has(ct::STATE, ct::ESTABLISHED | ct::RELATED)].into_iter().chain(discovery);
+    known.map(|rule| rule.verdict(Verdict::Accept)).collect()
 }
 
 /// Few kernels follow connections on a bridge, so the packets themselves must say what they are. A TCP connection comes
 /// about by its first packet alone; who is asked by other protocols may answer for a while.
-fn known_on_bridge() -> Vec<Rule> {
+fn known_on_bridge(version: IpVersion) -> Vec<Rule> {
     let of = |protocol: i32| Rule::new().is(meta::L4PROTO, protocol as u8);
-    let known = [
-        Rule::new().is_not(meta::PROTOCOL, libc::ETH_P_IP as u16),
-        Rule::new().has(FRAGMENT, FRAGMENT_OFFSET),
+    let mut known = vec![Rule::new().is_not(meta::PROTOCOL, version.ether_type())];
+    match version {
+        IpVersion::V4 => known.extend([
+            Rule::new().has(FRAGMENT, FRAGMENT_OFFSET),
+            of(libc::IPPROTO_ICMP).is_not(icmp::TYPE, ECHO_REQUEST),
+        ]),
+        IpVersion::V6 => known.extend([
+            Rule::new().is(ip6::NEXTHDR, libc::IPPROTO_FRAGMENT as u8).has(FRAGMENT_6, FRAGMENT_OFFSET_6),
+            of(libc::IPPROTO_ICMPV6).compare(icmp::TYPE, Comparison::Less, ECHO_REQUEST_6),
+            of(libc::IPPROTO_ICMPV6).is(icmp::TYPE, ECHO_REPLY_6),
+            Rule::new().neighbor_discovery(),
+        ]),
+    }
+    let packet = [version.source(), th::SPORT, version.destination(), th::DPORT, meta::L4PROTO];
+    known.extend([
         of(libc::IPPROTO_TCP).lacks(TCP_FLAGS, SYN),
         of(libc::IPPROTO_TCP).has(TCP_FLAGS, ACK),
-        of(libc::IPPROTO_ICMP).is_not(ICMP_TYPE, ECHO_REQUEST),
-        Rule::new().among(&[ip::SADDR, th::SPORT, ip::DADDR, th::DPORT, meta::L4PROTO], &answers()),
-    ];
-    known.map(|rule| rule.verdict(Verdict::Accept)).into()
+        Rule::new().among(&packet, &answers(version)),
+    ]);
+    known.into_iter().map(|rule| rule.verdict(Verdict::Accept)).collect()
 }
 
-fn answers() -> Set {
-    let key = [DataType::Ipv4Address, DataType::Port, DataType::Ipv4Address, DataType::Port, DataType::Protocol];
+fn answers(version: IpVersion) -> Set {
+    let key = [version.address_type(), DataType::Port, version.address_type(), DataType::Port, DataType::Protocol];
     Set::new("answers", &key).dynamic(ANSWERS).timeouts(ANSWER)
 }
 
-fn expect_answer(protocol: Protocol) -> Rule {
-    let answer = [ip::DADDR, th::DPORT, ip::SADDR, th::SPORT, meta::L4PROTO];
-    Rule::new().is(meta::L4PROTO, protocol.number()).update(&answers(), &answer, &[], ANSWER)
+fn expect_answer(version: IpVersion, protocol: Protocol) -> Rule {
+    let answer = [version.destination(), th::DPORT, version.source(), th::SPORT, meta::L4PROTO];
+    Rule::new().is(meta::L4PROTO, protocol.number()).update(&answers(version), &answer, &[], ANSWER)
 }

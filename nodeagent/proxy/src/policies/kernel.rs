@@ -1,13 +1,13 @@
 //! The ruleset in nftables: written whole once, and as differences from then on.
 //!
-//! A table of IPv4 judges what the node forwards. Packets between two pods on one bridge come there too if the kernel
-//! has br_netfilter and it is switched on for IPv4. Where it is not, a second table judges them on the bridge itself.
+//! Each IP family has a table that judges what the node forwards. Packets between two pods on one bridge come there too if the kernel
+//! has br_netfilter and it is switched on for the family. Where it is not, a second table judges them on the bridge itself.
 //! While no pod is isolated there is no table at all.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use imbl::ordmap::DiffItem;
-use keelson_nftables::{Batch, Element, Error, Family, Table, Verdict, dump};
+use keelson_nftables::{Batch, Element, Error, Family, IpVersion, Table, Verdict, dump};
 
 use super::frame;
 use super::policy::Direction;
@@ -15,11 +15,14 @@ use super::ruleset::{Member, Members, Ruleset, Set, chain_of};
 use super::translate;
 
 pub const TABLE: &str = "keelson-policies";
-const BRIDGES_ASK: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+/// Both IP families have their tables for bridges in the same family of nftables.
+pub const BRIDGE_TABLE_OF_IPV6: &str = "keelson-policies6";
 
+/// The tables of one IP family.
 pub struct Kernel {
+    version: IpVersion,
     /// Addresses of this node at which pods ask for names.
-    name_servers: Vec<Ipv4Addr>,
+    name_servers: Vec<IpAddr>,
     /// What is in the kernel; `None` while that is not known.
     written: Option<Written>,
 }
@@ -30,16 +33,20 @@ struct Written {
 }
 
 impl Kernel {
-    pub fn new(name_servers: Vec<Ipv4Addr>) -> Kernel {
-        Kernel { name_servers, written: None }
+    pub fn new(version: IpVersion, name_servers: &[IpAddr]) -> Kernel {
+        let name_servers = name_servers.iter().copied().filter(|address| version.has(*address)).collect();
+        Kernel { version, name_servers, written: None }
     }
 
     /// Makes the kernel's rules these, all at once. Blocks for as long as the kernel takes.
     pub fn write(&mut self, ruleset: Ruleset) -> Result<(), Error> {
+        if ruleset.is_empty() && self.written.as_ref().is_some_and(|written| written.ruleset.is_empty()) {
+            return Ok(());
+        }
         if let Some(written) = self.written.take_if(|written| !written.ruleset.is_empty() && !ruleset.is_empty()) {
             let mut batch = Batch::default();
             for table in &written.tables {
-                write_difference(&mut batch, table, &written.ruleset, &ruleset);
+                write_difference(&mut batch, table, self.version, &written.ruleset, &ruleset);
             }
             match batch.commit() {
                 Ok(()) => {
@@ -71,16 +78,17 @@ impl Kernel {
 
     fn write_whole(&self, ruleset: &Ruleset) -> Result<Vec<Table>, Error> {
         let mut batch = Batch::default();
-        let known = [Family::Ipv4, Family::Bridge].map(|family| Table::new(family, TABLE));
+        let on_bridges = if self.version == IpVersion::V4 { TABLE } else { BRIDGE_TABLE_OF_IPV6 };
+        let known = [Table::new(self.version.family(), TABLE), Table::new(Family::Bridge, on_bridges)];
         let mut tables = Vec::new();
         for table in known {
             if exists(&table)? {
                 batch.delete_table(&table);
             }
-            let is_needed = table.family == Family::Ipv4 || !bridges_ask_ip();
+            let is_needed = table.family != Family::Bridge || !self.version.sees_bridged_packets();
             if !ruleset.is_empty() && is_needed {
-                frame::write(&mut batch, &table, &self.name_servers);
-                write_difference(&mut batch, &table, &Ruleset::default(), ruleset);
+                frame::write(&mut batch, &table, self.version, &self.name_servers);
+                write_difference(&mut batch, &table, self.version, &Ruleset::default(), ruleset);
                 tables.push(table);
             }
         }
@@ -89,7 +97,7 @@ impl Kernel {
     }
 }
 
-fn exists(table: &Table) -> Result<bool, Error> {
+pub fn exists(table: &Table) -> Result<bool, Error> {
     match dump::tables(table.family) {
         Ok(names) => Ok(names.iter().any(|name| *name == table.name)),
         // A kernel without nftables for bridges has no table there.
@@ -98,18 +106,14 @@ fn exists(table: &Table) -> Result<bool, Error> {
     }
 }
 
-fn bridges_ask_ip() -> bool {
-    std::fs::read_to_string(BRIDGES_ASK).is_ok_and(|text| text.trim() == "1")
-}
-
 /// The order is the kernel's: what is named must be there already, and what goes must not be named any more.
-fn write_difference(batch: &mut Batch, table: &Table, old: &Ruleset, new: &Ruleset) {
+fn write_difference(batch: &mut Batch, table: &Table, version: IpVersion, old: &Ruleset, new: &Ruleset) {
     for (name, set) in &new.sets {
         let known = old.sets.get(name);
         if known.is_none() {
-            batch.add_set(table, &translate::set(name, set));
+            batch.add_set(table, &translate::set(version, name, set));
         }
-        write_members(batch, table, name, known, set);
+        write_members(batch, table, version, name, known, set);
     }
     for chain in new.chains.keys().filter(|chain| !old.chains.contains_key(*chain)) {
         batch.add_chain(table, &keelson_nftables::Chain::regular(chain.clone()));
@@ -121,12 +125,12 @@ fn write_difference(batch: &mut Batch, table: &Table, old: &Ruleset, new: &Rules
             None => {}
         }
         for rule in rules {
-            batch.add_rule(table, chain, &translate::rule(rule));
+            batch.add_rule(table, chain, &translate::rule(version, rule));
         }
     }
 
     for direction in Direction::BOTH {
-        let map = frame::isolated(direction);
+        let map = frame::isolated(version, direction);
         let of = |from: &Ruleset, without: &Ruleset| -> Vec<Element> {
             let only = from.isolated.difference(&without.isolated).filter(|(known, _)| *known == direction);
             only.map(|(_, address)| Element::new(*address).verdict(Verdict::goto(chain_of(direction, *address))))
@@ -144,8 +148,8 @@ fn write_difference(batch: &mut Batch, table: &Table, old: &Ruleset, new: &Rules
     }
 }
 
-fn write_members(batch: &mut Batch, table: &Table, name: &str, old: Option<&Set>, new: &Set) {
-    let set = translate::set(name, new);
+fn write_members(batch: &mut Batch, table: &Table, version: IpVersion, name: &str, old: Option<&Set>, new: &Set) {
+    let set = translate::set(version, name, new);
     let Some(members) = new.members() else {
         // Ranges never change: another block is another set.
         if let (None, Set::Ranges(ranges)) = (old, new) {

@@ -1,8 +1,10 @@
 //! Sets that many rules share: what is in them follows from pods, and changes with them one by one.
 
 use std::collections::{HashMap, HashSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
+
+use keelson_nftables::IpVersion;
 
 use super::cluster::Cluster;
 use super::pod::{LabelList, Pod};
@@ -26,14 +28,19 @@ struct Followed {
     set: Set,
 }
 
-#[derive(Default)]
+/// Those of one IP family.
 pub struct SharedSets {
+    pub version: IpVersion,
     followed: HashMap<Source, Followed>,
     /// Of the newest set's name. No name comes again.
     number: u64,
 }
 
 impl SharedSets {
+    pub fn new(version: IpVersion) -> SharedSets {
+        SharedSets { version, followed: HashMap::new(), number: 0 }
+    }
+
     /// The name of the set that is made of `source`. A new one is filled with what there is.
     pub fn name_of(&mut self, source: &Source, cluster: &Cluster) -> Arc<str> {
         if let Some(followed) = self.followed.get(source) {
@@ -42,13 +49,13 @@ impl SharedSets {
         self.number += 1;
         let (kind, mut set) = match source {
             Source::Peer(Peer::Pods { .. }) => ("pods", Set::Addresses(Members::new())),
-            Source::Peer(Peer::Block(block)) => ("block", Set::Ranges(ranges(block))),
+            Source::Peer(Peer::Block(block)) => ("block", Set::Ranges(ranges(block, self.version))),
             Source::NamedPort { .. } => ("ports", Set::Endpoints(Members::new())),
         };
         if let Some(members) = set.members_mut() {
             for pod in cluster.pods() {
                 if source.takes_namespace(&pod.key.namespace, cluster.labels(&pod.key.namespace)) {
-                    add(members, &source.members(pod, cluster));
+                    add(members, &source.members(pod, self.version, cluster));
                 }
             }
         }
@@ -65,7 +72,8 @@ impl SharedSets {
             if !source.takes_namespace(&pod.key.namespace, labels) {
                 continue;
             }
-            let [before, after] = [old, new].map(|pod| pod.map(|pod| source.members(pod, cluster)).unwrap_or_default());
+            let [before, after] =
+                [old, new].map(|pod| pod.map(|pod| source.members(pod, self.version, cluster)).unwrap_or_default());
             if before != after {
                 add(members, &after);
                 remove(members, &before);
@@ -84,7 +92,7 @@ impl SharedSets {
                 _ => continue,
             };
             for pod in cluster.pods_of(name) {
-                change(members, &source.members(pod, cluster));
+                change(members, &source.members(pod, self.version, cluster));
             }
         }
     }
@@ -113,15 +121,16 @@ impl Source {
     }
 
     /// What the pod adds where its namespace is taken.
-    fn members(&self, pod: &Pod, cluster: &Cluster) -> Vec<Member> {
+    fn members(&self, pod: &Pod, version: IpVersion, cluster: &Cluster) -> Vec<Member> {
         match self {
             Source::Peer(Peer::Pods { pods, .. }) if pods.matches(&pod.labels) => {
-                pod.served().map(Member::Address).collect()
+                pod.addresses_of(version).map(Member::Address).collect()
             }
             Source::NamedPort { protocol, name, local } if !local || cluster.is_local(pod) => {
                 let ports = pod.ports.iter().filter(|port| port.protocol == *protocol && *port.name == **name);
-                let endpoints =
-                    ports.flat_map(|port| pod.served().map(|ip| Member::Endpoint(ip, port.protocol, port.number)));
+                let endpoints = ports.flat_map(|port| {
+                    pod.addresses_of(version).map(|ip| Member::Endpoint(ip, port.protocol, port.number))
+                });
                 endpoints.collect()
             }
             _ => Vec::new(),
@@ -129,12 +138,8 @@ impl Source {
     }
 }
 
-fn ranges(block: &Block) -> Vec<(Ipv4Addr, Ipv4Addr)> {
-    let served = block.ranges().into_iter().filter_map(|ends| match ends {
-        (IpAddr::V4(first), IpAddr::V4(last)) => Some((first, last)),
-        _ => None,
-    });
-    served.collect()
+fn ranges(block: &Block, version: IpVersion) -> Vec<(IpAddr, IpAddr)> {
+    if version.has(block.cidr.addr()) { block.ranges() } else { Vec::new() }
 }
 
 fn add(members: &mut Members, more: &[Member]) {

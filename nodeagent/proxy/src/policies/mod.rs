@@ -3,6 +3,7 @@
 //! [`planner`] says what is to hold, [`kernel`] writes it, [`gate`] lets pods start when it does, and [`enforcer`] moves
 //! the three by what the API server shows.
 
+mod bridge_ports;
 mod cluster;
 mod enforcer;
 mod frame;
@@ -18,4 +19,5 @@ mod translate;
 
 pub use enforcer::enforce;
 pub use gate::pass_all;
-pub use kernel::TABLE;
+
+pub const TABLES: [&str; 3] = [kernel::TABLE, kernel::BRIDGE_TABLE_OF_IPV6, bridge_ports::TABLE];

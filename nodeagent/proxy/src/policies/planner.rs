@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use keelson_client::ObjectKey;
+use keelson_nftables::IpVersion;
 
 use super::cluster::Cluster;
 use super::members::{SharedSets, Source};
@@ -22,7 +23,8 @@ const LONGEST_NAME: usize = 230;
 pub struct Planner {
     cluster: Cluster,
     policies: BTreeMap<ObjectKey, Policy>,
-    sets: SharedSets,
+    /// For [`IpVersion::BOTH`]. A family in which no pod of the node is isolated has none.
+    sets: [SharedSets; 2],
     /// Whether the ruleset may have changed since it was last asked for.
     stale: bool,
 }
@@ -34,7 +36,7 @@ impl Planner {
         if !name_servers.is_empty() {
             cluster.put_pod(Arc::new(Pod::name_server(name_servers.to_vec())));
         }
-        Planner { cluster, policies: BTreeMap::new(), sets: SharedSets::default(), stale: true }
+        Planner { cluster, policies: BTreeMap::new(), sets: IpVersion::BOTH.map(SharedSets::new), stale: true }
     }
 
     pub fn is_stale(&self) -> bool {
@@ -64,7 +66,7 @@ impl Planner {
     pub fn put_namespace(&mut self, name: &str, labels: Option<LabelList>) {
         let old = self.cluster.put_namespace(name, labels);
         if old.as_ref() != self.cluster.labels(name) {
-            self.sets.change_namespace(name, old.as_ref(), &self.cluster);
+            self.sets.iter_mut().for_each(|sets| sets.change_namespace(name, old.as_ref(), &self.cluster));
             self.stale = true;
         }
     }
@@ -83,16 +85,21 @@ impl Planner {
             _ => false,
         };
         if !is_same {
-            self.sets.change_pod(old, new, &self.cluster);
+            self.sets.iter_mut().for_each(|sets| sets.change_pod(old, new, &self.cluster));
             self.stale = true;
         }
     }
 
-    pub fn ruleset(&mut self) -> Ruleset {
-        let Planner { cluster, policies, sets, stale } = self;
+    /// For [`IpVersion::BOTH`].
+    pub fn rulesets(&mut self) -> [Ruleset; 2] {
+        self.stale = false;
+        self.sets.each_mut().map(|sets| Planner::ruleset_of(sets, &self.cluster, &self.policies))
+    }
+
+    fn ruleset_of(sets: &mut SharedSets, cluster: &Cluster, policies: &BTreeMap<ObjectKey, Policy>) -> Ruleset {
         let mut ruleset = Ruleset::default();
         let mut used = HashSet::new();
-        for (address, pod) in cluster.tenants() {
+        for (address, pod) in cluster.tenants(sets.version) {
             for direction in Direction::BOTH {
                 // A pod always reaches itself, also by way of a Service.
                 let itself = Match::Address(peer_side(direction), address);
@@ -118,7 +125,6 @@ impl Planner {
             }
         }
         sets.keep(&used);
-        *stale = false;
         ruleset.sets = sets.iter().map(|(name, set)| (name.clone(), set.clone())).collect();
         ruleset
     }

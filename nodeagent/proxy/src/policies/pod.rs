@@ -1,9 +1,10 @@
 //! Pods as policies see them: a few hundred bytes of each, for there are many.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use keelson_client::{Cached, ObjectKey, Resource};
+use keelson_nftables::IpVersion;
 use keelson_objects::selector::label::Labels;
 use serde::Deserialize;
 
@@ -53,12 +54,8 @@ impl Pod {
         Resource::new("", "v1", "pods")
     }
 
-    /// The addresses that rules are made for. Pods have IPv4 so far; IPv6 needs sets of its own beside these.
-    pub fn served(&self) -> impl Iterator<Item = Ipv4Addr> {
-        self.addresses.iter().filter_map(|address| match address {
-            IpAddr::V4(address) => Some(*address),
-            IpAddr::V6(_) => None,
-        })
+    pub fn addresses_of(&self, version: IpVersion) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().copied().filter(move |address| version.has(*address))
     }
 
     /// Whether it is the same to all rules: most changes of a pod are.

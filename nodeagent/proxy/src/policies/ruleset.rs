@@ -1,10 +1,10 @@
-//! What the kernel is to hold: the difference of two of these is what is written.
+//! What the kernel is to hold for one IP family: the difference of two of these is what is written.
 //!
-//! [`Rule`] reads as `nft list` shows it, which is how tests and people look at it.
+//! [`Rule`] reads as `nft list` shows it, but for the family, which is how tests and people look at it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -16,7 +16,7 @@ pub struct Ruleset {
     pub sets: BTreeMap<Arc<str>, Set>,
     pub chains: BTreeMap<String, Vec<Rule>>,
     /// Addresses of this node's pods whose traffic is judged, each by the chain of [`chain_of`].
-    pub isolated: BTreeSet<(Direction, Ipv4Addr)>,
+    pub isolated: BTreeSet<(Direction, IpAddr)>,
 }
 
 impl Ruleset {
@@ -26,8 +26,9 @@ impl Ruleset {
 }
 
 /// The chain that judges what an isolated pod gets or sends.
-pub fn chain_of(direction: Direction, address: Ipv4Addr) -> String {
-    format!("{}-{address}", direction.name())
+pub fn chain_of(direction: Direction, address: IpAddr) -> String {
+    // `nft` reads no colon in a name.
+    format!("{}-{address}", direction.name()).replace(':', "_")
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -36,7 +37,7 @@ pub enum Set {
     /// Addresses with a protocol and a port of each.
     Endpoints(Members),
     /// Both ends belong to a range; they are in order and apart.
-    Ranges(Vec<(Ipv4Addr, Ipv4Addr)>),
+    Ranges(Vec<(IpAddr, IpAddr)>),
 }
 
 impl Set {
@@ -62,8 +63,8 @@ pub type Members = OrdMap<Member, u32>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Member {
-    Address(Ipv4Addr),
-    Endpoint(Ipv4Addr, Protocol, u16),
+    Address(IpAddr),
+    Endpoint(IpAddr, Protocol, u16),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +82,7 @@ pub enum Side {
 /// All matches of a rule must hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Match {
-    Address(Side, Ipv4Addr),
+    Address(Side, IpAddr),
     /// The address is in a set of addresses or ranges.
     AddressIn(Side, Arc<str>),
     Protocol(Protocol),
@@ -101,8 +102,8 @@ pub enum Verdict {
 impl Side {
     fn field(self) -> &'static str {
         match self {
-            Side::Source => "ip saddr",
-            Side::Destination => "ip daddr",
+            Side::Source => "saddr",
+            Side::Destination => "daddr",
         }
     }
 }
@@ -125,7 +126,7 @@ impl fmt::Display for Match {
                 write!(formatter, "{} dport {first}", keyword(protocol))
             }
             Match::Ports(protocol, first, last) => write!(formatter, "{} dport {first}-{last}", keyword(protocol)),
-            Match::EndpointIn(set) => write!(formatter, "ip daddr . meta l4proto . th dport @{set}"),
+            Match::EndpointIn(set) => write!(formatter, "daddr . meta l4proto . th dport @{set}"),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_nftables::IpVersion;
 
 use super::frontend::{Protocol, Target};
 
@@ -78,13 +79,13 @@ pub fn collect<'a>(
     slices: impl IntoIterator<Item = &'a EndpointSlice>,
     name: &str,
     protocol: Protocol,
-    ipv6: bool,
+    version: IpVersion,
     place: &Place,
 ) -> Endpoints {
     let mut endpoints = Endpoints::new();
     for slice in slices {
         // What names hosts has no addresses to send anything to.
-        if slice.address_type != if ipv6 { "IPv6" } else { "IPv4" } {
+        if slice.address_type != version.name() {
             continue;
         }
         let numbers = slice.ports.iter().flatten().filter(|port| {
@@ -95,7 +96,7 @@ pub fn collect<'a>(
         for number in numbers {
             for endpoint in slice.endpoints.iter().flatten() {
                 let address = endpoint.addresses.first().and_then(|address| address.parse().ok());
-                let Some(address) = address.filter(|address| may_serve(address) && address.is_ipv6() == ipv6) else {
+                let Some(address) = address.filter(|address| may_serve(address) && version.has(*address)) else {
                     continue;
                 };
                 let state = State::new(endpoint, place);

@@ -2,9 +2,8 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use http::{Response, StatusCode};
@@ -13,6 +12,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use keelson_client::ObjectKey;
 use keelson_process::{Process, Shutdown};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -29,8 +29,7 @@ pub struct HealthChecks {
 }
 
 struct Door {
-    port: u16,
-    endpoints: Arc<AtomicUsize>,
+    check: Arc<Mutex<HealthCheck>>,
     closing: Shutdown,
 }
 
@@ -51,25 +50,25 @@ impl HealthChecks {
             self.doors.remove(service);
             return;
         };
-        if let Some(door) = self.doors.get(service).filter(|door| door.port == wanted.port) {
-            door.endpoints.store(wanted.endpoints, Ordering::Relaxed);
+        if let Some(door) = self.doors.get(service).filter(|door| door.check.lock().port == wanted.port) {
+            *door.check.lock() = wanted;
             return;
         }
         let closing = self.process.shutdown.child();
-        let endpoints = Arc::new(AtomicUsize::new(wanted.endpoints));
-        let answers = Answers { service: service.clone(), endpoints: endpoints.clone(), process: self.process.clone() };
         let (port, closed) = (wanted.port, closing.clone());
+        let check = Arc::new(Mutex::new(wanted));
+        let answers = Answers { service: service.clone(), check: check.clone(), process: self.process.clone() };
         tokio::spawn(async move {
             keelson_process::supervised!("service-health-checks", serve(port, answers.clone(), closed.clone())).await
         });
-        self.doors.insert(service.clone(), Door { port: wanted.port, endpoints, closing });
+        self.doors.insert(service.clone(), Door { check, closing });
     }
 }
 
 #[derive(Clone)]
 struct Answers {
     service: ObjectKey,
-    endpoints: Arc<AtomicUsize>,
+    check: Arc<Mutex<HealthCheck>>,
     process: Process,
 }
 
@@ -119,8 +118,9 @@ async fn listen(port: u16) -> std::io::Result<TcpListener> {
 
 impl Answers {
     async fn converse(self, stream: TcpStream) -> Result<(), hyper::Error> {
+        let own = stream.local_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |own| own.ip());
         let service = service_fn(|_| {
-            let response = self.answer();
+            let response = self.answer(own);
             async move { Ok::<_, Infallible>(response) }
         });
         let mut http = http1::Builder::new();
@@ -130,8 +130,8 @@ impl Answers {
         http.serve_connection(TokioIo::new(stream), service).await
     }
 
-    fn answer(&self) -> Response<String> {
-        let endpoints = self.endpoints.load(Ordering::Relaxed);
+    fn answer(&self, own: IpAddr) -> Response<String> {
+        let endpoints = self.check.lock().endpoints_at(own);
         let healthy = self.process.health.is_ready();
         let status = if endpoints > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         Response::builder()

@@ -1,11 +1,12 @@
 //! How long changes take to reach the kernel, under kube-proxy's names.
 
-use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::jiff::Timestamp;
+use keelson_nftables::IpVersion;
 use keelson_process::metrics::{Buckets, Gauges, Histograms};
 
 /// When the pod or the Service changed that made a slice change.
@@ -33,35 +34,40 @@ static PROGRAMMING: LazyLock<Histograms> = LazyLock::new(|| {
 });
 
 pub struct Latencies {
-    family: [&'static str; 1],
+    families: Vec<&'static str>,
     /// What changed earlier says nothing about this process.
     started: Timestamp,
-    waiting: Vec<Timestamp>,
+    waiting: Vec<(&'static str, Timestamp)>,
 }
 
 impl Latencies {
-    pub fn new(node: IpAddr) -> Latencies {
-        let family = [if node.is_ipv4() { "IPv4" } else { "IPv6" }];
-        PROGRAMMING.with(&family);
-        Latencies { family, started: Timestamp::now(), waiting: Vec::new() }
+    pub fn new(pods: &[IpNet]) -> Latencies {
+        let families: Vec<&str> = pods.iter().map(|range| IpVersion::of(range.addr()).name()).collect();
+        for family in &families {
+            PROGRAMMING.with(&[family]);
+        }
+        Latencies { families, started: Timestamp::now(), waiting: Vec::new() }
     }
 
     pub fn changed(&mut self, old: Option<&EndpointSlice>, new: &EndpointSlice) {
         let triggered =
             |slice: &EndpointSlice| slice.metadata.annotations.as_ref()?.get(TRIGGERED)?.parse::<Timestamp>().ok();
         let time = triggered(new).filter(|time| *time >= self.started && Some(*time) != old.and_then(triggered));
-        self.waiting.extend(time.filter(|_| self.waiting.len() < MAX_WAITING));
+        let family = self.families.iter().copied().find(|family| *family == new.address_type);
+        self.waiting.extend(family.zip(time).filter(|_| self.waiting.len() < MAX_WAITING));
     }
 
     pub fn written(&self, taken: Duration) {
-        SYNC.time(&self.family, taken);
-        LAST_SYNC.set(&self.family, Timestamp::now().as_duration().as_secs_f64());
+        for family in &self.families {
+            SYNC.time(&[family], taken);
+            LAST_SYNC.set(&[family], Timestamp::now().as_duration().as_secs_f64());
+        }
     }
 
     /// The kernel has all changes so far.
     pub fn caught_up(&mut self) {
-        for time in self.waiting.drain(..) {
-            PROGRAMMING.observe(&self.family, Timestamp::now().duration_since(time).as_secs_f64());
+        for (family, time) in self.waiting.drain(..) {
+            PROGRAMMING.observe(&[family], Timestamp::now().duration_since(time).as_secs_f64());
         }
     }
 }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_nftables::IpVersion;
 
 use super::endpoints::{self, Endpoints, Place, State};
 use super::frontend::{Frontend, Protocol, Route, Target};
@@ -40,8 +41,16 @@ pub struct Plan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
     pub port: u16,
-    /// Ready endpoints on this node.
-    pub endpoints: usize,
+    /// Ready endpoints on this node, in each family of the Service. Pods that are older than a family have no address in it.
+    pub endpoints: BTreeMap<IpVersion, usize>,
+}
+
+impl HealthCheck {
+    /// For clients of this address. A balancer may check by another family than the Service's only one.
+    pub fn endpoints_at(&self, address: IpAddr) -> usize {
+        let own = self.endpoints.get(&IpVersion::of(address.to_canonical()));
+        own.or_else(|| self.endpoints.values().next()).copied().unwrap_or_default()
+    }
 }
 
 pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
@@ -56,31 +65,35 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
     let external_ips = addresses(spec.external_ips.iter().flatten());
     let balancer_ips = balancer_ips(service, spec);
     plan.created = service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
-    let mut local_ready = BTreeSet::new();
-    for port in spec.ports.iter().flatten() {
-        let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
-        let name = port.name.as_deref().unwrap_or_default();
-        let [ipv4, ipv6] =
-            [false, true].map(|ipv6| endpoints::collect(slices.iter().copied(), name, protocol, ipv6, &node.place));
-        let ready = ipv4.iter().chain(&ipv6).filter(|(_, state)| state.ready && state.local);
-        local_ready.extend(ready.map(|(endpoint, _)| endpoint.ip()));
+    let mut local_ready = BTreeMap::new();
+    // A Service exists in the families of its cluster IPs, and has no node port or external address in another.
+    for cluster_ip in cluster_ips {
+        let version = IpVersion::of(cluster_ip);
+        let mut ready_here = BTreeSet::new();
+        for port in spec.ports.iter().flatten() {
+            let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
+            let name = port.name.as_deref().unwrap_or_default();
+            let endpoints = endpoints::collect(slices.iter().copied(), name, protocol, version, &node.place);
+            let ready = endpoints.iter().filter(|(_, state)| state.ready && state.local);
+            ready_here.extend(ready.map(|(endpoint, _)| endpoint.ip()));
 
-        let mut add = |address: IpAddr, number: i32, kind: Kind| {
-            let endpoints = if address.is_ipv6() { &ipv6 } else { &ipv4 };
-            if let Some(port) = u16::try_from(number).ok().filter(|port| *port != 0) {
-                let frontend = Frontend { address, protocol, port };
-                if let Entry::Vacant(entry) = plan.routes.entry(frontend) {
-                    entry.insert(route(spec, endpoints, protocol, kind, address, node));
-                    plan.chosen.extend(matches!(kind, Kind::External | Kind::Balancer).then_some(frontend));
+            let mut add = |address: IpAddr, number: i32, kind: Kind| {
+                if let Some(port) = u16::try_from(number).ok().filter(|port| *port != 0 && version.has(address)) {
+                    let frontend = Frontend { address, protocol, port };
+                    if let Entry::Vacant(entry) = plan.routes.entry(frontend) {
+                        entry.insert(route(spec, &endpoints, protocol, kind, address, node));
+                        plan.chosen.extend(matches!(kind, Kind::External | Kind::Balancer).then_some(frontend));
+                    }
                 }
-            }
-        };
-        cluster_ips.iter().for_each(|address| add(*address, port.port, Kind::Cluster));
-        external_ips.iter().for_each(|address| add(*address, port.port, Kind::External));
-        balancer_ips.iter().for_each(|address| add(*address, port.port, Kind::Balancer));
-        node.addresses.iter().for_each(|address| add(*address, node_port(port), Kind::NodePort));
+            };
+            add(cluster_ip, port.port, Kind::Cluster);
+            external_ips.iter().for_each(|address| add(*address, port.port, Kind::External));
+            balancer_ips.iter().for_each(|address| add(*address, port.port, Kind::Balancer));
+            node.addresses.iter().for_each(|address| add(*address, node_port(port), Kind::NodePort));
+        }
+        local_ready.insert(version, ready_here.len());
     }
-    plan.health_check = health_check(spec, local_ready.len());
+    plan.health_check = health_check(spec, local_ready);
     plan
 }
 
@@ -173,7 +186,7 @@ fn sources(spec: &ServiceSpec, address: IpAddr, node: &Node) -> Option<Vec<IpNet
     Some(IpNet::aggregate(&ranges))
 }
 
-fn health_check(spec: &ServiceSpec, endpoints: usize) -> Option<HealthCheck> {
+fn health_check(spec: &ServiceSpec, endpoints: BTreeMap<IpVersion, usize>) -> Option<HealthCheck> {
     let wanted =
         spec.type_.as_deref() == Some("LoadBalancer") && spec.external_traffic_policy.as_deref() == Some("Local");
     let port = spec.health_check_node_port.filter(|_| wanted).and_then(|port| u16::try_from(port).ok());

@@ -12,7 +12,7 @@ use keelson_client::address_pools::{self, Pools};
 use keelson_client::endpoints::{Acknowledger, revision_of};
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{ObjectKey, key_of};
-use keelson_nftables::Monitor;
+use keelson_nftables::{IpVersion, Monitor};
 use keelson_process::BoxError;
 use keelson_process::health::HealthCheck;
 use tokio::io::unix::AsyncFd;
@@ -51,7 +51,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     if !synced {
         return Ok(());
     }
-    let tables = Tables::open(vec![context.options.cluster_cidr])?;
+    let tables = Tables::open(context.families.cluster_cidrs.clone())?;
     let (client, acknowledger) = (context.client.clone(), Acknowledger::default());
     let proxy = Proxy {
         port: tables.port()?,
@@ -64,12 +64,12 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         health_checks: HealthChecks::new(context.process.clone()),
         node: planner::Node {
             place: Place { node: context.node.clone(), zone: String::new() },
-            addresses: vec![context.node_ip],
+            addresses: context.families.node_ips.clone(),
             dns: context.options.cluster_dns.clone(),
         },
         waiting: BTreeSet::new(),
         retry: None,
-        latencies: Latencies::new(context.node_ip),
+        latencies: Latencies::new(&context.families.cluster_cidrs),
         written,
         acknowledger: acknowledger.clone(),
         slices_revision: 0,
@@ -256,6 +256,10 @@ impl Proxy {
     fn follow_ranges(&mut self) {
         self.is_reserved_outdated = true;
         let ranges = self.service_ranges();
+        let families = &self.context.families;
+        for range in ranges.iter().filter(|range| families.cluster_cidr(IpVersion::of(range.addr())).is_none()) {
+            tracing::warn!(%range, "these Services are not served until --cluster-cidr has a range of their family");
+        }
         if let Some(tables) = &mut self.tables {
             tables.set_ranges(&ranges);
         }
@@ -271,7 +275,7 @@ impl Proxy {
         let mut reserved = Reserved::default();
         reserved.pools = self.pools.clone();
         reserved.ranges.extend(self.service_ranges());
-        reserved.ranges.insert(self.context.options.cluster_cidr);
+        reserved.ranges.extend(&self.context.families.cluster_cidrs);
         reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
         for node in self.nodes.store().values() {
             reserved.add_node(node, node.metadata.name.as_ref() == Some(&self.context.node));

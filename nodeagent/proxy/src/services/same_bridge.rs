@@ -9,15 +9,12 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use keelson_nftables::fields::{ether, ip, ip6, meta};
-use keelson_nftables::{Batch, Chain, Connection, Family, Hook, Rule, Table, priority};
+use keelson_nftables::fields::{ether, meta};
+use keelson_nftables::{Batch, Chain, Connection, Family, Hook, IpVersion, Rule, Table, Verdict, priority};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 
 use super::table::NAME;
 
-/// Whether the tables of IP see bridged packets.
-const SWITCHES: [&str; 2] =
-    ["/proc/sys/net/bridge/bridge-nf-call-iptables", "/proc/sys/net/bridge/bridge-nf-call-ip6tables"];
 /// Of a packet: to this machine, and to another.
 const TO_US: u8 = 0;
 const TO_OTHERS: u8 = 3;
@@ -60,6 +57,11 @@ impl SameBridge {
             let chain = Chain::filter("prerouting", Hook::Prerouting, priority::BRIDGE_DESTINATION_NAT);
             batch.add_chain(&table, &chain);
         }
+        if gateways.iter().any(|gateway| gateway.pods.addr().is_ipv6()) {
+            // Pods ignore it once it has been routed.
+            let discovery = Rule::new().is(meta::PROTOCOL, IpVersion::V6.ether_type()).neighbor_discovery();
+            batch.add_rule(&table, "prerouting", &discovery.verdict(Verdict::Accept));
+        }
         for gateway in &gateways {
             batch.add_rule(&table, "prerouting", &lift(gateway));
         }
@@ -73,10 +75,7 @@ impl SameBridge {
     }
 
     fn gateways_past_which_pods_speak(&self) -> Vec<Gateway> {
-        let is_hidden = |pods: &&IpNet| {
-            let switch = SWITCHES[usize::from(pods.addr().is_ipv6())];
-            !std::fs::read_to_string(switch).is_ok_and(|value| value.trim() == "1")
-        };
+        let is_hidden = |pods: &&IpNet| !IpVersion::of(pods.addr()).sees_bridged_packets();
         let hidden: Vec<&IpNet> = self.pods.iter().filter(is_hidden).collect();
         if hidden.is_empty() {
             return Vec::new();
@@ -107,15 +106,12 @@ fn network(link: &InterfaceAddress) -> Option<IpNet> {
 }
 
 fn lift(gateway: &Gateway) -> Rule {
-    let (protocol, source, destination) = match gateway.pods {
-        IpNet::V4(_) => (libc::ETH_P_IP as u16, ip::SADDR, ip::DADDR),
-        IpNet::V6(_) => (libc::ETH_P_IPV6 as u16, ip6::SADDR, ip6::DADDR),
-    };
+    let version = IpVersion::of(gateway.pods.addr());
     Rule::new()
         .is(meta::PKTTYPE, TO_OTHERS)
-        .is(meta::PROTOCOL, protocol)
-        .within(source, gateway.pods)
-        .within(destination, gateway.pods)
+        .is(meta::PROTOCOL, version.ether_type())
+        .within(version.source(), gateway.pods)
+        .within(version.destination(), gateway.pods)
         .set(ether::DADDR, gateway.hardware)
         .set(meta::PKTTYPE, TO_US)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use ipnet::IpNet;
 use keelson_nftables::conntrack::{self, Which};
-use keelson_nftables::{Connection, Error, Family, Monitor};
+use keelson_nftables::{Connection, Error, IpVersion, Monitor};
 
 use super::frontend::{Frontend, Protocol, Route};
 use super::same_bridge::SameBridge;
@@ -27,7 +27,7 @@ pub enum Work {
 impl Tables {
     /// For the families of the cluster's pods.
     pub fn open(pods: Vec<IpNet>) -> Result<Tables, Error> {
-        let kernel = |pods: &IpNet| Kernel::new(Layout::new(pods.addr().is_ipv6(), Some(*pods)));
+        let kernel = |pods: &IpNet| Kernel::new(Layout::new(IpVersion::of(pods.addr()), Some(*pods)));
         let kernels = pods.iter().map(kernel).collect();
         Ok(Tables { connection: Connection::open()?, kernels, same_bridge: SameBridge::new(pods) })
     }
@@ -55,19 +55,18 @@ impl Tables {
         let changed = match work {
             Work::All(routes) => {
                 for kernel in &mut self.kernels {
-                    let ipv6 = kernel.is_ipv6();
-                    let ours = routes.iter().filter(|(frontend, _)| frontend.address.is_ipv6() == ipv6);
+                    let version = kernel.version();
+                    let ours = routes.iter().filter(|(frontend, _)| version.has(frontend.address));
                     kernel.synchronize(&mut self.connection, ours.cloned())?;
                 }
                 routes.into_iter().map(|(frontend, _)| frontend).collect()
             }
             Work::Some(routes) => {
                 let mut changed = HashSet::new();
-                let (ipv6, ipv4): (Vec<_>, Vec<_>) =
-                    routes.into_iter().partition(|(frontend, _)| frontend.address.is_ipv6());
                 for kernel in &mut self.kernels {
-                    let ours = if kernel.is_ipv6() { &ipv6 } else { &ipv4 };
-                    changed.extend(kernel.change(&mut self.connection, ours.iter().cloned())?);
+                    let version = kernel.version();
+                    let ours = routes.iter().filter(|(frontend, _)| version.has(frontend.address));
+                    changed.extend(kernel.change(&mut self.connection, ours.cloned())?);
                 }
                 changed
             }
@@ -82,14 +81,13 @@ impl Tables {
     /// with none, and so does who still tries to connect; so they are forgotten, and what they send next finds its way anew.
     fn forget_lost(&self, frontends: &HashSet<Frontend>) -> Result<(), Error> {
         for kernel in &self.kernels {
-            let ours = || frontends.iter().filter(|frontend| frontend.address.is_ipv6() == kernel.is_ipv6());
+            let ours = || frontends.iter().filter(|frontend| kernel.version().has(frontend.address));
             let which = match ours().any(|frontend| frontend.protocol == Protocol::Udp) {
                 true => Which::All,
                 false if ours().next().is_some() => Which::Unanswered,
                 false => continue,
             };
-            let family = if kernel.is_ipv6() { Family::Ipv6 } else { Family::Ipv4 };
-            let forgotten = conntrack::forget(family, which, |flow| {
+            let forgotten = conntrack::forget(kernel.version().family(), which, |flow| {
                 let Some(protocol) = Protocol::ALL.into_iter().find(|protocol| protocol.number() == flow.protocol)
                 else {
                     return false;

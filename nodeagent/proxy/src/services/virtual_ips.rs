@@ -43,12 +43,12 @@ fn wanted(pools: &Pools, plan: &Plan) -> Wanted {
     let routes = plan.routes.iter().filter(|(frontend, _)| plan.chosen.contains(frontend));
     let pooled = routes.filter(|(frontend, _)| pools.contains(None, frontend.address));
     // There is a health check if the externalTrafficPolicy is Local.
-    let fitness = |outside: &Option<Target>| match (&plan.health_check, outside) {
+    let fitness = |address: IpAddr, outside: &Option<Target>| match (&plan.health_check, outside) {
         (Some(_), Some(Target::Drop)) => Fitness::Unfit,
-        (Some(check), _) if check.endpoints == 0 => Fitness::Reluctant,
+        (Some(check), _) if check.endpoints_at(address) == 0 => Fitness::Reluctant,
         _ => Fitness::Fit,
     };
-    lowest(pooled.map(|(frontend, route)| (frontend.address, fitness(&route.outside))))
+    lowest(pooled.map(|(frontend, route)| (frontend.address, fitness(frontend.address, &route.outside))))
 }
 
 fn lowest(all: impl Iterator<Item = (IpAddr, Fitness)>) -> Wanted {

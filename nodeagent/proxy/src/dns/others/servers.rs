@@ -1,6 +1,6 @@
 //! Who is asked about which names: the node's own servers, and those of single domains.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -92,24 +92,31 @@ impl Servers {
     fn read(&self) -> Box<[SocketAddr]> {
         let text = |path: &Path| keelson_formats::text::read(path).unwrap_or_default();
         let mut servers = nameservers(&text(&self.resolv_conf));
-        if !servers.is_empty() && servers.iter().all(|server| RESOLVED_STUBS.contains(server)) {
+        if !servers.is_empty() && servers.iter().all(|server| RESOLVED_STUBS.contains(&server.ip())) {
             let real = nameservers(&text(Path::new(RESOLVED)));
             servers = if real.is_empty() { servers } else { real };
         }
-        servers.retain(|server| !self.own.contains(server));
-        servers.into_iter().map(|server| SocketAddr::new(server, PORT)).collect()
+        servers.retain(|server| !self.own.contains(&server.ip()));
+        servers.into()
     }
 }
 
-fn nameservers(resolv_conf: &str) -> Vec<IpAddr> {
+fn nameservers(resolv_conf: &str) -> Vec<SocketAddr> {
     let mut servers = Vec::new();
     for line in resolv_conf.lines() {
         let mut words = line.split_whitespace();
         if words.next() == Some("nameserver") {
-            servers.extend(words.next().and_then(|address| address.parse::<IpAddr>().ok()));
+            servers.extend(words.next().and_then(nameserver));
         }
     }
     servers
+}
+
+/// A router that advertises itself as the name server is written with its link: `fe80::1%eth0`.
+fn nameserver(text: &str) -> Option<SocketAddr> {
+    let Some((address, link)) = text.split_once('%') else { return Some(SocketAddr::new(text.parse().ok()?, PORT)) };
+    let link = nix::net::if_::if_nametoindex(link).ok().or_else(|| link.parse().ok())?;
+    Some(SocketAddrV6::new(address.parse().ok()?, PORT, 0, link).into())
 }
 
 #[cfg(test)]
@@ -125,6 +132,13 @@ mod tests {
         for wrong in ["corp.example", "=10.0.0.53", "corp.example=", "corp.example=ns.corp.example"] {
             assert!(wrong.parse::<StubDomain>().is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn servers_of_ipv6_may_name_their_link() {
+        let text = "nameserver fd00::53\nnameserver fe80::1%lo\nnameserver fe80::2%7\nnameserver fe80::3%gone\n";
+        let servers: Vec<String> = nameservers(text).iter().map(SocketAddr::to_string).collect();
+        assert_eq!(servers, ["[fd00::53]:53", "[fe80::1%1]:53", "[fe80::2%7]:53"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{SocketAddr, SocketAddrV6, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::process::Command;
 use std::sync::Arc;
@@ -12,11 +12,13 @@ use std::time::Duration;
 use nix::sched::{CloneFlags, setns, unshare};
 use serde_json::{Value, json};
 
+use super::super::bridge_ports::{self, BridgePorts};
 use super::super::planner::Planner;
 use super::super::policy::Policy;
 use super::*;
+use crate::twins::{self, Twins as _, in_both_families};
 
-const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 1);
+const GATEWAY: &str = "10.9.0.1";
 /// How long something is waited for that should not come.
 const SILENCE: Duration = Duration::from_millis(300);
 /// How long something may take that should come, on a busy machine.
@@ -29,6 +31,7 @@ impl Namespace {
     fn new() -> Namespace {
         let make = || {
             unshare(CloneFlags::CLONE_NEWNET).expect("a new network namespace (is this root?)");
+            twins::skip_duplicate_address_detection();
             Namespace(File::open("/proc/thread-self/ns/net").expect("own namespace"))
         };
         thread::spawn(make).join().expect("thread")
@@ -44,54 +47,81 @@ impl Namespace {
         })
     }
 
+    /// An underscore stands for a space within a word.
     fn ip(&self, words: &str) {
-        let status = self.run(|| Command::new("ip").args(words.split(' ')).status().expect("ip"));
+        let status = self
+            .run(|| Command::new("ip").args(words.split(' ').map(|word| word.replace('_', " "))).status().expect("ip"));
         assert!(status.success(), "ip {words}");
     }
 }
 
+/// Pods have addresses of both families, and the test's traffic is of `version`.
 struct Node {
+    version: IpVersion,
     host: Namespace,
     pods: Vec<Namespace>,
-    kernel: Kernel,
+    kernels: [Kernel; 2],
+    ports: BridgePorts,
     planner: Planner,
 }
 
-fn address(pod: usize) -> Ipv4Addr {
-    Ipv4Addr::new(10, 9, 0, 10 + pod as u8)
+fn address(version: IpVersion, pod: usize) -> IpAddr {
+    version.ip(&format!("10.9.0.{}", 10 + pod))
+}
+
+fn name_servers() -> [IpAddr; 2] {
+    IpVersion::BOTH.map(|version| version.ip(GATEWAY))
+}
+
+fn kernels() -> [Kernel; 2] {
+    IpVersion::BOTH.map(|version| Kernel::new(version, &name_servers()))
 }
 
 impl Node {
     /// Pods 0, 1 and 2, which serve at port 80 and, by UDP, at 53.
-    fn new(bridges_ask_ip: bool) -> Node {
+    fn new(version: IpVersion, bridges_ask_ip: bool) -> Node {
         let host = Namespace::new();
-        host.run(|| std::fs::write(BRIDGES_ASK, if bridges_ask_ip { "1" } else { "0" }).expect("a sysctl"));
         host.ip("link add br0 type bridge");
-        host.ip(&format!("address add {GATEWAY}/24 dev br0"));
+        for version in IpVersion::BOTH {
+            host.run(|| {
+                std::fs::write(version.bridge_sysctl(), if bridges_ask_ip { "1" } else { "0" }).expect("a sysctl")
+            });
+            host.ip(&format!("address add {} dev br0", version.network(&format!("{GATEWAY}/24"))));
+        }
         host.ip("link set br0 up");
         host.ip("link set lo up");
-        let mut planner = Planner::new("here", &[GATEWAY.into()]);
+        let mut planner = Planner::new("here", &name_servers());
         planner.put_namespace("x", Some(Some(BTreeMap::new()).into()));
         let pods = (0..3).map(|pod| {
             let namespace = Namespace::new();
             let file = format!("/proc/{}/fd/{}", std::process::id(), namespace.0.as_raw_fd());
             host.ip(&format!("link add veth{pod} type veth peer name eth0 netns {file}"));
-            host.ip(&format!("link set veth{pod} master br0 up"));
-            namespace.ip(&format!("address add {}/24 dev eth0", address(pod)));
+            let [four, six] = IpVersion::BOTH.map(|version| address(version, pod));
+            host.ip(&format!("link set veth{pod} master br0 up alias pod_{four}_{six}"));
             namespace.ip("link set lo up");
             namespace.ip("link set eth0 up");
-            namespace.ip(&format!("route add default via {GATEWAY}"));
+            for address in [format!("{four}/24"), format!("{six}/64"), format!("fe80::1:{pod}/64")] {
+                namespace.ip(&format!("address add {address} dev eth0"));
+            }
             planner.put_pod(Arc::new(serde_json::from_value(object(pod)).expect("a pod")));
             namespace
         });
         let pods = pods.collect();
-        Node { host, pods, kernel: Kernel::new(vec![GATEWAY]), planner }
+        Node { version, host, pods, kernels: kernels(), ports: BridgePorts::default(), planner }
     }
 
     fn write(&mut self) {
-        let ruleset = self.planner.ruleset();
-        let kernel = &mut self.kernel;
-        self.host.run(|| kernel.write(ruleset).expect("the kernel takes the rules"));
+        let Node { host, kernels, ports, planner, .. } = self;
+        host.run(|| {
+            let rulesets = planner.rulesets();
+            let isolated = rulesets.iter().flat_map(|ruleset| &ruleset.isolated).copied().collect();
+            for (kernel, ruleset) in kernels.iter_mut().zip(rulesets) {
+                kernel.write(ruleset).expect("the kernel takes the rules");
+            }
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            let found = runtime.block_on(bridge_ports::read()).expect("the links");
+            ports.write(&found, &isolated).expect("the kernel takes the rules");
+        });
     }
 
     fn apply(&mut self, name: &str, spec: Value) {
@@ -103,10 +133,11 @@ impl Node {
     /// Who gets a TCP connection to whom, a row each: pod 0 to 0, 1, 2, and so on.
     fn expect(&self, rows: [&str; 3]) {
         let listeners: Vec<TcpListener> =
-            self.pods.iter().map(|pod| pod.run(|| TcpListener::bind("0.0.0.0:80").expect("listen"))).collect();
+            self.pods.iter().map(|pod| pod.run(|| TcpListener::bind("[::]:80").expect("listen"))).collect();
         let probe = |from: usize, to: usize| {
             let expected = rows[from].as_bytes()[to] == b'.';
-            let connected = self.pods[from].run(|| connects(SocketAddr::from((address(to), 80)), expected));
+            let connected =
+                self.pods[from].run(|| connects(SocketAddr::from((address(self.version, to), 80)), expected));
             if connected { '.' } else { 'X' }
         };
         let seen = thread::scope(|scope| {
@@ -118,20 +149,21 @@ impl Node {
     }
 
     fn asks(&self, from: usize, to: usize, expected: bool) -> bool {
-        let server = self.pods[to].run(|| UdpSocket::bind("0.0.0.0:53").expect("bind"));
-        answers(&self.pods[from], &server, SocketAddr::from((address(to), 53)), expected)
+        let server = self.pods[to].run(|| UdpSocket::bind("[::]:53").expect("bind"));
+        answers(&self.pods[from], &server, SocketAddr::from((address(self.version, to), 53)), expected)
     }
 
-    fn rules(&self, family: &str) -> String {
-        let list = || Command::new("nft").args(["list", "table", family, TABLE]).output().expect("nft");
-        String::from_utf8(self.host.run(list).stdout).expect("UTF-8")
+    /// The tables of policies, such as `ip keelson-policies`.
+    fn tables(&self) -> Vec<String> {
+        let listed = self.host.run(|| Command::new("nft").args(["list", "tables"]).output().expect("nft"));
+        String::from_utf8_lossy(&listed.stdout).lines().map(|line| line.replace("table ", "")).collect()
     }
 }
 
 fn object(pod: usize) -> Value {
     json!({
         "metadata": {"name": pod.to_string(), "namespace": "x", "uid": pod.to_string(), "labels": {"pod": pod.to_string()}},
-        "spec": {"nodeName": "here"}, "status": {"podIP": address(pod)},
+        "spec": {"nodeName": "here"}, "status": {"podIPs": IpVersion::BOTH.map(|version| json!({"ip": address(version, pod)}))},
     })
 }
 
@@ -146,12 +178,13 @@ fn connects(to: SocketAddr, expected: bool) -> bool {
 /// A question and its answer by UDP.
 fn answers(from: &Namespace, server: &UdpSocket, address: SocketAddr, expected: bool) -> bool {
     server.set_read_timeout(Some(patience(expected))).expect("a timeout");
-    let client = from.run(|| UdpSocket::bind("0.0.0.0:0").expect("bind"));
+    let client = from.run(|| UdpSocket::bind(IpVersion::of(address.ip()).socket("0.0.0.0:0")).expect("bind"));
     client.set_read_timeout(Some(patience(expected))).expect("a timeout");
-    client.send_to(b"?", address).expect("sent");
+    // Too long for one frame.
+    client.send_to(&[0; 2000], address).expect("sent");
     let mut buffer = [0];
     let Ok((_, asker)) = server.recv_from(&mut buffer) else { return false };
-    server.send_to(b"!", asker).expect("sent");
+    server.send_to(&[0; 2000], asker).expect("sent");
     client.recv_from(&mut buffer).is_ok()
 }
 
@@ -159,27 +192,28 @@ fn pod(name: &str) -> Value {
     json!({"podSelector": {"matchLabels": {"pod": name}}})
 }
 
-fn policies_hold(bridges_ask_ip: bool) {
-    let mut node = Node::new(bridges_ask_ip);
+fn policies_hold(version: IpVersion, bridges_ask_ip: bool) {
+    let mut node = Node::new(version, bridges_ask_ip);
     node.write();
     node.expect(["...", "...", "..."]);
-    assert_eq!((node.rules("ip"), node.rules("bridge")), (String::new(), String::new()), "nothing costs nothing");
+    assert_eq!(node.tables(), [""; 0], "nothing costs nothing");
 
     let mut admits = pod("0");
     admits["ingress"] = json!([{"from": [pod("1")], "ports": [{"port": 80}]}]);
     node.apply("ingress", admits);
     node.expect(["...", "...", "X.."]);
-    assert_eq!(node.rules("bridge").is_empty(), bridges_ask_ip);
-    let server = node.pods[0].run(|| TcpListener::bind("0.0.0.0:80").expect("listen"));
-    assert!(node.host.run(|| connects(SocketAddr::from((address(0), 80)), true)), "the node reaches its pods");
+    assert_eq!(node.tables().contains(&format!("bridge {TABLE}")), !bridges_ask_ip);
+    let server = node.pods[0].run(|| TcpListener::bind("[::]:80").expect("listen"));
+    assert!(node.host.run(|| connects(SocketAddr::from((address(version, 0), 80)), true)), "the node reaches its pods");
     drop(server);
     assert!(node.asks(0, 1, true), "the answer comes to an isolated pod");
     assert!(!node.asks(1, 0, false), "another port");
 
     node.apply("egress", json!({"podSelector": {"matchLabels": {"pod": "1"}}, "policyTypes": ["Egress"]}));
     node.expect(["...", "X.X", "X.."]);
-    let name_server = node.host.run(|| UdpSocket::bind((GATEWAY, 53)).expect("bind"));
-    let asks = |pod: usize, expected| answers(&node.pods[pod], &name_server, (GATEWAY, 53).into(), expected);
+    let name_server = node.host.run(|| UdpSocket::bind((version.ip(GATEWAY), 53)).expect("bind"));
+    let asks =
+        |pod: usize, expected| answers(&node.pods[pod], &name_server, (version.ip(GATEWAY), 53).into(), expected);
     assert!(asks(0, true) && !asks(1, false), "names are asked by egress");
     drop(name_server);
 
@@ -195,10 +229,10 @@ fn policies_hold(bridges_ask_ip: bool) {
     node.expect(["...", "...", "..."]);
 
     // The next process takes over what it finds.
-    node.kernel = Kernel::new(vec![GATEWAY]);
+    (node.kernels, node.ports) = (kernels(), BridgePorts::default());
     node.apply("ingress", pod("0"));
     node.expect(["...", "X..", "X.."]);
-    let kernel = &node.kernel;
+    let kernel = &node.kernels[usize::from(version == IpVersion::V6)];
     assert!(node.host.run(|| kernel.is_intact().expect("a look")));
     node.host.run(|| Command::new("nft").args(["flush", "ruleset"]).status().expect("nft"));
     assert!(!node.host.run(|| kernel.is_intact().expect("a look")));
@@ -208,15 +242,55 @@ fn policies_hold(bridges_ask_ip: bool) {
 
     node.planner.remove_policy(&keelson_client::ObjectKey::new("x", "ingress"));
     node.write();
-    assert_eq!((node.rules("ip"), node.rules("bridge")), (String::new(), String::new()));
+    assert_eq!(node.tables(), [""; 0]);
 }
 
-#[test]
-fn pods_on_a_bridge_that_asks_ip() {
-    policies_hold(true);
+fn pods_on_a_bridge_that_asks_ip(version: IpVersion) {
+    policies_hold(version, true);
 }
 
+fn pods_on_a_bridge_that_does_not(version: IpVersion) {
+    policies_hold(version, false);
+}
+
+in_both_families!(pods_on_a_bridge_that_asks_ip, pods_on_a_bridge_that_does_not);
+
 #[test]
-fn pods_on_a_bridge_that_does_not() {
-    policies_hold(false);
+fn no_other_ipv6_address_leads_past_a_policy() {
+    for bridges_ask_ip in [true, false] {
+        let mut node = Node::new(IpVersion::V6, bridges_ask_ip);
+        node.pods[1].ip(&format!("address add {}/64 dev eth0", address(IpVersion::V6, 7)));
+        let own = |pod| address(IpVersion::V6, pod).to_string();
+        // The sender, its source address, the receiver, and the address by which it is reached.
+        let ways = [
+            (2, "fe80::1:2".to_owned(), 0, "fe80::1:0".to_owned()),
+            (2, own(2), 0, "ff02::1".to_owned()),
+            (1, "fe80::1:1".to_owned(), 2, "fe80::1:2".to_owned()),
+            (1, own(7), 2, own(2)),
+        ];
+        let arrives = |node: &Node, (from, source, to, destination): &(usize, String, usize, String), expected| {
+            let server = node.pods[*to].run(|| UdpSocket::bind("[::]:0").expect("bind"));
+            server.set_read_timeout(Some(patience(expected))).expect("a timeout");
+            node.pods[*from].run(|| {
+                let link = nix::net::if_::if_nametoindex("eth0").expect("a link");
+                let at = |address: &str, port| SocketAddrV6::new(address.parse().expect("an address"), port, 0, link);
+                let port = server.local_addr().expect("bound").port();
+                UdpSocket::bind(at(source, 0)).expect("bind").send_to(b"?", at(destination, port)).expect("sent");
+            });
+            server.recv(&mut [0]).is_ok()
+        };
+        node.apply("ingress", pod("0"));
+        node.apply("egress", json!({"podSelector": {"matchLabels": {"pod": "1"}}, "policyTypes": ["Egress"]}));
+        for way in &ways {
+            assert!(!arrives(&node, way, false), "{way:?}");
+        }
+        assert!(arrives(&node, &(2, "fe80::1:2".to_owned(), 1, "fe80::1:1".to_owned()), true), "nothing is isolated");
+        for name in ["ingress", "egress"] {
+            node.planner.remove_policy(&keelson_client::ObjectKey::new("x", name));
+        }
+        node.write();
+        for way in &ways {
+            assert!(arrives(&node, way, true), "{way:?}");
+        }
+    }
 }

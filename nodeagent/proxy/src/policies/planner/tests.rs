@@ -2,7 +2,6 @@
 //! namespaces x, y and z.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -17,16 +16,16 @@ const HERE: &str = "here";
 
 #[derive(Clone, Copy, Debug)]
 struct Packet {
-    source: Ipv4Addr,
-    destination: Ipv4Addr,
+    source: IpAddr,
+    destination: IpAddr,
     protocol: Protocol,
     port: u16,
 }
 
-fn address(pod: &str) -> Ipv4Addr {
+fn address(pod: &str) -> IpAddr {
     let (namespace, name) = pod.split_once('/').expect("namespace/name");
     let index = |all: [&str; 3], one: &str| all.iter().position(|known| *known == one).expect("known") as u8;
-    Ipv4Addr::new(10, 0, index(NAMESPACES, namespace), index(PODS, name) + 1)
+    IpAddr::from([10, 0, index(NAMESPACES, namespace), index(PODS, name) + 1])
 }
 
 fn pod(name: &str, labels: Value) -> Arc<Pod> {
@@ -62,12 +61,19 @@ fn cluster() -> Planner {
     planner
 }
 
+impl Planner {
+    fn ruleset(&mut self) -> Ruleset {
+        let [ipv4, _] = self.rulesets();
+        ipv4
+    }
+}
+
 fn policy(name: &str, spec: &Value) -> Policy {
     let object = json!({"metadata": {"name": name, "namespace": "x", "uid": name}, "spec": spec});
     Policy::new(&serde_json::from_value(object).expect("a policy"))
 }
 
-fn contains(ruleset: &Ruleset, set: &Arc<str>, address: Ipv4Addr, endpoint: Member) -> bool {
+fn contains(ruleset: &Ruleset, set: &Arc<str>, address: IpAddr, endpoint: Member) -> bool {
     match &ruleset.sets[set] {
         Set::Addresses(members) => members.contains_key(&Member::Address(address)),
         Set::Endpoints(members) => members.contains_key(&endpoint),
@@ -241,17 +247,36 @@ fn rules_read_like_those_of_nft() {
     ));
     let ruleset = planner.ruleset();
     let text = |chain: &str| ruleset.chains[chain].iter().map(Rule::to_string).collect::<Vec<_>>();
-    assert_eq!(text("ingress-10.0.0.1"), ["ip saddr 10.0.0.1 accept", "jump ingress/x/web", "drop"]);
+    assert_eq!(text("ingress-10.0.0.1"), ["saddr 10.0.0.1 accept", "jump ingress/x/web", "drop"]);
     assert_eq!(
         text("ingress/x/web"),
-        [
-            "ip saddr @pods-1 jump ingress/x/web/0",
-            "ip saddr @block-2 jump ingress/x/web/0",
-            "tcp dport 1000-2000 accept"
-        ]
+        ["saddr @pods-1 jump ingress/x/web/0", "saddr @block-2 jump ingress/x/web/0", "tcp dport 1000-2000 accept"]
     );
-    assert_eq!(text("ingress/x/web/0"), ["tcp dport 80 accept", "ip daddr . meta l4proto . th dport @ports-3 accept"]);
+    assert_eq!(text("ingress/x/web/0"), ["tcp dport 80 accept", "daddr . meta l4proto . th dport @ports-3 accept"]);
     assert_eq!(ruleset.chains.len(), 3);
+}
+
+#[test]
+fn each_family_has_its_own_addresses_and_blocks() {
+    let mut planner = cluster();
+    let block = json!({"ipBlock": {"cidr": "fd01::/64", "except": ["fd01::8/125"]}});
+    let admits = json!({"ingress": [{"from": [{"podSelector": {"matchLabels": {"pod": "b"}}}, block, {"ipBlock": {"cidr": "0.0.0.0/0"}}]}]});
+    planner.put_policy(policy("p", &admits));
+    assert_eq!(planner.rulesets()[1], Ruleset::default(), "no pod has an IPv6 address");
+    let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
+    for (name, second) in [("a", "fd00::1"), ("b", "fd00::2"), ("c", "fd00::3")] {
+        let uid = format!("x/{name}");
+        assert!(planner.announce(&ObjectKey::new("x", name), &uid, &[address(&uid), ip(second)]));
+    }
+    let [ipv4, ipv6] = planner.rulesets();
+    assert_eq!((ipv4.isolated.len(), ipv6.isolated.len()), (3, 3));
+    assert!(ipv6.chains.contains_key("ingress-fd00__1"));
+    for (source, allowed) in
+        [("fd00::2", true), ("fd00::3", false), ("fd01::7", true), ("fd01::8", false), ("fd02::1", false)]
+    {
+        let packet = Packet { source: ip(source), destination: ip("fd00::1"), protocol: Protocol::Tcp, port: 80 };
+        assert_eq!(passes(&ipv6, packet), allowed, "{source}");
+    }
 }
 
 #[test]
@@ -270,7 +295,7 @@ fn names_are_asked_where_a_policy_admits_the_clusters_dns() {
     for (egress, allowed) in table {
         let mut planner = cluster();
         planner.put_policy(policy("p", &json!({"policyTypes": ["Egress"], "egress": egress})));
-        let server = Ipv4Addr::new(10, 96, 0, 10);
+        let server = IpAddr::from([10, 96, 0, 10]);
         let packet = Packet { source: address("x/a"), destination: server, protocol: Protocol::Udp, port: 53 };
         assert_eq!(passes(&planner.ruleset(), packet), allowed, "{egress}");
     }
@@ -309,7 +334,7 @@ fn an_announced_address_counts_until_the_api_server_shows_it() {
     planner.put_policy(policy("p", &json!({})));
     let key = ObjectKey::new("x", "a");
     let isolated = |planner: &mut Planner, last: u8| {
-        planner.ruleset().isolated.contains(&(Direction::Ingress, Ipv4Addr::new(10, 0, 0, last)))
+        planner.ruleset().isolated.contains(&(Direction::Ingress, IpAddr::from([10, 0, 0, last])))
     };
     assert!(!planner.announce(&key, "another", &[IpAddr::from([10, 0, 0, 9])]));
     assert!(planner.announce(&key, "x/a", &[IpAddr::from([10, 0, 0, 9])]));
@@ -327,15 +352,14 @@ fn an_announced_address_counts_until_the_api_server_shows_it() {
 /// What the API's description says of a packet between two pods, without any sets or chains.
 fn by_definition(policies: &[Policy], packet: Packet) -> bool {
     let names = everybody();
-    let find = |ip: Ipv4Addr| names.iter().find(|name| address(name) == ip).expect("a pod");
+    let find = |ip: IpAddr| names.iter().find(|name| address(name) == ip).expect("a pod");
     let (from, to) = (find(packet.source), find(packet.destination));
     let labels_of = |name: &str| labels(json!({"pod": name.split('/').next_back()}));
-    let admits = |one: &Admission, peer: &str, peer_ip: Ipv4Addr| {
+    let admits = |one: &Admission, peer: &str, peer_ip: IpAddr| {
         let by_peer = one.peers.as_ref().is_none_or(|peers| {
             peers.iter().any(|known| match known {
                 Peer::Block(block) => {
-                    block.cidr.contains(&IpAddr::V4(peer_ip))
-                        && !block.except.iter().any(|except| except.contains(&IpAddr::V4(peer_ip)))
+                    block.cidr.contains(&peer_ip) && !block.except.iter().any(|except| except.contains(&peer_ip))
                 }
                 Peer::Pods { namespaces, pods } => {
                     let namespace = &peer[..1];
@@ -362,7 +386,7 @@ fn by_definition(policies: &[Policy], packet: Packet) -> bool {
         });
         by_peer && by_port
     };
-    let direction = |direction: Direction, own: &str, peer: &str, peer_ip: Ipv4Addr| {
+    let direction = |direction: Direction, own: &str, peer: &str, peer_ip: IpAddr| {
         let selecting = policies.iter().filter(|policy| own.starts_with('x') && policy.pods.matches(&labels_of(own)));
         let mut isolating = selecting.filter_map(|policy| policy.admissions(direction)).peekable();
         isolating.peek().is_none() || isolating.any(|all| all.iter().any(|one| admits(one, peer, peer_ip)))

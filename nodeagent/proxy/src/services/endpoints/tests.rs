@@ -13,7 +13,7 @@ fn place() -> Place {
 }
 
 fn collected(slices: &[EndpointSlice]) -> Endpoints {
-    collect(slices, "http", Protocol::Tcp, false, &place())
+    collect(slices, "http", Protocol::Tcp, IpVersion::V4, &place())
 }
 
 /// Endpoints 1, 2, … with what `facts` say of them.
@@ -99,7 +99,9 @@ fn an_endpoint_in_two_slices_is_one() {
 #[test]
 fn ports_are_found_by_name_and_protocol() {
     let slices = [slice(json!([{"addresses": ["10.0.0.1"]}]))];
-    let count = |name, protocol, ipv6| collect(&slices, name, protocol, ipv6, &place()).len();
+    let count = |name, protocol, ipv6: bool| {
+        collect(&slices, name, protocol, IpVersion::BOTH[usize::from(ipv6)], &place()).len()
+    };
     assert_eq!(count("http", Protocol::Tcp, false), 1);
     assert_eq!(count("dns", Protocol::Udp, false), 1);
     assert_eq!(count("dns", Protocol::Tcp, false), 0);

@@ -5,7 +5,7 @@ use super::*;
 fn node() -> Node {
     Node {
         place: Place { node: "here".to_owned(), zone: String::new() },
-        addresses: vec![[172, 30, 0, 2].into()],
+        addresses: vec![[172, 30, 0, 2].into(), "fd00:30::2".parse().expect("an address")],
         dns: vec![[10, 96, 0, 10].into()],
     }
 }
@@ -29,7 +29,9 @@ fn planned(spec: Value, status: Value) -> Plan {
         ],
     }))
     .expect("an EndpointSlice");
-    plan(&service, &[&slice], &node())
+    let of_ipv6 = json!({"addressType": "IPv6", "ports": [{"name": "http", "port": 8080}],
+        "endpoints": [{"addresses": ["fd00:244:0:1::5"], "nodeName": "there"}]});
+    plan(&service, &[&slice, &serde_json::from_value(of_ipv6).expect("an EndpointSlice")], &node())
 }
 
 /// Each route in a line: where, what for all, what for those from outside.
@@ -40,7 +42,7 @@ fn told(plan: &Plan) -> Vec<String> {
     };
     let line = |(frontend, route): (&Frontend, &Route)| {
         let outside = route.outside.as_ref().map(|outside| format!(" outside {}", target(outside))).unwrap_or_default();
-        format!("{}:{} {}{outside}", frontend.address, frontend.port, target(&route.target))
+        format!("{} {}{outside}", frontend.socket(), target(&route.target))
     };
     plan.routes.iter().map(line).collect()
 }
@@ -66,10 +68,36 @@ fn traffic_policies_hold_where_they_apply() {
     let plan = planned(local, json!({}));
     let external = format!("172.30.0.2:30080 {BOTH} outside 10.244.0.5:8080");
     assert_eq!(told(&plan), [format!("10.96.0.1:80 {BOTH}"), external]);
-    assert_eq!(plan.health_check, Some(HealthCheck { port: 31000, endpoints: 1 }));
+    assert_eq!(plan.health_check, Some(HealthCheck { port: 31000, endpoints: [(IpVersion::V4, 1)].into() }));
 
     let plan = planned(json!({"internalTrafficPolicy": "Local"}), json!({}));
     assert_eq!(told(&plan), ["10.96.0.1:80 10.244.0.5:8080".to_owned(), format!("172.30.0.2:30080 {BOTH}")]);
+}
+
+#[test]
+fn a_service_has_addresses_in_the_families_of_its_cluster_ips_alone() {
+    let with = |cluster_ips: Value| {
+        let spec = json!({"type": "LoadBalancer", "clusterIPs": cluster_ips, "externalIPs": ["192.0.2.1", "fd01::1"]});
+        told(&planned(spec, json!({"loadBalancer": {"ingress": [{"ip": "fd01::7"}]}})))
+    };
+    let four = ["10.96.0.1:80", "172.30.0.2:30080", "192.0.2.1:80"].map(|frontend| format!("{frontend} {BOTH}"));
+    let six = ["[fd00:30::2]:30080", "[fd00:96::1]:80", "[fd01::1]:80", "[fd01::7]:80"]
+        .map(|frontend| format!("{frontend} [fd00:244:0:1::5]:8080"));
+    assert_eq!(with(json!(["10.96.0.1"])), four);
+    assert_eq!(with(json!(["fd00:96::1"])), six);
+    assert_eq!(with(json!(["fd00:96::1", "10.96.0.1"])), [&four[..], &six].concat());
+}
+
+#[test]
+fn a_health_check_counts_the_endpoints_of_the_family_by_which_it_comes() {
+    let counts = |cluster_ips: Value| {
+        let spec = json!({"type": "LoadBalancer", "clusterIPs": cluster_ips,
+            "externalTrafficPolicy": "Local", "healthCheckNodePort": 31000});
+        let check = planned(spec, json!({})).health_check.expect("a health check");
+        ["::ffff:172.30.0.2", "fd00:30::2"].map(|own| check.endpoints_at(own.parse().expect("an address")))
+    };
+    assert_eq!(counts(json!(["10.96.0.1", "fd00:96::1"])), [1, 0]);
+    assert_eq!(counts(json!(["10.96.0.1"])), [1, 1]);
 }
 
 #[test]

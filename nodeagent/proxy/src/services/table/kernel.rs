@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use keelson_nftables::{Batch, Connection, Element, Error, dump};
+use keelson_nftables::{Batch, Connection, Element, Error, IpVersion, dump};
 
 use super::chains::Choice;
 use super::entries::{Content, element, read_affinity};
@@ -27,8 +27,8 @@ impl Kernel {
         Kernel { layout, installed: None }
     }
 
-    pub fn is_ipv6(&self) -> bool {
-        self.layout.ipv6
+    pub fn version(&self) -> IpVersion {
+        self.layout.version
     }
 
     /// Whether this knows what the kernel holds: not at the start, and not after a refusal.
@@ -38,7 +38,7 @@ impl Kernel {
 
     /// Where Services have their addresses. What is new takes effect with the next [`synchronize`](Self::synchronize).
     pub fn set_ranges(&mut self, ranges: &BTreeSet<IpNet>) {
-        let ours = ranges.iter().filter(|range| range.addr().is_ipv6() == self.layout.ipv6).copied().collect();
+        let ours = ranges.iter().filter(|range| self.version().has(range.addr())).copied().collect();
         if self.layout.ranges != ours {
             self.layout.ranges = ours;
             self.installed = None;
@@ -53,7 +53,7 @@ impl Kernel {
     ) -> Result<(), Error> {
         self.installed = None;
         let found = self.read()?;
-        let (installed, changes) = Installed::from_found(self.layout.ipv6, found, routes);
+        let (installed, changes) = Installed::from_found(self.version() == IpVersion::V6, found, routes);
         match self.write(connection, &changes, true) {
             // Another version of this program laid its maps out otherwise.
             Err(error) if error.is(libc::EEXIST) || error.is(libc::EINVAL) || error.is(libc::EOPNOTSUPP) => {
@@ -136,7 +136,9 @@ impl Kernel {
     fn forget_clients(&self, connection: &mut Connection) -> Result<(), Error> {
         let Some(installed) = &self.installed else { return Ok(()) };
         let is_gone = |client: &Element| {
-            let Some((frontend, endpoint)) = read_affinity(client, self.layout.ipv6) else { return true };
+            let Some((frontend, endpoint)) = read_affinity(client, self.version() == IpVersion::V6) else {
+                return true;
+            };
             let route = installed.route(&frontend).filter(|route| route.affinity.is_some());
             route.is_none_or(|route| route.endpoints().all(|other| *other != endpoint))
         };

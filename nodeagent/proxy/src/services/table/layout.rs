@@ -17,9 +17,9 @@
 use std::time::Duration;
 
 use ipnet::IpNet;
-use keelson_nftables::fields::{ct, ip, ip6, meta, random, th};
+use keelson_nftables::fields::{ct, meta, random, th};
 use keelson_nftables::{
-    Batch, Chain, Data, DataType, Family, Field, Hook, Reject, Rule, Set, Table, Verdict, priority,
+    Batch, Chain, Data, DataType, Field, Hook, IpVersion, Reject, Rule, Set, Table, Verdict, priority,
 };
 
 use super::chains::Choice;
@@ -59,20 +59,11 @@ impl Map {
     ];
 }
 
-/// What of the packet is looked at, in one address family.
-pub struct Fields {
-    source: Field,
-    destination: Field,
-    original_source: Field,
-    original_destination: Field,
-}
-
 pub struct Layout {
-    pub ipv6: bool,
+    pub version: IpVersion,
     pub table: Table,
     pub affinity: Set,
     sets: Vec<Set>,
-    fields: Fields,
     /// Addresses of the cluster's pods, if it has any of this family.
     pods: Option<IpNet>,
     /// Where Services have their addresses. What is for none of them goes nowhere.
@@ -80,8 +71,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    pub fn new(ipv6: bool, pods: Option<IpNet>) -> Layout {
-        let address = if ipv6 { DataType::Ipv6Address } else { DataType::Ipv4Address };
+    pub fn new(version: IpVersion, pods: Option<IpNet>) -> Layout {
+        let address = version.address_type();
         let frontend = [address, DataType::Protocol, DataType::Port];
         let endpoint = [address, DataType::Port];
         let set = |map| match map {
@@ -99,25 +90,10 @@ impl Layout {
         };
         let affinity = Set::new("affinity", &[&[address], &frontend[..]].concat()).to_data(&endpoint);
         Layout {
-            ipv6,
-            table: Table::new(if ipv6 { Family::Ipv6 } else { Family::Ipv4 }, NAME),
+            version,
+            table: Table::new(version.family(), NAME),
             affinity: affinity.timeouts(Duration::ZERO).dynamic(CLIENTS),
             sets: Map::ALL.map(set).to_vec(),
-            fields: if ipv6 {
-                Fields {
-                    source: ip6::SADDR,
-                    destination: ip6::DADDR,
-                    original_source: ct::ORIGINAL_IP6_SADDR,
-                    original_destination: ct::ORIGINAL_IP6_DADDR,
-                }
-            } else {
-                Fields {
-                    source: ip::SADDR,
-                    destination: ip::DADDR,
-                    original_source: ct::ORIGINAL_IP_SADDR,
-                    original_destination: ct::ORIGINAL_IP_DADDR,
-                }
-            },
             pods,
             ranges: Vec::new(),
         }
@@ -162,17 +138,17 @@ impl Layout {
     }
 
     fn frontend(&self) -> [Field; 3] {
-        [self.fields.destination, meta::L4PROTO, th::DPORT]
+        [self.version.destination(), meta::L4PROTO, th::DPORT]
     }
 
     fn client_and_frontend(&self) -> [Field; 4] {
-        [self.fields.source, self.fields.destination, meta::L4PROTO, th::DPORT]
+        [self.version.source(), self.version.destination(), meta::L4PROTO, th::DPORT]
     }
 
     /// Matches what does not come from the cluster's pods.
     fn comes_from_outside(&self) -> Rule {
         match self.pods {
-            Some(pods) => Rule::new().outside(self.fields.source, pods),
+            Some(pods) => Rule::new().outside(self.version.source(), pods),
             None => Rule::new(),
         }
     }
@@ -187,14 +163,14 @@ impl Layout {
     }
 
     fn services(&self) -> Vec<Rule> {
-        let known = Rule::new().among(&[self.fields.destination], self.set(Map::ClusterIps));
+        let known = Rule::new().among(&[self.version.destination()], self.set(Map::ClusterIps));
         vec![Rule::new().verdict_by(&self.frontend(), self.set(Map::Services)), known.reject(Reject::PortUnreachable)]
     }
 
     /// What does not belong to a connection any more is not translated back: a client that hears so from its endpoint itself
     /// would break the connection off.
     fn forward(&self) -> Vec<Rule> {
-        let pods = |pods: IpNet| Rule::new().within(self.fields.source, pods);
+        let pods = |pods: IpNet| Rule::new().within(self.version.source(), pods);
         let lost = self.pods.map(|all| pods(all).has(ct::STATE, ct::INVALID).verdict(Verdict::Drop));
         lost.into_iter().chain(self.stray(&Rule::new())).collect()
     }
@@ -207,16 +183,16 @@ impl Layout {
     /// What still has a Service's address after all translation is for nobody, and the way out of the node is not for it. A
     /// client that was faster than the rules of its Service tries again, which it would not if it were refused.
     fn stray(&self, begun: &Rule) -> impl Iterator<Item = Rule> {
-        self.ranges.iter().map(|range| begun.clone().within(self.fields.destination, *range).verdict(Verdict::Drop))
+        self.ranges.iter().map(|range| begun.clone().within(self.version.destination(), *range).verdict(Verdict::Drop))
     }
 
     /// Notes which endpoint a client got, for those that are to stay with it.
     fn remember(&self) -> Vec<Rule> {
         let key = [
-            self.fields.original_destination,
+            self.version.original_destination(),
             meta::L4PROTO,
             ct::ORIGINAL_PROTO_DST,
-            self.fields.destination,
+            self.version.destination(),
             th::DPORT,
         ];
         // A rule for each protocol, since `nft` knows no port of a connection without.
@@ -229,7 +205,7 @@ impl Layout {
 
     fn postrouting(&self) -> Vec<Rule> {
         let itself = Rule::new().has(ct::STATUS, ct::DNAT);
-        let itself = itself.among(&[self.fields.source, self.fields.destination], self.set(Map::Hairpins));
+        let itself = itself.among(&[self.version.source(), self.version.destination()], self.set(Map::Hairpins));
         vec![
             itself.masquerade(),
             Rule::new().lacks(meta::MARK, MASQUERADE).verdict(Verdict::Return),
@@ -256,12 +232,12 @@ impl Layout {
             }
             Choice::Remember(seconds) => {
                 let client = [
-                    self.fields.original_source,
-                    self.fields.original_destination,
+                    self.version.original_source(),
+                    self.version.original_destination(),
                     meta::L4PROTO,
                     ct::ORIGINAL_PROTO_DST,
                 ];
-                let endpoint = [self.fields.destination, th::DPORT];
+                let endpoint = [self.version.destination(), th::DPORT];
                 let time = Duration::from_secs(seconds.into());
                 let rule = |protocol: Protocol| {
                     let rule = Rule::new().is(meta::L4PROTO, protocol.number());

@@ -1,4 +1,5 @@
 //! Real connections through the addresses of Services, in namespaces of the test's own. Needs root, `ip` and `nft`.
+//! Each address stands for its twin too.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::services::frontend::Target;
+use crate::twins::{Twins as _, in_both_families};
 
 mod network;
 mod sctp;
@@ -16,14 +18,14 @@ use network::{Host, Network, ask, connect, quick};
 const WEB: &str = "10.96.0.1:80";
 const NODE_PORT: &str = "172.30.0.2:30080";
 
-fn frontend(address: &str) -> Frontend {
-    let address: SocketAddr = address.parse().expect("an address");
+fn frontend(ip: IpVersion, address: &str) -> Frontend {
+    let address = ip.socket(address);
     Frontend { address: address.ip(), protocol: Protocol::Tcp, port: address.port() }
 }
 
 /// To the pods with these numbers.
-fn pods(numbers: &[u8]) -> Target {
-    Target::Endpoints(numbers.iter().map(|number| ([10, 244, 0, *number], 8080).into()).collect())
+fn pods(ip: IpVersion, numbers: &[u8]) -> Target {
+    Target::Endpoints(numbers.iter().map(|number| ip.socket(&format!("10.244.0.{number}:8080"))).collect())
 }
 
 fn route(target: Target) -> Route {
@@ -32,32 +34,32 @@ fn route(target: Target) -> Route {
     Route { target, outside: None, affinity: None, sources: None, cluster_ip: true, local, serving }
 }
 
-fn open() -> Tables {
-    Tables::open(vec!["10.244.0.0/16".parse().expect("a network")]).expect("tables")
+fn open(ip: IpVersion) -> Tables {
+    Tables::open(vec![ip.network("10.244.0.0/16")]).expect("tables")
 }
 
-fn serve(network: &Network, routes: &[(&str, Route)]) -> Tables {
-    let all = routes.iter().map(|(address, route)| (frontend(address), route.clone())).collect();
+fn serve(ip: IpVersion, network: &Network, routes: &[(&str, Route)]) -> Tables {
+    let all = routes.iter().map(|(address, route)| (frontend(ip, address), route.clone())).collect();
     network.node.run(move || {
-        let mut tables = open();
+        let mut tables = open(ip);
         tables.apply(Work::All(all)).expect("written");
         tables
     })
 }
 
-#[test]
-fn services_are_reached_from_everywhere() {
+fn services_are_reached_from_everywhere(ip: IpVersion) {
     for bridged_packets_are_seen in [true, false] {
         let network = Network::new(bridged_packets_are_seen);
         let none = Route { cluster_ip: false, ..route(Target::Refuse) };
-        let local = Route { outside: Some(pods(&[6])), cluster_ip: false, ..route(pods(&[5, 6])) };
-        let gone = Route { outside: Some(Target::Drop), cluster_ip: false, ..route(pods(&[5])) };
+        let local = Route { outside: Some(pods(ip, &[6])), cluster_ip: false, ..route(pods(ip, &[5, 6])) };
+        let gone = Route { outside: Some(Target::Drop), cluster_ip: false, ..route(pods(ip, &[5])) };
         let _tables = serve(
+            ip,
             &network,
             &[
-                ("10.96.0.1:80", route(pods(&[5]))),
+                ("10.96.0.1:80", route(pods(ip, &[5]))),
                 ("10.96.0.2:80", route(Target::Refuse)),
-                (NODE_PORT, Route { cluster_ip: false, ..route(pods(&[5])) }),
+                (NODE_PORT, Route { cluster_ip: false, ..route(pods(ip, &[5])) }),
                 ("172.30.0.2:30081", none),
                 ("172.30.0.2:30082", local),
                 ("172.30.0.2:30083", gone),
@@ -86,66 +88,63 @@ fn services_are_reached_from_everywhere() {
         ];
         for (from, to, expected) in table {
             let silent = expected == Err(ErrorKind::TimedOut);
-            let answer = from.run(move || if silent { quick(to) } else { connect(to) });
+            let answer = from.run(move || if silent { quick(ip, to) } else { connect(ip, to) });
             let answer = answer.as_deref().map_err(|error| error.kind());
             assert_eq!(answer, expected, "{} to {to}, {bridged_packets_are_seen}", from.name);
         }
     }
 }
 
-#[test]
-fn what_is_for_no_service_does_not_leave_the_node() {
+fn what_is_for_no_service_does_not_leave_the_node(ip: IpVersion) {
     let network = Network::new(true);
     // At the way out of the node, somebody has an address that could be a Service's; the node has that of the cluster's DNS.
-    network.outside.ip("address add 10.96.7.7/32 dev lo");
+    network.outside.add_address("10.96.7.7/32", "lo");
     network.outside.serve();
-    network.node.ip("address add 10.96.0.10/32 dev lo");
-    let ask = |from: &Host| from.run(|| quick("10.96.7.7:8080")).map_err(|error| error.kind());
+    network.node.add_address("10.96.0.10/32", "lo");
+    let ask = |from: &Host| from.run(move || quick(ip, "10.96.7.7:8080")).map_err(|error| error.kind());
     assert_eq!(ask(&network.b), Ok("outside answers 10.244.0.6".to_owned()));
     assert_eq!(ask(&network.node), Ok("outside answers 172.30.0.2".to_owned()));
-    network.node.run(|| {
-        let mut tables = open();
-        tables.set_ranges(&BTreeSet::from(["10.96.0.0/16".parse().expect("a range")]));
-        tables.apply(Work::All(vec![(frontend(WEB), route(pods(&[5])))])).expect("written");
+    network.node.run(move || {
+        let mut tables = open(ip);
+        tables.set_ranges(&BTreeSet::from([ip.network("10.96.0.0/16")]));
+        tables.apply(Work::All(vec![(frontend(ip, WEB), route(pods(ip, &[5])))])).expect("written");
     });
     for from in [&network.a, &network.b, &network.node] {
         assert_eq!(ask(from), Err(ErrorKind::TimedOut), "{}", from.name);
-        assert!(from.run(|| connect(WEB)).is_ok(), "{} reaches a Service", from.name);
-        let own = from.run(|| connect("10.96.0.10:53")).map_err(|error| error.kind());
+        assert!(from.run(move || connect(ip, WEB)).is_ok(), "{} reaches a Service", from.name);
+        let own = from.run(move || connect(ip, "10.96.0.10:53")).map_err(|error| error.kind());
         assert_eq!(own, Err(ErrorKind::ConnectionRefused), "{}", from.name);
     }
 }
 
-#[test]
-fn only_those_who_may_reach_a_guarded_address() {
+fn only_those_who_may_reach_a_guarded_address(ip: IpVersion) {
     let network = Network::new(true);
-    let guarded = |source: &str| Route { sources: Some(vec![source.parse().expect("a network")]), ..route(pods(&[5])) };
-    let _tables = serve(&network, &[(WEB, guarded("10.0.0.0/8")), ("10.96.0.1:81", guarded("172.30.0.1/32"))]);
-    assert_eq!(network.b.run(|| connect(WEB)).expect("allowed"), "a answers 10.244.0.6");
-    assert_eq!(network.outside.run(|| quick(WEB)).expect_err("dropped").kind(), ErrorKind::TimedOut);
-    assert_eq!(network.outside.run(|| connect("10.96.0.1:81")).expect("allowed"), "a answers 10.244.0.1");
-    assert_eq!(network.b.run(|| quick("10.96.0.1:81")).expect_err("dropped").kind(), ErrorKind::TimedOut);
+    let guarded = |source: &str| Route { sources: Some(vec![ip.network(source)]), ..route(pods(ip, &[5])) };
+    let _tables = serve(ip, &network, &[(WEB, guarded("10.0.0.0/8")), ("10.96.0.1:81", guarded("172.30.0.1/32"))]);
+    assert_eq!(network.b.run(move || connect(ip, WEB)).expect("allowed"), "a answers 10.244.0.6");
+    assert_eq!(network.outside.run(move || quick(ip, WEB)).expect_err("dropped").kind(), ErrorKind::TimedOut);
+    assert_eq!(network.outside.run(move || connect(ip, "10.96.0.1:81")).expect("allowed"), "a answers 10.244.0.1");
+    assert_eq!(network.b.run(move || quick(ip, "10.96.0.1:81")).expect_err("dropped").kind(), ErrorKind::TimedOut);
 }
 
-#[test]
-fn clients_stay_with_their_endpoint_while_it_is_there() {
+fn clients_stay_with_their_endpoint_while_it_is_there(ip: IpVersion) {
     let network = Network::new(true);
-    let sticky = |numbers: &[u8]| Route { affinity: Some(600), ..route(pods(numbers)) };
-    let mut tables = serve(&network, &[(WEB, sticky(&[5, 6]))]);
-    let ask = || network.outside.run(|| connect(WEB)).expect("an answer");
+    let sticky = |numbers: &[u8]| Route { affinity: Some(600), ..route(pods(ip, numbers)) };
+    let mut tables = serve(ip, &network, &[(WEB, sticky(&[5, 6]))]);
+    let ask = || network.outside.run(move || connect(ip, WEB)).expect("an answer");
     let first = ask();
     for _ in 0..20 {
         assert_eq!(ask(), first);
     }
     let other = if first.starts_with('a') { 6 } else { 5 };
-    let work = Work::Some(vec![(frontend(WEB), Some(sticky(&[other])))]);
+    let work = Work::Some(vec![(frontend(ip, WEB), Some(sticky(&[other])))]);
     let mut tables = network.node.run(move || {
         tables.apply(work).expect("written");
         tables
     });
     let second = ask();
     assert_ne!(second, first);
-    let work = Work::Some(vec![(frontend(WEB), Some(sticky(&[5, 6])))]);
+    let work = Work::Some(vec![(frontend(ip, WEB), Some(sticky(&[5, 6])))]);
     network.node.run(move || tables.apply(work)).expect("written");
     for _ in 0..20 {
         assert_eq!(ask(), second);
@@ -154,11 +153,12 @@ fn clients_stay_with_their_endpoint_while_it_is_there() {
 
 #[test]
 fn sctp_is_led_to_its_endpoint() {
+    let ip = IpVersion::V4;
     let network = Network::new(true);
-    let service = Frontend { protocol: Protocol::Sctp, ..frontend("10.96.0.4:3868") };
+    let service = Frontend { protocol: Protocol::Sctp, ..frontend(ip, "10.96.0.4:3868") };
     let _tables = network.node.run(move || {
-        let mut tables = open();
-        tables.apply(Work::All(vec![(service, route(pods(&[5])))])).expect("written");
+        let mut tables = open(ip);
+        tables.apply(Work::All(vec![(service, route(pods(ip, &[5])))])).expect("written");
         tables
     });
     let server = network.a.run(sctp::raw);
@@ -167,87 +167,92 @@ fn sctp_is_led_to_its_endpoint() {
     assert_eq!(sctp::ports(&server), (4000, 8080));
 }
 
-#[test]
-fn a_client_of_udp_leaves_an_endpoint_that_is_gone() {
+fn a_client_of_udp_leaves_an_endpoint_that_is_gone(ip: IpVersion) {
     let network = Network::new(true);
-    let dns = Frontend { protocol: Protocol::Udp, ..frontend("10.96.0.3:53") };
+    let dns = Frontend { protocol: Protocol::Udp, ..frontend(ip, "10.96.0.3:53") };
     let mut tables = network.node.run(move || {
-        let mut tables = open();
-        tables.apply(Work::All(vec![(dns, route(pods(&[5])))])).expect("written");
+        let mut tables = open(ip);
+        tables.apply(Work::All(vec![(dns, route(pods(ip, &[5])))])).expect("written");
         tables
     });
-    let socket = network.b.run(|| UdpSocket::bind("0.0.0.0:0")).expect("a socket");
+    let socket = network.b.run(move || UdpSocket::bind(ip.socket("0.0.0.0:0"))).expect("a socket");
     socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
     let ask = || {
-        socket.send_to(b"who?", "10.96.0.3:53").expect("sent");
+        socket.send_to(b"who?", dns.socket()).expect("sent");
         let mut answer = [0; 100];
         let length = socket.recv(&mut answer).expect("an answer");
         String::from_utf8_lossy(&answer[..length]).into_owned()
     };
     assert!(ask().starts_with("a answers"));
-    network.node.run(move || tables.apply(Work::Some(vec![(dns, Some(route(pods(&[6]))))]))).expect("written");
+    network.node.run(move || tables.apply(Work::Some(vec![(dns, Some(route(pods(ip, &[6]))))]))).expect("written");
     assert!(ask().starts_with("b answers"));
 }
 
-#[test]
-fn who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere() {
+fn who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere(ip: IpVersion) {
     let network = Network::new(true);
-    let mut tables = serve(&network, &[(WEB, route(pods(&[9])))]);
-    let client = network.outside.run(|| std::thread::spawn(|| connect(WEB)));
-    let is_trying = || {
+    let mut tables = serve(ip, &network, &[(WEB, route(pods(ip, &[9])))]);
+    let client = network.outside.run(move || std::thread::spawn(move || connect(ip, WEB)));
+    let is_trying = move || {
         let mut found = false;
         let look = |flow: &conntrack::Flow| {
-            found |= flow.destination.to_string() == WEB;
+            found |= flow.destination == ip.socket(WEB);
             false
         };
-        conntrack::forget(Family::Ipv4, Which::Unanswered, look).expect("read");
+        conntrack::forget(ip.family(), Which::Unanswered, look).expect("read");
         found
     };
     let client = network.node.run(move || {
         while !is_trying() {
             assert!(!client.is_finished(), "the client has given up");
         }
-        tables.apply(Work::Some(vec![(frontend(WEB), Some(route(pods(&[5]))))])).expect("written");
+        tables.apply(Work::Some(vec![(frontend(ip, WEB), Some(route(pods(ip, &[5]))))])).expect("written");
         client
     });
     assert_eq!(client.join().expect("no panic").expect("an answer"), "a answers 10.244.0.1");
 }
 
-#[test]
-fn a_restart_loses_no_connection_and_a_flush_is_repaired() {
+fn a_restart_loses_no_connection_and_a_flush_is_repaired(ip: IpVersion) {
     let network = Network::new(true);
-    let routes = [(WEB, route(pods(&[5]))), ("10.96.0.2:80", route(pods(&[5, 6])))];
-    drop(serve(&network, &routes));
-    let stream = network.b.run(|| TcpStream::connect(WEB)).expect("connected");
+    let routes = [(WEB, route(pods(ip, &[5]))), ("10.96.0.2:80", route(pods(ip, &[5, 6])))];
+    drop(serve(ip, &network, &routes));
+    let stream = network.b.run(move || TcpStream::connect(ip.socket(WEB))).expect("connected");
     let monitor = network.node.run(|| Monitor::open().expect("a monitor"));
-    let tables = serve(&network, &routes);
+    let tables = serve(ip, &network, &routes);
     let port = tables.port().expect("a port");
     assert!(!were_changed(&monitor, port).expect("read"), "only the new proxy wrote");
     assert_eq!(ask(stream).expect("the connection is still there"), "a answers 10.244.0.6");
 
     network.node.run(|| Command::new("nft").args(["flush", "ruleset"]).status()).expect("nft runs");
     assert!(were_changed(&monitor, port).expect("read"));
-    drop(serve(&network, &routes));
-    assert_eq!(network.b.run(|| connect(WEB)).expect("an answer"), "a answers 10.244.0.6");
+    drop(serve(ip, &network, &routes));
+    assert_eq!(network.b.run(move || connect(ip, WEB)).expect("an answer"), "a answers 10.244.0.6");
 }
 
 #[test]
-fn both_families_have_their_tables() {
-    let network = Network::new(true);
-    let pods = ["10.244.0.0/16", "fd00:244::/56"].map(|pods| pods.parse().expect("a network"));
-    let sources = Some(vec!["fd00::/16".parse().expect("a network")]);
-    let target = Target::Endpoints(vec!["[fd00:244::5]:8080".parse().expect("an address")]);
-    let wide = Route { outside: Some(target.clone()), affinity: Some(600), sources, ..route(target) };
-    let all = vec![(frontend(WEB), route(super::tests::pods(&[5]))), (frontend("[fd00:96::1]:80"), wide)];
-    let listed = network.node.run(move || {
-        let mut tables = Tables::open(pods.to_vec()).expect("tables");
-        tables.apply(Work::All(all.clone())).expect("written");
-        // What was written is what is found.
-        tables.apply(Work::All(all)).expect("written again");
-        Command::new("nft").args(["list", "table", "ip6", NAME]).output().expect("nft runs")
+fn a_second_family_is_added_under_a_connection_of_the_first() {
+    let (network, [four, _]) = (Network::new(true), IpVersion::BOTH);
+    drop(serve(four, &network, &[(WEB, route(pods(four, &[5])))]));
+    let stream = network.b.run(|| TcpStream::connect(WEB)).expect("connected");
+    network.node.run(|| {
+        let mut tables = Tables::open(IpVersion::BOTH.map(|ip| ip.network("10.244.0.0/16")).into()).expect("tables");
+        let all = IpVersion::BOTH.map(|ip| (frontend(ip, WEB), route(pods(ip, &[5]))));
+        tables.apply(Work::All(all.into())).expect("written");
+        let more = IpVersion::BOTH.map(|ip| (frontend(ip, NODE_PORT), Some(route(pods(ip, &[6])))));
+        tables.apply(Work::Some(more.into())).expect("changed");
     });
-    let text = String::from_utf8_lossy(&listed.stdout);
-    for expected in ["fd00:96::1 . tcp . 80 : goto stay-or-pick-1", "fd00:96::1 . tcp . 80 . 0 : fd00:244::5 . 8080"] {
-        assert!(text.contains(expected), "{expected} is not in\n{text}");
+    assert_eq!(ask(stream).expect("the connection is still there"), "a answers 10.244.0.6");
+    for ip in IpVersion::BOTH {
+        assert_eq!(network.b.run(move || connect(ip, WEB)).expect("an answer"), "a answers 10.244.0.6");
+        assert_eq!(network.a.run(move || connect(ip, NODE_PORT)).expect("an answer"), "b answers 10.244.0.5");
     }
 }
+
+in_both_families!(
+    services_are_reached_from_everywhere,
+    what_is_for_no_service_does_not_leave_the_node,
+    only_those_who_may_reach_a_guarded_address,
+    clients_stay_with_their_endpoint_while_it_is_there,
+    a_client_of_udp_leaves_an_endpoint_that_is_gone,
+    who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere,
+    a_restart_loses_no_connection_and_a_flush_is_repaired,
+);

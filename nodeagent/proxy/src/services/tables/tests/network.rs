@@ -1,13 +1,16 @@
 //! A node with two pods on a bridge, and a machine outside: each a thread in a network namespace of its own.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::process::Command;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use keelson_nftables::IpVersion;
 use nix::sched::{CloneFlags, unshare};
+
+use crate::twins::{self, Twins as _};
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -24,6 +27,7 @@ impl Host {
         let (sender, thread) = channel();
         thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("a new network namespace (is this root?)");
+            twins::skip_duplicate_address_detection();
             sender.send(nix::unistd::gettid().as_raw()).expect("the test waits");
             inbox.into_iter().for_each(|job| job());
         });
@@ -46,12 +50,24 @@ impl Host {
         assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
+    /// With its twin of IPv6.
+    pub fn add_address(&self, address: &str, link: &str) {
+        for version in IpVersion::BOTH {
+            self.ip(&format!("address add {} dev {link}", version.network(address)));
+        }
+    }
+
+    fn add_default_route(&self, gateway: &str) {
+        for version in IpVersion::BOTH {
+            self.ip(&format!("route add default via {}", version.ip(gateway)));
+        }
+    }
+
     /// Tells everybody who asks at port 8080 who answers whom.
     pub fn serve(&self) {
         let name = self.name;
-        let (listener, socket) = self.run(|| {
-            (TcpListener::bind("0.0.0.0:8080").expect("a port"), UdpSocket::bind("0.0.0.0:8080").expect("a port"))
-        });
+        let (listener, socket) = self
+            .run(|| (TcpListener::bind("[::]:8080").expect("a port"), UdpSocket::bind("[::]:8080").expect("a port")));
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 thread::spawn(move || converse(stream, name));
@@ -60,7 +76,7 @@ impl Host {
         thread::spawn(move || {
             let mut question = [0; 100];
             while let Ok((_, client)) = socket.recv_from(&mut question) {
-                let answer = format!("{name} answers {}", client.ip());
+                let answer = format!("{name} answers {}", twins::written(client.ip()));
                 let _ = socket.send_to(answer.as_bytes(), client);
             }
         });
@@ -70,7 +86,7 @@ impl Host {
 /// Answers when the client has said all that it wants.
 fn converse(mut stream: TcpStream, name: &str) -> io::Result<()> {
     stream.read_to_end(&mut Vec::new())?;
-    let client = stream.peer_addr()?.ip();
+    let client = twins::written(stream.peer_addr()?.ip());
     write!(stream, "{name} answers {client}")
 }
 
@@ -86,41 +102,42 @@ impl Network {
     pub fn new(bridged_packets_are_seen: bool) -> Network {
         let [node, a, b, outside] = ["node", "a", "b", "outside"].map(Host::new);
         node.ip("link add cni0 type bridge");
-        node.ip("address add 10.244.0.1/24 dev cni0");
+        node.add_address("10.244.0.1/24", "cni0");
         node.ip("link set cni0 up");
         for (pod, number) in [(&a, 5), (&b, 6)] {
             node.ip(&format!("link add pod{number} type veth peer name eth0 netns {}", pod.thread));
             node.ip(&format!("link set pod{number} master cni0 up"));
             node.ip(&format!("link set pod{number} type bridge_slave hairpin on"));
-            pod.ip(&format!("address add 10.244.0.{number}/24 dev eth0"));
+            pod.add_address(&format!("10.244.0.{number}/24"), "eth0");
             pod.ip("link set eth0 up");
-            pod.ip("route add default via 10.244.0.1");
+            pod.add_default_route("10.244.0.1");
             pod.serve();
         }
         node.ip(&format!("link add eth0 type veth peer name eth0 netns {}", outside.thread));
         for (host, number) in [(&node, 2), (&outside, 1)] {
-            host.ip(&format!("address add 172.30.0.{number}/24 dev eth0"));
+            host.add_address(&format!("172.30.0.{number}/24"), "eth0");
             host.ip("link set eth0 up");
-            host.ip(&format!("route add default via 172.30.0.{}", 3 - number));
+            host.add_default_route(&format!("172.30.0.{}", 3 - number));
         }
         node.run(move || {
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("a node forwards");
+            std::fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1").expect("a node forwards");
             let switch = if bridged_packets_are_seen { "1" } else { "0" };
             // A kernel without br_netfilter shows none.
-            let _ = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", switch);
+            let _ = IpVersion::BOTH.map(|version| std::fs::write(version.bridge_sysctl(), switch));
         });
         Network { node, a, b, outside }
     }
 }
 
 /// What is answered at an address.
-pub fn connect(to: &str) -> io::Result<String> {
-    within(to, Duration::from_secs(5))
+pub fn connect(version: IpVersion, to: &str) -> io::Result<String> {
+    within(version.socket(to), Duration::from_secs(5))
 }
 
 /// For those who expect no answer.
-pub fn quick(to: &str) -> io::Result<String> {
-    within(to, Duration::from_millis(500))
+pub fn quick(version: IpVersion, to: &str) -> io::Result<String> {
+    within(version.socket(to), Duration::from_millis(500))
 }
 
 /// What is answered on a connection.
@@ -131,8 +148,8 @@ pub fn ask(mut stream: TcpStream) -> io::Result<String> {
     Ok(answer)
 }
 
-fn within(to: &str, time: Duration) -> io::Result<String> {
-    let stream = TcpStream::connect_timeout(&to.parse().expect("an address"), time)?;
+fn within(to: SocketAddr, time: Duration) -> io::Result<String> {
+    let stream = TcpStream::connect_timeout(&to, time)?;
     stream.set_read_timeout(Some(time))?;
     ask(stream)
 }
