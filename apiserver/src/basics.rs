@@ -12,6 +12,7 @@ use crate::request::Request;
 
 /// People may delete them.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+const DEFAULT_SERVICE_CIDR: (&str, &str, &str) = ("networking.k8s.io", "servicecidrs", "kubernetes");
 
 /// Makes what is missing until the future is dropped.
 pub async fn keep(cluster: &Cluster) {
@@ -24,13 +25,35 @@ pub async fn keep(cluster: &Cluster) {
 }
 
 async fn ensure(cluster: &Cluster) -> Result<(), StatusError> {
-    let range = json!({ "spec": { "cidrs": [cluster.settings().service_cidr.to_string()] } });
-    create(cluster, "networking.k8s.io", "servicecidrs", "kubernetes", range).await?;
+    let ranges: Vec<String> = cluster.service_cidrs().iter().map(ToString::to_string).collect();
+    let (group, resource, name) = DEFAULT_SERVICE_CIDR;
+    create(cluster, group, resource, name, json!({ "spec": { "cidrs": ranges } })).await?;
     for (name, value, description) in priority_class::SYSTEM {
         let class = json!({ "value": value, "description": description });
         create(cluster, "scheduling.k8s.io", "priorityclasses", name, class).await?;
     }
-    Ok(())
+    add_second_family(cluster, &ranges).await
+}
+
+/// A cluster that was single-stack has become dual-stack. Like upstream, nothing else of the ServiceCIDR is ever changed.
+async fn add_second_family(cluster: &Cluster, ranges: &[String]) -> Result<(), StatusError> {
+    let (group, resource, name) = DEFAULT_SERVICE_CIDR;
+    let ([primary, _], Some(kind)) = (ranges, cluster.registry().served_resource(group, resource)) else {
+        return Ok(());
+    };
+    let Some(known) = cluster.cache().get(&kind, "", name) else { return Ok(()) };
+    let is_single = |object: &Value| object["spec"]["cidrs"] == json!([primary]);
+    if !is_single(&known.value()?) {
+        return Ok(());
+    }
+    let add = |object: &mut Value| {
+        if is_single(object) {
+            object["spec"]["cidrs"] = json!(ranges);
+            object["metadata"]["generation"] = json!(object["metadata"]["generation"].as_i64().unwrap_or(1) + 1);
+        }
+        Ok(())
+    };
+    cluster.modify(&Request::to_create(&kind, "", name, &Value::Null), &kind, "", name, add).await.map(drop)
 }
 
 async fn create(

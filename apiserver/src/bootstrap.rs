@@ -61,7 +61,7 @@ async fn ensure(pipeline: &Arc<Pipeline>) {
             json!({ "metadata": { "name": namespace, "labels": { "kubernetes.io/metadata.name": namespace } } });
         persist(pipeline, "", "v1", "namespaces", "", namespace, object).await;
     }
-    let Some(address) = pipeline.settings.service_cidr.hosts().next() else { return };
+    let address = crate::kinds::service::addresses::first(pipeline.settings.service_cidr);
     let port = pipeline.settings.secure_port;
     persist(pipeline, "", "v1", "services", "default", "kubernetes", service(address, port)).await;
     if let Some(address) = pipeline.settings.cluster_dns {

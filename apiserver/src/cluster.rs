@@ -99,6 +99,11 @@ impl Cluster {
         &self.0.ground().settings
     }
 
+    /// The ranges of Services: one for each address family, the primary one first.
+    pub(crate) fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
+        [self.settings().service_cidr].into_iter().chain(self.registry().second_service_cidr).collect()
+    }
+
     pub fn cache(&self) -> &Cache {
         &self.0.ground().cache
     }

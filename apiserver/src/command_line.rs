@@ -1,6 +1,7 @@
 //! The whole command line: [`Options`], and the flags of each part of a request's way that can be configured.
 
-use clap::Parser;
+use clap::{ArgMatches, Parser, error::ErrorKind};
+use ipnet::IpNet;
 use keelson_process::{BoxError, Process};
 
 use crate::explain::Explain;
@@ -10,7 +11,11 @@ use crate::{Options, admission, authentication, authorization, doors::gate, encr
 /// Keelson's API server: the Kubernetes API on an etcd v3 store
 #[derive(Debug, Clone, Parser)]
 #[command(name = "apiserver", version)]
+#[command(mut_args = |flag| if flag.get_id() == SERVICE_RANGES { flag.value_delimiter(',').help(SERVICE_RANGES_HELP) } else { flag })]
 pub struct CommandLine {
+    // Before `options`, which takes the first value and discards the rest.
+    #[command(flatten)]
+    second_service_cidr: SecondServiceCidr,
     #[command(flatten)]
     pub(crate) options: Options,
     /// Ports for Services of the types NodePort and LoadBalancer, with both ends.
@@ -35,11 +40,48 @@ pub struct CommandLine {
     history: crate::history::Flags,
 }
 
+const SERVICE_RANGES: &str = "service_cluster_ip_range";
+const SERVICE_RANGES_HELP: &str = "CIDR range from which Services get their cluster IPs. For dual stack, one of each address family, the primary one first";
+
+/// The second value of `--service-cluster-ip-range`, for which [`Options`] has no room.
+#[derive(Debug, Clone)]
+struct SecondServiceCidr(Option<IpNet>);
+
+impl clap::FromArgMatches for SecondServiceCidr {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let ranges: Vec<IpNet> = matches.get_many(SERVICE_RANGES).into_iter().flatten().copied().collect();
+        let problem = match ranges[..] {
+            [] | [_] => return Ok(Self(None)),
+            [first, second] if first.addr().is_ipv4() != second.addr().is_ipv4() => return Ok(Self(Some(second))),
+            [_, _] => {
+                "--service-cluster-ip-range[0] and --service-cluster-ip-range[1] must be of different IP family\n"
+            }
+            _ => "--service-cluster-ip-range must not contain more than two entries\n",
+        };
+        Err(clap::Error::raw(ErrorKind::ValueValidation, problem))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl clap::Args for SecondServiceCidr {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
+}
+
 impl CommandLine {
     /// Serves until the process is asked to stop. `listening` is told the addresses, which matters where ports are chosen freely.
     pub async fn run(self, process: Process, listening: Box<dyn FnOnce(Addresses)>) -> Result<(), BoxError> {
         let mut security = Security {
             node_ports: self.service_node_port_range,
+            second_service_cidr: self.second_service_cidr.0,
             authentication: self.authentication.load()?,
             authorization: self.authorization.load()?,
             admission: self.admission.load()?,

@@ -40,6 +40,9 @@ pub async fn keep(pipeline: &Arc<Pipeline>, virtual_ip: Option<IpAddr>) {
         tracing::warn!(%own, "nothing outside this host reaches that address, so the kubernetes Service has no endpoint");
         return std::future::pending().await;
     }
+    if own.is_ipv4() != pipeline.settings.service_cidr.addr().is_ipv4() {
+        tracing::warn!(%own, "pods cannot use the kubernetes Service: --advertise-address must be of its address family");
+    }
     let mut seen = Seen::new();
     let mut pause = Duration::from_millis(50);
     loop {

@@ -40,7 +40,7 @@ pub struct Options {
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     pub etcd_compaction_interval: u64,
 
-    /// IP address on which the REST and gRPC APIs listen
+    /// IP address on which the REST and gRPC APIs listen; `::` is every address of both families
     #[arg(long, default_value = "0.0.0.0")]
     pub bind_address: IpAddr,
 
@@ -160,15 +160,19 @@ impl Options {
                 let address = self.bind_address;
                 (!address.is_unspecified() && !address.is_loopback()).then_some(address)
             })
-            .or_else(host_address)
+            .or_else(|| host_address(self.service_cluster_ip_range))
             .unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
     }
 }
 
-/// Asks the kernel which source address it would use; nothing is sent.
-fn host_address() -> Option<IpAddr> {
-    let socket = std::net::UdpSocket::bind("0.0.0.0:0").ok()?;
-    socket.connect("192.0.2.1:9").ok()?;
+/// Asks the kernel which source address it would use in the family of the `kubernetes` Service; nothing is sent.
+fn host_address(services: IpNet) -> Option<IpAddr> {
+    let (any, outside) = match services {
+        IpNet::V4(_) => ("0.0.0.0:0", "192.0.2.1:9"),
+        IpNet::V6(_) => ("[::]:0", "[2001:db8::1]:9"),
+    };
+    let socket = std::net::UdpSocket::bind(any).ok()?;
+    socket.connect(outside).ok()?;
     let address = socket.local_addr().ok()?.ip();
     (!address.is_unspecified() && !address.is_loopback()).then_some(address)
 }

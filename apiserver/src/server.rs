@@ -63,6 +63,7 @@ pub struct Addresses {
 #[derive(Default)]
 pub(crate) struct Security {
     pub node_ports: crate::port_range::PortRange,
+    pub second_service_cidr: Option<ipnet::IpNet>,
     pub authentication: authentication::flags::Config,
     pub authorization: authorization::flags::Config,
     pub admission: admission::flags::Config,
@@ -109,6 +110,7 @@ pub(crate) async fn serve(
     };
     let mut registry = Registry::new(kinds::all());
     registry.node_ports = security.node_ports;
+    registry.second_service_cidr = security.second_service_cidr;
     let encryption = Encryption::start(security.encryption, stored_resources(&registry), &process).await;
     let store = Store::start(Endpoints::new(&options.etcd_servers, &store_tls)?, fail(&process)).encrypted(encryption);
     let (filled, fill) = tokio::sync::oneshot::channel();

@@ -26,7 +26,7 @@ pub(super) struct Pages {
 impl Pages {
     pub fn new(gate: Arc<Gate>, process: Process) -> Pages {
         let settings = &gate.pipeline.settings;
-        let address_of_server = format!("{}:{}", settings.advertise_address, settings.secure_port);
+        let address_of_server = std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
         let discovery = Derived::new(move |kinds, _| Discovery::new(kinds, &address_of_server));
         let git_version = format!("{KUBERNETES}+keelson-{}", process.version);
         let version = version_document(&git_version);

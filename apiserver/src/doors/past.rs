@@ -86,7 +86,7 @@ async fn discovery(past: &Past, caller: &Caller, path: &str, http: &HttpRequest)
     if path.starts_with("/apis") {
         kinds.extend(past.custom_kinds(cluster, "").await?);
     }
-    let address = format!("{}:{}", settings.advertise_address, settings.secure_port);
+    let address = std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
     Ok(Discovery::new(&Kinds::new(0, kinds, Vec::new()), &address).respond_to(path, http).unwrap_or_else(not_found))
 }
 

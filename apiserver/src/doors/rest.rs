@@ -110,6 +110,7 @@ fn connected(stream: TlsStream) -> (Connection, Protocol, Option<SocketAddr>) {
     if let Err(error) = set {
         tracing::debug!(%error, "a connection's options cannot be set");
     }
-    let peer = socket.peer_addr().ok();
+    // A listener on `::` sees IPv4 clients as `::ffff:a.b.c.d`.
+    let peer = socket.peer_addr().ok().map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
     (Connection::new(stream), protocol, peer)
 }

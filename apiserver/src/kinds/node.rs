@@ -127,12 +127,14 @@ impl Strategy for NodeStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, node: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(&self, context: &Context<'_>, node: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let path = Path::root("spec");
         let (spec, before) = (node.sub("spec"), old.sub("spec"));
         let ranges = before.items("podCIDRs");
-        if !ranges.is_empty() && ranges != spec.items("podCIDRs") {
+        // Unlike upstream: when a cluster becomes dual-stack, its nodes gain a range of the other family.
+        let is_extended = spec.items("podCIDRs").starts_with(ranges) && context.cluster.service_cidrs().len() == 2;
+        if !ranges.is_empty() && ranges != spec.items("podCIDRs") && !is_extended {
             let detail = "node updates may not change podCIDR except from \"\" to valid";
             errors.forbidden(&path.child("podCIDRs"), detail);
         }

@@ -1,6 +1,6 @@
 //! ServiceCIDR (networking.k8s.io/v1): ranges of addresses for Services.
 //!
-//! The server's own range is there as `kubernetes`; addresses are drawn from that one only.
+//! The server's own ranges are there as `kubernetes`; addresses are drawn from those only.
 
 use ipnet::IpNet;
 use keelson_objects::field::FieldError;

@@ -130,7 +130,7 @@ impl Connect for OfNode {
 
 /// Nobody is led to this machine's own ports, or to a link-local address.
 fn is_proxyable(host: &str) -> bool {
-    match host.parse::<IpAddr>() {
+    match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(IpAddr::V4(ip)) => !(ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_unspecified()),
         Ok(IpAddr::V6(ip)) => {
             !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast() || ip.is_unspecified())

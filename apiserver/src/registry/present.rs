@@ -22,6 +22,8 @@ pub struct Registry {
     followed: watch::Sender<i64>,
     /// From which Services get their ports. It is here because [`crate::settings::Settings`] is released, and cannot grow.
     pub(crate) node_ports: crate::port_range::PortRange,
+    /// The Service range of the other address family in a dual-stack cluster, here for the same reason.
+    pub(crate) second_service_cidr: Option<ipnet::IpNet>,
 }
 
 impl Registry {
@@ -31,7 +33,15 @@ impl Registry {
         let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone(), Vec::new()));
         let built_in = Kinds::new(0, built_in, Vec::new());
         let (changes, followed) = (watch::Sender::new(0), watch::Sender::new(0));
-        Registry { built_in, present, count, changes, followed, node_ports: Default::default() }
+        Registry {
+            built_in,
+            present,
+            count,
+            changes,
+            followed,
+            node_ports: Default::default(),
+            second_service_cidr: None,
+        }
     }
 
     /// All kinds of this moment.

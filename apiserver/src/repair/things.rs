@@ -24,14 +24,14 @@ pub trait Things: Sync {
     fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)>;
 }
 
-pub struct Addresses(pub IpNet);
+pub struct Addresses(pub Vec<IpNet>);
 
 impl Things for Addresses {
     const PREFIX: &'static str = ip_address::PREFIX;
     const REPORTER: &'static str = "ipallocator-repair-controller";
 
     fn fits(&self, thing: &str) -> bool {
-        thing.parse().is_ok_and(|address| addresses::belongs(self.0, address))
+        thing.parse().is_ok_and(|address| self.0.iter().any(|range| addresses::belongs(*range, address)))
     }
 
     fn claim(thing: &str, holder: &Holder, now: &str) -> Value {

@@ -132,7 +132,13 @@ fn target(url: &str, tls: &StoreTls) -> Result<Endpoint, ConfigurationError> {
     if !url.starts_with("https://") {
         return Ok(endpoint);
     }
-    endpoint.tls_config(client_tls(tls)?.timeout(CONNECT)).map_err(ConfigurationError::Tls)
+    with_tls(endpoint, client_tls(tls)?.timeout(CONNECT)).map_err(ConfigurationError::Tls)
+}
+
+/// tonic would take the brackets around an IPv6 address for a part of the server's name.
+pub(crate) fn with_tls(endpoint: Endpoint, tls: ClientTlsConfig) -> Result<Endpoint, tonic::transport::Error> {
+    let name = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+    endpoint.tls_config(tls.domain_name(name))
 }
 
 async fn connect(url: &str, target: &Endpoint) -> Result<Channel, tonic::transport::Error> {

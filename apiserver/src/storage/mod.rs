@@ -37,6 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::encryption::Encryption;
 pub use companion::Companion;
 pub(crate) use encrypted::{decryption_error, undecryptable};
+pub(crate) use endpoints::with_tls;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
 pub use error::Error;
 use leases::Leases;

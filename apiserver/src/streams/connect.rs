@@ -35,7 +35,7 @@ pub(crate) async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, St
         .ca_certificate(Certificate::from_pem(&identity.ca))
         .identity(Identity::from_pem(&identity.certificate, &identity.key));
     let endpoint = Endpoint::from_shared(url.clone())
-        .and_then(|endpoint| endpoint.tls_config(tls))
+        .and_then(|endpoint| crate::storage::with_tls(endpoint, tls))
         .map_err(StatusError::internal)?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE)

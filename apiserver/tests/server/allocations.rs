@@ -109,3 +109,101 @@ async fn node_ports_come_from_the_chosen_range() {
     let (code, status) = create("third", json!({"type": "NodePort", "ports": [{"port": 80}]})).await;
     assert!(code == 422 && status.to_string().contains("range is full"), "{status}");
 }
+
+const DUAL_STACK: &str = "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/64";
+
+/// `4` and `6` for the Service's families and for its addresses, which must agree; or the message of the error.
+fn families((code, service): (u16, Value)) -> String {
+    if code >= 300 {
+        return service["message"].as_str().unwrap_or_default().to_owned();
+    }
+    let digits = |list: &str, of_six: char| -> String {
+        let entries = service["spec"][list].as_array().into_iter().flatten();
+        entries.map(|entry| if entry.to_string().contains(of_six) { '6' } else { '4' }).collect()
+    };
+    assert_eq!(digits("ipFamilies", '6'), digits("clusterIPs", ':'), "{service}");
+    assert_eq!(service["spec"]["clusterIP"], service["spec"]["clusterIPs"][0]);
+    digits("ipFamilies", '6')
+}
+
+fn web(name: &str, mut spec: Value) -> Value {
+    spec["ports"] = json!([{"port": 80}]);
+    json!({"metadata": {"name": name}, "spec": spec})
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_have_the_families_that_they_ask_for() {
+    let cluster = Cluster::start_with(|_| vec![DUAL_STACK.to_owned()]).await;
+    let mut client = cluster.rest(ADMIN).await;
+    let both = json!(["fd00:96::7", "10.96.0.7"]);
+    let creations = [
+        (json!({"clusterIP": both[0], "clusterIPs": both}), "when multiple cluster IPs are specified"),
+        (json!({"clusterIP": both[0], "clusterIPs": both, "ipFamilyPolicy": "PreferDualStack"}), "64"),
+        (json!({"clusterIP": "fd00:96:0::0007"}), "provided IP is already allocated"),
+        (json!({"clusterIP": "fd00:97::7"}), "does not match the current range"),
+        (json!({"clusterIP": "fd00:96::ffff:0:0:8", "ipFamilyPolicy": "RequireDualStack"}), "64"),
+        (json!({}), "4"),
+        (json!({"ipFamilies": ["IPv6"]}), "6"),
+        (json!({"ipFamilyPolicy": "PreferDualStack"}), "46"),
+        (json!({"ipFamilyPolicy": "RequireDualStack", "ipFamilies": ["IPv6"]}), "64"),
+    ];
+    let is_as = |found: &str, expected: &str| found == expected || (expected.len() > 2 && found.contains(expected));
+    for (number, (spec, expected)) in creations.into_iter().enumerate() {
+        let found = families(client.json(Method::POST, SERVICES, web(&format!("s{number}"), spec)).await);
+        assert!(is_as(&found, expected), "{number}: {found}");
+    }
+    let updates = [
+        (json!({"clusterIPs": [both[0], "10.96.0.8"]}), "spec.clusterIPs[1]: Invalid value"),
+        (json!({"clusterIPs": [both[0]]}), "must be 'SingleStack' to release the secondary cluster IP"),
+        (json!({"ipFamilies": ["IPv6"]}), "must be 'SingleStack' to release the secondary IP family"),
+        (json!({"ipFamilies": null, "clusterIPs": null}), "64"),
+        (json!({"ipFamilyPolicy": "SingleStack"}), "6"),
+        (json!({"ipFamilies": ["IPv4"]}), "may not change once set"),
+        // The address was released.
+        (json!({"ipFamilyPolicy": "RequireDualStack", "clusterIPs": both}), "64"),
+        (json!({"ipFamilyPolicy": "SingleStack", "ipFamilies": ["IPv6"], "clusterIPs": [both[0]]}), "6"),
+        (json!({"ipFamilyPolicy": "PreferDualStack"}), "64"),
+        (json!({"type": "ExternalName", "externalName": "web.test"}), ""),
+    ];
+    for (spec, expected) in updates {
+        let found = families(client.json(Method::PATCH, &format!("{SERVICES}/s1"), json!({"spec": spec})).await);
+        assert!(is_as(&found, expected), "{spec}: {found}");
+    }
+    until(&mut client, &format!("{ADDRESSES}/fd00:96::7"), |code, _| code == 404).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_family_is_added_and_changes_no_service() {
+    const RANGE: &str = "/apis/networking.k8s.io/v1/servicecidrs/kubernetes";
+    const NODE: &str = "/api/v1/nodes/one";
+    let ranges = |second: &str| json!({"spec": {"podCIDRs": ["10.244.0.0/24", second]}});
+    let mut cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    client.create(SERVICES, web("old", json!({"ipFamilyPolicy": "PreferDualStack"}))).await;
+    client.create("/api/v1/nodes", json!({"metadata": {"name": "one"}, "spec": {"podCIDR": "10.244.0.0/24"}})).await;
+    assert_eq!(client.json(Method::PATCH, NODE, ranges("fd00:244::/64")).await.0, 422);
+    let refused = families(client.json(Method::POST, SERVICES, web("six", json!({"clusterIP": "fd00:96::7"}))).await);
+    assert!(refused.ends_with("IPv6 is not configured on this cluster"), "{refused}");
+    until(&mut client, RANGE, |code, _| code == 200).await;
+
+    cluster.flags.push(DUAL_STACK.to_owned());
+    cluster.restart().await;
+    let mut client = cluster.rest(ADMIN).await;
+    until(&mut client, RANGE, |_, range| range["spec"]["cidrs"] == json!(["10.96.0.0/16", "fd00:96::/64"])).await;
+    for (second, code) in [("10.244.1.0/24", 422), ("fd00:244::/64", 200), ("fd00:245::/64", 422)] {
+        assert_eq!(client.json(Method::PATCH, NODE, ranges(second)).await.0, code, "{second}");
+    }
+    let old = format!("{SERVICES}/old");
+    assert_eq!(families(client.json(Method::PATCH, &old, json!({"metadata": {"labels": {"a": "b"}}})).await), "4");
+    let required = json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}});
+    assert_eq!(families(client.json(Method::PATCH, &old, required).await), "46");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_kubernetes_service_has_the_first_address_of_the_primary_range() {
+    let cluster =
+        Cluster::start_with(|_| vec!["--service-cluster-ip-range=fd00:96::/112,10.96.0.0/16".to_owned()]).await;
+    let mut client = cluster.rest(ADMIN).await;
+    let service = until(&mut client, &format!("{SERVICES}/kubernetes"), |code, _| code == 200).await;
+    assert_eq!(service["spec"]["clusterIPs"], json!(["fd00:96::1"]));
+}

@@ -168,7 +168,9 @@ fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
     if name.starts_with("https://") {
-        let mut tls = ClientTlsConfig::new().timeout(CONNECT_TIMEOUT);
+        // tonic would take the brackets around an IPv6 address for a part of the name.
+        let server_name = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
+        let mut tls = ClientTlsConfig::new().domain_name(server_name).timeout(CONNECT_TIMEOUT);
         if let Some(ca) = &options.ca {
             tls = tls.ca_certificate(Certificate::from_pem(ca));
         }

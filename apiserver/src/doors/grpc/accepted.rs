@@ -28,7 +28,9 @@ impl Accepted {
         let loaded = pipeline.authenticator.revocations.load_once(&pipeline.store).await;
         loaded.map_err(|failure| io::Error::other(failure.to_string()))?;
         let (socket, session) = stream.get_ref();
-        let peer = Peer { addresses: socket.connect_info(), certificate: credentials::certificate_of(session) };
+        let mut addresses = socket.connect_info();
+        addresses.remote_addr.iter_mut().for_each(|address| address.set_ip(address.ip().to_canonical()));
+        let peer = Peer { addresses, certificate: credentials::certificate_of(session) };
         let (socket, certificate) = (SockRef::from(socket).try_clone()?, peer.certificate.clone());
         let closer = tokio::spawn(async move {
             let Some(certificate) = certificate else { return };

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use rand::Rng;
 
 /// Offsets into the range that services can have: neither the network's own address nor, for IPv4, its broadcast.
+/// Of a larger range only the first 2^20 are drawn from, which bounds the search for a free one; all may be chosen by hand.
 fn usable(range: IpNet) -> u128 {
     let bits = u32::from(range.max_prefix_len() - range.prefix_len()).min(20);
     let size = 1u128 << bits;
@@ -29,6 +30,11 @@ fn at(range: IpNet, offset: u128) -> IpAddr {
         IpAddr::V4(network) => IpAddr::V4((u32::from(network).wrapping_add(1 + offset as u32)).into()),
         IpAddr::V6(network) => IpAddr::V6((u128::from(network).wrapping_add(1 + offset)).into()),
     }
+}
+
+/// The address of the `kubernetes` Service.
+pub(crate) fn first(range: IpNet) -> IpAddr {
+    at(range, 0)
 }
 
 /// A free address, drawn at random. `is_taken` may be wrong for a moment: the claim in the store decides.
@@ -73,6 +79,15 @@ mod tests {
         let IpAddr::V4(lower) = draw(range, &mut random, upper_is_full).unwrap() else { panic!("an IPv4 range") };
         assert!((1..=16).contains(&lower.octets()[3]));
         assert_eq!(draw(range, &mut random, |_| true), None);
+    }
+
+    #[test]
+    fn a_huge_range_is_drawn_from() {
+        let range: IpNet = "fd00:96::/48".parse().unwrap();
+        assert_eq!(first(range).to_string(), "fd00:96::1");
+        assert!(belongs(range, draw(range, &mut rand::rng(), |_| false).unwrap()));
+        assert!(belongs(range, "fd00:96:0:ffff::1".parse().unwrap()));
+        assert_eq!(draw(range, &mut rand::rng(), |_| true), None);
     }
 
     #[test]

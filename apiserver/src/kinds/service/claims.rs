@@ -10,8 +10,8 @@ use keelson_objects::field::FieldError;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::holdings::{Held, gets_node_ports, has_cluster_ip};
-use super::{addresses, lifecycle, node_ports};
+use super::holdings::{Held, gets_node_ports, has_cluster_ip, is_headless};
+use super::{addresses, families, lifecycle, node_ports};
 use crate::fields::{Fields, FieldsMut};
 use crate::kinds::ip_address;
 use crate::registry::Context;
@@ -67,12 +67,12 @@ fn releases(before: &Held, after: &Held) -> Vec<Companion> {
 /// What the writer chose must lie in the ranges and be free.
 fn check_chosen(context: &Context<'_>, service: &Value, chosen: &Held, before: &Held, errors: &mut Errors) {
     let spec = Path::root("spec");
-    let range = context.cluster.settings().service_cidr;
+    let ranges = context.cluster.service_cidrs();
     for address in chosen.addresses.iter().filter(|address| !before.addresses.contains(address)) {
         let Ok(ip) = address.parse::<IpAddr>() else { continue };
         let path = spec.child("clusterIPs");
         let shown = service.sub("spec").sub("clusterIPs").clone();
-        if !addresses::belongs(range, ip) {
+        if !ranges.iter().any(|range| addresses::belongs(*range, ip)) {
             errors.invalid(
                 &path,
                 shown,
@@ -103,20 +103,24 @@ fn check_chosen(context: &Context<'_>, service: &Value, chosen: &Held, before: &
 fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
     let spec_path = Path::root("spec");
     let mut random = rand::rng();
-    let range = context.cluster.settings().service_cidr;
-    let spec = service.sub("spec");
-    if has_cluster_ip(spec) && spec.items("clusterIPs").is_empty() {
-        match addresses::draw(range, &mut random, |ip| is_taken(context, ip)) {
-            Some(address) => {
-                let spec = service.object("spec");
-                spec.put("clusterIP", address.to_string());
-                spec.put("clusterIPs", json!([address.to_string()]));
+    let spec = service.object("spec");
+    if has_cluster_ip(spec) && !is_headless(spec) {
+        let ranges = context.cluster.service_cidrs();
+        let mut ips = spec.items("clusterIPs").to_vec();
+        for family in spec.strings("ipFamilies").skip(ips.len()) {
+            let range = ranges.iter().find(|range| families::of(range.addr()) == family);
+            match range.and_then(|range| addresses::draw(*range, &mut random, |ip| is_taken(context, ip))) {
+                Some(address) => ips.push(json!(address)),
+                None => errors.invalid(
+                    &spec_path.child("clusterIPs"),
+                    Value::Null,
+                    "failed to allocate a serviceIP: range is full",
+                ),
             }
-            None => errors.invalid(
-                &spec_path.child("clusterIPs"),
-                Value::Null,
-                "failed to allocate a serviceIP: range is full",
-            ),
+        }
+        if let Some(first) = ips.first() {
+            spec.put("clusterIP", first.clone());
+            spec.put("clusterIPs", ips);
         }
     }
     let port_range = context.cluster.registry().node_ports;

@@ -4,36 +4,104 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::holdings::{has_cluster_ip, is_headless};
-use super::lifecycle::{families_of, is_headless_without_selector};
-use crate::fields::Fields;
+use super::lifecycle::is_headless_without_selector;
+use crate::fields::{Fields, FieldsMut};
 use crate::validation::{Errors, Path, ips};
 
 const FAMILIES: &[&str] = &["IPv4", "IPv6"];
 const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
 
-/// Whether this cluster, which has one range of addresses for services, can serve the families that a service asks for.
-pub fn validate_for_cluster(spec: &Value, range: IpNet, errors: &mut Errors) {
+pub fn of(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "IPv4" } else { "IPv6" }
+}
+
+fn is_configured(family: &str, ranges: &[IpNet]) -> bool {
+    ranges.iter().any(|range| of(range.addr()) == family)
+}
+
+/// Whether an update takes the secondary entry from this list. A writer who leaves the list out does not.
+pub fn is_reduced(spec: &Value, before: &Value, list: &str) -> bool {
+    (1..before.items(list).len()).contains(&spec.items(list).len())
+}
+
+/// Completes `ipFamilyPolicy` and `ipFamilies` as upstream's `initIPFamilyFields` does. `before` is null on creation.
+/// What contradicts itself or the cluster is left as it was written, for validation to reject.
+pub fn default(spec: &mut Value, before: &Value, ranges: &[IpNet]) {
+    const LISTS: [&str; 2] = ["clusterIPs", "ipFamilies"];
+    if !has_cluster_ip(spec) {
+        return;
+    }
+    // Such a Service does not gain an address just because the cluster has gained a family.
+    let is_unchanged = |field: &&str| spec.sub(field) == before.sub(field);
+    if spec.text("ipFamilyPolicy") == "PreferDualStack"
+        && ["type", "ipFamilyPolicy"].iter().chain(&LISTS).all(is_unchanged)
+    {
+        return;
+    }
+    // With neither addresses nor endpoints of the cluster's making, it may be of both families in any cluster.
+    let is_free = is_headless_without_selector(spec);
+    let policy = match before.text("ipFamilyPolicy") {
+        "" if is_free => "RequireDualStack",
+        "" => "SingleStack",
+        before => before,
+    };
+    spec.put_if_absent("ipFamilyPolicy", policy);
+    let is_single = spec.text("ipFamilyPolicy") == "SingleStack";
+    for list in LISTS {
+        match spec.items(list) {
+            [primary, _] if is_single && spec.sub(list) == before.sub(list) => spec.put(list, json!([primary])),
+            [_, _] if is_single => return,
+            _ if !is_single && is_reduced(spec, before, list) => return,
+            _ => {}
+        }
+    }
+    let mut families = spec.items("ipFamilies").to_vec();
+    for address in spec.strings("clusterIPs").skip(families.len()).map_while(|address| address.parse().ok()) {
+        if !is_configured(of(address), ranges) {
+            return;
+        }
+        families.push(of(address).into());
+    }
+    if families.is_empty() {
+        families.extend(ranges.first().map(|primary| of(primary.addr()).into()));
+    }
+    if !is_single && families.len() == 1 && (is_free || ranges.len() == 2) {
+        families.push(if families[0] == "IPv4" { "IPv6" } else { "IPv4" }.into());
+    }
+    spec.put("ipFamilies", families);
+}
+
+/// Whether the cluster's ranges can serve the families that a service asks for.
+pub fn validate_for_cluster(spec: &Value, ranges: &[IpNet], errors: &mut Errors) {
     let path = Path::root("spec");
     let (policy, policy_path) = (spec.text("ipFamilyPolicy"), path.child("ipFamilyPolicy"));
     let families: Vec<&str> = spec.strings("ipFamilies").collect();
     if !has_cluster_ip(spec) || !families.iter().all(|family| FAMILIES.contains(family)) {
         return;
     }
-    if policy == "SingleStack" && families.len() > 1 {
-        let detail = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
-        errors.invalid(&policy_path, policy, detail);
+    let before = errors.len();
+    for (list, what) in [("clusterIPs", "cluster IPs"), ("ipFamilies", "IP families")] {
+        if policy == "SingleStack" && spec.items(list).len() == 2 {
+            let detail = format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
+            errors.invalid(&policy_path, policy, detail);
+        }
+    }
+    for (index, address) in spec.strings("clusterIPs").enumerate().skip(families.len()) {
+        if let Some(family) = address.parse().ok().map(of).filter(|family| !is_configured(family, ranges)) {
+            let detail = format!("{family} is not configured on this cluster");
+            errors.invalid(&path.child("clusterIPs").index(index), spec.sub("clusterIPs").clone(), detail);
+        }
+    }
+    if errors.len() > before || is_headless_without_selector(spec) {
         return;
     }
-    if is_headless_without_selector(spec) {
-        return;
-    }
-    if policy == "RequireDualStack" {
+    if policy == "RequireDualStack" && ranges.len() < 2 {
         errors.invalid(&policy_path, policy, "this cluster is not configured for dual-stack services");
     }
-    for (index, family) in families.iter().enumerate().filter(|(_, family)| **family != families_of(range)[0]) {
+    for (index, family) in families.iter().enumerate().filter(|(_, family)| !is_configured(family, ranges)) {
         errors.invalid(&path.child("ipFamilies").index(index), *family, "not configured on this cluster");
     }
 }
@@ -82,10 +150,7 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     if errors.len() > before || is_headless(spec) {
         return;
     }
-    let family_of = |address: &str| match address.parse::<IpAddr>() {
-        Ok(IpAddr::V6(_)) => "IPv6",
-        _ => "IPv4",
-    };
+    let family_of = |address: &str| address.parse().map_or("IPv4", of);
     if ips.len() > 1 && family_of(ips[0]) == family_of(ips[1]) {
         errors.invalid(&ips_path, shown(), "may specify no more than one IP for each IP family");
     }

@@ -1,5 +1,7 @@
 //! What a Service holds that no other may have: addresses in the cluster, and ports on every node.
 
+use std::net::IpAddr;
+
 use serde_json::Value;
 
 use crate::fields::Fields;
@@ -37,7 +39,9 @@ impl Held {
         let spec = service.sub("spec");
         let mut held = Held::default();
         if has_cluster_ip(spec) && !is_headless(spec) {
-            held.addresses.extend(spec.strings("clusterIPs").map(str::to_owned));
+            // An IPv6 address has many spellings, and one claim.
+            let canonical = |text: &str| text.parse().map_or_else(|_| text.to_owned(), |ip: IpAddr| ip.to_string());
+            held.addresses.extend(spec.strings("clusterIPs").map(canonical));
         }
         if has_node_ports(spec) {
             // one port number may serve two protocols of one service

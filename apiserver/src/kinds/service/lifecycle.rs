@@ -3,7 +3,6 @@
 //! `clusterIP` and the first of `clusterIPs` are one fact in two fields, and clients write either. What the server has
 //! allocated stays when a writer leaves it out, and goes when the service's type has no use for it any more.
 
-use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use super::holdings::{gets_node_ports, has_cluster_ip, has_node_ports};
@@ -43,9 +42,6 @@ pub fn keep_allocated(service: &mut Value, old: &Value) {
         }
         if spec.items("clusterIPs").is_empty() && spec.text("clusterIP") == before.text("clusterIP") {
             spec.put("clusterIPs", before.sub("clusterIPs").clone());
-        }
-        for field in ["ipFamilies", "ipFamilyPolicy"] {
-            spec.put_if_absent(field, before.sub(field).clone());
         }
     }
     if gets_node_ports(before) && gets_node_ports(spec) {
@@ -114,40 +110,6 @@ pub fn drop_what_the_type_lost(service: &mut Value, old: &Value) {
 
 pub fn needs_health_check(spec: &Value) -> bool {
     spec.text("type") == "LoadBalancer" && spec.text("externalTrafficPolicy") == "Local"
-}
-
-/// The family of a range's addresses, and the other one.
-pub fn families_of(range: IpNet) -> [&'static str; 2] {
-    match range {
-        IpNet::V4(_) => ["IPv4", "IPv6"],
-        IpNet::V6(_) => ["IPv6", "IPv4"],
-    }
-}
-
-/// This cluster has one service range, so a service has its family. One that has neither addresses nor endpoints of the cluster's
-/// making may be of both.
-pub fn default_families(service: &mut Value, old: Option<&Value>, range: IpNet) {
-    let spec = service.object("spec");
-    if !has_cluster_ip(spec) {
-        return;
-    }
-    let is_free = is_headless_without_selector(spec);
-    let before = old.map_or("", |old| old.sub("spec").text("ipFamilyPolicy"));
-    let policy = match before {
-        "" if is_free => "RequireDualStack",
-        "" => "SingleStack",
-        before => before,
-    };
-    spec.put_if_absent("ipFamilyPolicy", policy);
-    let [own, other] = families_of(range);
-    if spec.items("ipFamilies").is_empty() {
-        spec.put("ipFamilies", json!([own]));
-    }
-    if is_free && spec.text("ipFamilyPolicy") != "SingleStack" && spec.items("ipFamilies").len() == 1 {
-        let missing = if spec.items("ipFamilies")[0] == own { other } else { own };
-        let families = json!([spec.items("ipFamilies")[0], missing]);
-        spec.put("ipFamilies", families);
-    }
 }
 
 pub fn is_headless_without_selector(spec: &Value) -> bool {

@@ -87,7 +87,7 @@ impl Strategy for ServiceStrategy {
     fn prepare_for_create(&self, context: &Context<'_>, service: &mut Value) {
         service.put("status", json!({ "loadBalancer": {} }));
         lifecycle::normalize_cluster_ips(service, None);
-        lifecycle::default_families(service, None, context.cluster.settings().service_cidr);
+        families::default(service.object("spec"), &Value::Null, &context.cluster.service_cidrs());
     }
 
     fn prepare_for_update(&self, context: &Context<'_>, service: &mut Value, old: &Value) {
@@ -95,7 +95,7 @@ impl Strategy for ServiceStrategy {
         lifecycle::normalize_cluster_ips(service, Some(old));
         lifecycle::keep_allocated(service, old);
         lifecycle::drop_what_the_type_lost(service, old);
-        lifecycle::default_families(service, Some(old), context.cluster.settings().service_cidr);
+        families::default(service.object("spec"), old.sub("spec"), &context.cluster.service_cidrs());
     }
 
     fn allow_create_on_update(&self) -> bool {
@@ -105,7 +105,7 @@ impl Strategy for ServiceStrategy {
     fn validate(&self, context: &Context<'_>, service: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         rules::validate(service, &mut errors);
-        families::validate_for_cluster(service.sub("spec"), context.cluster.settings().service_cidr, &mut errors);
+        families::validate_for_cluster(service.sub("spec"), &context.cluster.service_cidrs(), &mut errors);
         errors.into_vec()
     }
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
+use super::families::is_reduced;
 use super::holdings::is_headless;
 use super::lifecycle::needs_health_check;
 use crate::fields::Fields;
@@ -31,23 +32,23 @@ pub fn validate(new: &Value, old: &Value, errors: &mut Errors) {
             "may not change once set",
         );
     }
+    for (list, what) in [("clusterIPs", "cluster IP"), ("ipFamilies", "IP family")] {
+        if new.text("ipFamilyPolicy") != "SingleStack" && is_reduced(new, old, list) {
+            let detail = format!("must be 'SingleStack' to release the secondary {what}");
+            errors.invalid(&path.child("ipFamilyPolicy"), new.text("ipFamilyPolicy"), detail);
+        }
+    }
     if is_headless(new) && is_headless(old) {
         return;
     }
     let (now, before) = (new.items("clusterIPs"), old.items("clusterIPs"));
     let ips = path.child("clusterIPs");
-    let shown = new.sub("clusterIPs").clone();
-    match (now.first(), before.first()) {
-        (None, Some(_)) => errors.invalid(&ips.index(0), shown, "primary clusterIP can not be unset"),
-        (Some(now), Some(before)) if now != before => errors.invalid(&ips.index(0), shown, "may not change once set"),
-        _ => {}
+    let shown = || new.sub("clusterIPs").clone();
+    if now.is_empty() && !before.is_empty() {
+        errors.invalid(&ips.index(0), shown(), "primary clusterIP can not be unset");
     }
-    if before.len() > now.len() && now.len() == 1 && new.text("ipFamilyPolicy") != "SingleStack" {
-        errors.invalid(
-            &path.child("ipFamilyPolicy"),
-            new.sub("ipFamilyPolicy").clone(),
-            "must be set to 'SingleStack' when releasing the secondary clusterIP",
-        );
+    for (index, _) in now.iter().zip(before).enumerate().filter(|(_, (now, before))| now != before) {
+        errors.invalid(&ips.index(index), shown(), "may not change once set");
     }
     if is_headless(new) != is_headless(old) {
         return;
