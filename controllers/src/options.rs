@@ -127,13 +127,25 @@ pub struct Nodes {
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub allocate_node_cidrs: bool,
 
-    /// CIDR range of the cluster's pods.
-    #[arg(long, default_value = "10.244.0.0/16")]
+    // Before `cluster_cidr`, which takes the first value and discards the rest.
+    #[command(flatten)]
+    cluster_cidrs: ClusterCidrs,
+
+    /// CIDR range of the cluster's pods. For dual stack, one of each address family, the primary one first.
+    #[arg(long, default_value = "10.244.0.0/16", value_delimiter = ',')]
     pub cluster_cidr: IpNet,
 
-    /// Prefix length of a node's pod CIDR; 24 for IPv4 and 64 for IPv6 by default.
+    /// Prefix length of a node's pod CIDR in the primary address family; 24 for IPv4 and 64 for IPv6 by default.
     #[arg(long)]
     pub node_cidr_mask_size: Option<u8>,
+
+    /// Prefix length of a node's IPv4 pod CIDR. It takes precedence over --node-cidr-mask-size.
+    #[arg(long)]
+    node_cidr_mask_size_ipv4: Option<u8>,
+
+    /// Prefix length of a node's IPv6 pod CIDR. It takes precedence over --node-cidr-mask-size.
+    #[arg(long)]
+    node_cidr_mask_size_ipv6: Option<u8>,
 
     /// How long a node may miss its heartbeats before it is marked NotReady.
     #[arg(long, default_value = "50s", value_parser = durations::parse)]
@@ -166,8 +178,46 @@ pub struct Nodes {
 
 impl Nodes {
     pub fn mask(&self) -> u8 {
-        let usual = if self.cluster_cidr.max_prefix_len() == 32 { 24 } else { 64 };
-        self.node_cidr_mask_size.unwrap_or(usual)
+        self.mask_in(self.cluster_cidr)
+    }
+
+    fn mask_in(&self, range: IpNet) -> u8 {
+        let of_primary = self.node_cidr_mask_size.filter(|_| range == self.cluster_cidr);
+        match range {
+            IpNet::V4(_) => self.node_cidr_mask_size_ipv4.or(of_primary).unwrap_or(24),
+            IpNet::V6(_) => self.node_cidr_mask_size_ipv6.or(of_primary).unwrap_or(64),
+        }
+    }
+
+    /// The ranges of pods, the primary one first, each with the prefix length of a node's part.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (IpNet, u8)> {
+        let further = self.cluster_cidrs.0.iter().skip(1).map(|range| (*range, self.mask_in(*range)));
+        [(self.cluster_cidr, self.mask())].into_iter().chain(further)
+    }
+}
+
+/// All values of `--cluster-cidr`, for which the released field has no room. It has no flag of its own.
+#[derive(Clone, Debug)]
+struct ClusterCidrs(Vec<IpNet>);
+
+impl clap::Args for ClusterCidrs {
+    fn augment_args(flags: clap::Command) -> clap::Command {
+        flags
+    }
+
+    fn augment_args_for_update(flags: clap::Command) -> clap::Command {
+        flags
+    }
+}
+
+impl clap::FromArgMatches for ClusterCidrs {
+    fn from_arg_matches(given: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(given.get_many("cluster_cidr").into_iter().flatten().copied().collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, given: &clap::ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(given)?;
+        Ok(())
     }
 }
 
@@ -304,6 +354,21 @@ mod tests {
         }
         let named = options(&["--controllers=*,-one,two"]);
         assert_eq!(named.named_controllers().collect::<Vec<_>>(), ["one", "two"]);
+    }
+
+    #[test]
+    fn each_family_has_its_mask() {
+        for (flags, expected) in [
+            ("--cluster-cidr=10.1.0.0/16,fd00::/56", "10.1.0.0/16 24, fd00::/56 64"),
+            ("--cluster-cidr=fd00::/56,10.1.0.0/16 --node-cidr-mask-size=72", "fd00::/56 72, 10.1.0.0/16 24"),
+            ("--cluster-cidr=10.1.0.0/16,fd00::/56 --node-cidr-mask-size-ipv6=60", "10.1.0.0/16 24, fd00::/56 60"),
+            ("--cluster-cidr=10.1.0.0/16,fd00::/56 --cluster-cidr=10.2.0.0/16", "10.2.0.0/16 24"),
+            ("--node-cidr-mask-size-ipv4=26", "10.244.0.0/16 26"),
+        ] {
+            let nodes = options(&flags.split(' ').collect::<Vec<_>>()).nodes;
+            let ranges: Vec<String> = nodes.ranges().map(|(range, mask)| format!("{range} {mask}")).collect();
+            assert_eq!(ranges.join(", "), expected);
+        }
     }
 
     #[test]

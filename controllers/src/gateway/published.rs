@@ -96,23 +96,30 @@ pub fn services(plan: &Plan, view: &View) -> [Wanted; 2] {
         if kind == "LoadBalancer" {
             (spec["externalTrafficPolicy"], spec["allocateLoadBalancerNodePorts"]) = ("Local".into(), false.into());
         }
+        let is_ipv6 = view.offers.first().is_some_and(|offer| offer.internal[0].is_ipv6());
+        let mut families = vec![(name.clone(), is_ipv6)];
+        if view.offers.iter().any(|offer| offer.internal.len() > 1) {
+            spec["ipFamilyPolicy"] = "PreferDualStack".into();
+            families.push((format!("{name}-{}", if is_ipv6 { "ipv4" } else { "ipv6" }), !is_ipv6));
+        }
         services.insert(name.clone(), json!({ "metadata": metadata, "spec": spec }));
 
-        let is_ipv6 = view.offers.first().is_some_and(|offer| offer.internal.is_ipv6());
-        let serving = view
-            .offers
-            .iter()
-            .filter(|it| it.internal.is_ipv6() == is_ipv6 && numbers.iter().any(|port| it.serves(*port)));
-        let endpoints = serving.take(MOST_ENDPOINTS).map(
-            |offer| json!({ "addresses": [offer.internal], "nodeName": offer.node, "conditions": { "ready": true } }),
-        );
-        metadata["labels"]["kubernetes.io/service-name"] = name.clone().into();
+        metadata["labels"]["kubernetes.io/service-name"] = name.into();
         metadata["labels"]["endpointslice.kubernetes.io/managed-by"] = CONTROLLER.replace('/', "-").into();
-        let (family, endpoints) = (if is_ipv6 { "IPv6" } else { "IPv4" }, endpoints.collect::<Vec<_>>());
-        slices.insert(
-            name,
-            json!({ "metadata": metadata, "addressType": family, "endpoints": endpoints, "ports": ports }),
-        );
+        for (name, is_ipv6) in families {
+            let serving = view.offers.iter().filter(|offer| numbers.iter().any(|port| offer.serves(*port)));
+            let endpoints = serving.filter_map(|offer| {
+                let address = offer.internal.iter().find(|address| address.is_ipv6() == is_ipv6)?;
+                Some(json!({ "addresses": [address], "nodeName": offer.node, "conditions": { "ready": true } }))
+            });
+            let endpoints: Vec<Value> = endpoints.take(MOST_ENDPOINTS).collect();
+            let family = if is_ipv6 { "IPv6" } else { "IPv4" };
+            metadata["name"] = name.clone().into();
+            slices.insert(
+                name,
+                json!({ "metadata": metadata, "addressType": family, "endpoints": endpoints, "ports": ports }),
+            );
+        }
     }
     [services, slices]
 }

@@ -20,9 +20,10 @@ const MOST_ADDRESSES: usize = 16;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Offer {
     pub node: String,
-    pub internal: IpAddr,
-    /// None if it takes no traffic from outside.
-    pub external: Option<IpAddr>,
+    /// One for each address family, the primary one first. Never empty.
+    pub internal: Vec<IpAddr>,
+    /// Empty if it takes no traffic from outside.
+    pub external: Vec<IpAddr>,
     pub ports: Ports,
 }
 
@@ -30,9 +31,14 @@ impl Offer {
     pub fn of(node: &Node) -> Option<Offer> {
         let ports = Some(published::ports_of(node)).filter(|ports| !ports.is_empty() && nodes::is_ready(node))?;
         let all = node.status.as_ref()?.addresses.as_ref()?;
-        let of = |kind: &str| all.iter().find(|entry| entry.type_ == kind)?.address.parse().ok();
-        let internal = of("InternalIP")?;
-        let external = nodes::label(node, EXCLUDED).is_none().then(|| of("ExternalIP").unwrap_or(internal));
+        let of = |kind: &'static str| {
+            all.iter().filter(move |entry| entry.type_ == kind).filter_map(|entry| entry.address.parse::<IpAddr>().ok())
+        };
+        let primary = of("InternalIP").next()?;
+        let secondary = of("InternalIP").find(|address| address.is_ipv6() != primary.is_ipv6());
+        let internal: Vec<IpAddr> = [primary].into_iter().chain(secondary).collect();
+        let outside = |own: &IpAddr| of("ExternalIP").find(|it| it.is_ipv6() == own.is_ipv6()).unwrap_or(*own);
+        let external = internal.iter().filter(|_| nodes::label(node, EXCLUDED).is_none()).map(outside).collect();
         Some(Offer { node: meta::name(&node.metadata).to_owned(), internal, external, ports })
     }
 
@@ -55,7 +61,7 @@ impl View {
         let open: Vec<u16> = ports.iter().copied().filter(|port| self.is_open(*port)).collect();
         let serving =
             self.offers.iter().filter(|offer| !open.is_empty() && open.iter().all(|port| offer.serves(*port)));
-        serving.filter_map(|offer| offer.external).take(MOST_ADDRESSES).collect()
+        serving.flat_map(|offer| offer.external.iter().copied()).take(MOST_ADDRESSES).collect()
     }
 
     pub fn is_open(&self, port: u16) -> bool {

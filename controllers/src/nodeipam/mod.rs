@@ -1,4 +1,4 @@
-//! Node address management: every node has its part of the cluster's address range, and no two have the same.
+//! Node address management: every node has its part of the cluster's range in each address family, and no two have the same.
 
 mod ranges;
 
@@ -18,15 +18,15 @@ use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::meta;
 use crate::workers::{Error, Reconciler};
-use ranges::Ranges;
+use ranges::Families;
 
 pub const CONTROLLER: &str = "node-ipam-controller";
 
 pub const ENTRY: Entry = Entry {
     name: CONTROLLER,
     prepare: |options| {
-        let ranges = Ranges::new(options.nodes.cluster_cidr, options.nodes.mask())
-            .map_err(|error| crate::error::Error::ClusterCidr(error.into()))?;
+        let ranges =
+            Families::new(options.nodes.ranges()).map_err(|error| crate::error::Error::ClusterCidr(error.into()))?;
         match options.nodes.allocate_node_cidrs {
             true => entry::ready(|context| async move { start(&context, ranges).await }),
             false => Ok(None),
@@ -34,8 +34,8 @@ pub const ENTRY: Entry = Entry {
     },
 };
 
-/// Starts the controller on this cluster range.
-pub async fn start(context: &Context, ranges: Ranges) {
+/// Starts the controller on these cluster ranges.
+pub async fn start(context: &Context, ranges: Families) {
     let queue = context.queue();
     let nodes = context.informer();
     nodes.synced().await;
@@ -58,18 +58,17 @@ struct NodeIpam {
     client: Client,
     nodes: Informer<Node>,
     events: EventRecorder,
-    ranges: Mutex<Ranges>,
+    ranges: Mutex<Families>,
+}
+
+/// As they are written, the primary one first.
+fn listed(node: &Node) -> &[String] {
+    let Some(spec) = node.spec.as_ref() else { return &[] };
+    spec.pod_cidrs.as_deref().filter(|all| !all.is_empty()).unwrap_or(spec.pod_cidr.as_slice())
 }
 
 fn cidrs(node: &Node) -> Vec<IpNet> {
-    let Some(spec) = node.spec.as_ref() else {
-        return Vec::new();
-    };
-    let listed = spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr);
-    let mut cidrs: Vec<IpNet> = listed.filter_map(|text| text.parse().ok()).collect();
-    cidrs.sort();
-    cidrs.dedup();
-    cidrs
+    listed(node).iter().filter_map(|text| text.parse().ok()).collect()
 }
 
 impl NodeIpam {
@@ -115,13 +114,11 @@ impl Reconciler for NodeIpam {
             return Ok(None);
         };
         let name = meta::name(&node.metadata);
-        if !cidrs(&node).is_empty() {
-            self.note(&node);
-            return Ok(None);
-        }
-        let part = self.ranges.lock().allocate(name);
-        let cidr = match part {
-            Ok(cidr) => cidr,
+        self.note(&node);
+        let parts = self.ranges.lock().complete(name, &cidrs(&node));
+        let all: Vec<String> = match parts {
+            Ok(parts) if parts.is_empty() => return Ok(None),
+            Ok(parts) => listed(&node).iter().cloned().chain(parts.iter().map(IpNet::to_string)).collect(),
             Err(error) => {
                 let message = format!("Node {name} status is now: CIDRNotAvailable");
                 self.events.normal(&node_reference(name), "CIDRNotAvailable", message);
@@ -132,7 +129,7 @@ impl Reconciler for NodeIpam {
         // the write fails, or its answer is lost, the part stays held for this node and the next try offers it again.
         let patch = Patch::Merge(json!({
             "metadata": {"uid": node.metadata.uid},
-            "spec": {"podCIDR": cidr.to_string(), "podCIDRs": [cidr.to_string()]},
+            "spec": {"podCIDR": all[0], "podCIDRs": all},
         }));
         match self.client.all::<Node>().patch(name, &patch).await {
             Err(error) if error.is_not_found() => Ok(None),

@@ -10,6 +10,8 @@ use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 pub enum Error {
     #[error("node mask size /{mask} does not fit cluster CIDR {cluster}: choose one between /{least} and /{most}")]
     Mask { cluster: IpNet, mask: u8, least: u8, most: u8 },
+    #[error("--cluster-cidr takes one range, or one of each address family")]
+    Families,
     #[error("CIDR allocation failed; there are no remaining CIDRs left to allocate in the accepted range")]
     Exhausted,
     #[error("{cidr} is outside of cluster CIDR {cluster}, or is no node's part of it")]
@@ -23,7 +25,7 @@ const MOST_BITS: u8 = 16;
 
 /// The parts of one cluster CIDR, and the nodes that hold them.
 #[derive(Debug)]
-pub struct Ranges {
+struct Ranges {
     cluster: IpNet,
     mask: u8,
     held: BTreeMap<u32, BTreeSet<String>>,
@@ -38,6 +40,10 @@ impl Ranges {
             return Err(Error::Mask { cluster, mask, least, most });
         }
         Ok(Self { cluster: cluster.trunc(), mask, held: BTreeMap::new(), next: 0 })
+    }
+
+    fn is_of_family(&self, cidr: IpNet) -> bool {
+        self.cluster.addr().is_ipv4() == cidr.addr().is_ipv4()
     }
 
     fn capacity(&self) -> u32 {
@@ -117,6 +123,39 @@ impl Ranges {
     }
 }
 
+/// The cluster CIDRs of all address families, the primary one first.
+#[derive(Debug)]
+pub struct Families(Vec<Ranges>);
+
+impl Families {
+    pub fn new(ranges: impl Iterator<Item = (IpNet, u8)>) -> Result<Self, Error> {
+        let all = ranges.map(|(cluster, mask)| Ranges::new(cluster, mask)).collect::<Result<Vec<_>, _>>()?;
+        match &all[..] {
+            [_] => Ok(Self(all)),
+            [first, second] if !first.is_of_family(second.cluster) => Ok(Self(all)),
+            _ => Err(Error::Families),
+        }
+    }
+
+    pub fn occupy(&mut self, node: &str, cidr: IpNet) -> Result<(), Error> {
+        let index = self.0.iter().position(|ranges| ranges.is_of_family(cidr)).unwrap_or(0);
+        self.0[index].occupy(node, cidr)
+    }
+
+    /// The parts that a node with these pod CIDRs is still to get: one of each family that it lacks.
+    pub fn complete(&mut self, node: &str, present: &[IpNet]) -> Result<Vec<IpNet>, Error> {
+        if present.len() >= self.0.len() {
+            return Ok(Vec::new());
+        }
+        let lacking = self.0.iter_mut().filter(|ranges| !present.iter().any(|cidr| ranges.is_of_family(*cidr)));
+        lacking.map(|ranges| ranges.allocate(node)).collect()
+    }
+
+    pub fn release(&mut self, node: &str) {
+        self.0.iter_mut().for_each(|ranges| ranges.release(node));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -163,6 +202,20 @@ mod tests {
         for (cluster, mask) in [("10.244.0.0/16", 8), ("10.244.0.0/16", 33), ("fd00::/48", 65)] {
             assert!(matches!(Ranges::new(net(cluster), mask), Err(Error::Mask { .. })), "{cluster} {mask}");
         }
+    }
+
+    #[test]
+    fn a_node_gets_the_families_that_it_lacks() {
+        let (four, six) = ((net("10.244.0.0/16"), 24), (net("fd00:1::/56"), 64));
+        let mut both = Families::new([four, six].into_iter()).expect("ranges");
+        let old = [net("10.244.0.0/24"), net("fd00:1::/64")];
+        both.occupy("old", old[0]).expect("a free part");
+        assert_eq!(both.complete("old", &old[..1]), Ok(vec![old[1]]));
+        assert_eq!(both.complete("old", &old), Ok(vec![]));
+        assert_eq!(both.complete("new", &[]), Ok(vec![net("10.244.1.0/24"), net("fd00:1:0:1::/64")]));
+        both.release("old");
+        assert_eq!(both.occupy("other", old[1]), Ok(()));
+        assert_eq!(Families::new([six, six].into_iter()).err(), Some(Error::Families));
     }
 
     #[test]

@@ -126,12 +126,20 @@ pub fn assign<'a>(
         }
     }
     pending.sort_by_key(|(service, _)| requested(service).is_none());
+    let mut content_with_one = Vec::new();
     for (service, ipv6) in pending {
         let outcome = allocator.new_address(service, ipv6);
         if let Ok(address) = outcome {
             allocator.users.entry(address).or_default().push(service);
         }
-        record(service, outcome);
+        let policy = service.spec.as_ref().and_then(|spec| spec.ip_family_policy.as_deref());
+        match outcome {
+            Err(Refusal::Exhausted) if policy == Some("PreferDualStack") => content_with_one.push(service),
+            outcome => record(service, outcome),
+        }
+    }
+    for service in content_with_one {
+        assignments.entry(key_of(&service.metadata)).or_insert(Err(Refusal::Exhausted));
     }
     assignments
 }
@@ -180,6 +188,12 @@ mod tests {
         ];
         let (services, expected): (Vec<_>, Vec<_>) = services.into_iter().unzip();
         assert_eq!(assigned(&services), expected);
+    }
+
+    #[test]
+    fn a_service_that_prefers_both_families_is_content_with_one() {
+        let with = |policy| json!({ "spec|ipFamilies": ["IPv6", "IPv4"], "spec|ipFamilyPolicy": policy });
+        assert_eq!(assigned(&[with("PreferDualStack"), with("RequireDualStack")]), ["192.0.2.2", "Exhausted"]);
     }
 
     #[test]
