@@ -21,13 +21,13 @@ pub struct Options {
     /// Name of the Node, as its agent registers it.
     #[arg(long)]
     pub(crate) hostname_override: String,
-    /// IP address of the node. Endpoints of its address family are used.
-    #[arg(long)]
-    pub(crate) node_ip: IpAddr,
-    /// CIDR range of the cluster's pods, which are reached from the first address of the node's own range. Without it, they are
+    /// IP address of the node, or one of each address family. Endpoints of the first one's family are preferred.
+    #[arg(long, value_delimiter = ',', action = ArgAction::Set, required = true)]
+    pub(crate) node_ip: Vec<IpAddr>,
+    /// CIDR range of the cluster's pods, or one of each address family. Pods are reached from the first address of the node's own range. Without it, they are
     /// reached from the node's address, and NetworkPolicies cannot select the gateway by its label.
-    #[arg(long)]
-    pub(crate) cluster_cidr: Option<IpNet>,
+    #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
+    pub(crate) cluster_cidr: Vec<IpNet>,
     /// With false, `keelson up` does not start the gateway on this machine.
     #[arg(long, default_value_t = true, action = ArgAction::Set, value_name = "BOOL")]
     pub(crate) enabled: bool,
@@ -57,6 +57,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// An address for each family in which endpoints can be reached, the preferred one first.
+    pub(crate) fn families(&self) -> impl Iterator<Item = IpAddr> + Clone {
+        self.node_ip.iter().copied().chain(self.cluster_cidr.iter().map(IpNet::addr))
+    }
+
     pub fn telemetry(&self) -> &TelemetryOptions {
         &self.telemetry
     }

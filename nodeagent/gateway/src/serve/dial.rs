@@ -28,22 +28,22 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 pub struct Dialer {
-    pods: Option<IpNet>,
-    /// The address from which pods are reached, once the node has it.
-    pub source: Mutex<Option<IpAddr>>,
+    pods: Vec<IpNet>,
+    /// The addresses from which pods are reached, one in each range, once the node has them.
+    pub sources: Mutex<Vec<IpAddr>>,
 }
 
 impl Dialer {
-    pub fn new(pods: Option<IpNet>) -> Dialer {
-        Dialer { pods, source: Mutex::new(None) }
+    pub fn new(pods: Vec<IpNet>) -> Dialer {
+        Dialer { pods, sources: Mutex::default() }
     }
 
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         tune(&SockRef::from(&socket))?;
-        if self.pods.is_some_and(|pods| pods.contains(&address.ip())) {
+        if let Some(pods) = self.pods.iter().find(|pods| pods.contains(&address.ip())) {
             SockRef::from(&socket).set_mark(MARK)?;
-            if let Some(source) = *self.source.lock() {
+            if let Some(&source) = self.sources.lock().iter().find(|source| pods.contains(*source)) {
                 // The port is left to `connect`, which can use it again for each other endpoint.
                 nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
                 socket.bind(SocketAddr::new(source, 0))?;

@@ -75,7 +75,7 @@ impl Server {
         Arc::new(Server {
             routes: ArcSwap::default(),
             secrets: ArcSwap::default(),
-            dialer: Dialer::new(options.cluster_cidr),
+            dialer: Dialer::new(options.cluster_cidr.clone()),
             observer: Arc::new(Observer::new(options, metrics)),
             connections: Slots::new(options.max_connections.min(files / 3)),
             trusted_proxies: options.trusted_proxies.clone(),

@@ -137,8 +137,11 @@ impl Backends {
         let Some(service) = self.services.get_key(&target.service) else { return backend.set_missing() };
         let Some(port) = service.port(&target.port) else { return backend.set_missing() };
         let key = target.service.to_string();
-        let addresses =
-            services::endpoints(slices.by_index(SERVICE, &key).map(Arc::as_ref), &port.name, context.options.node_ip);
+        let addresses = services::endpoints(
+            slices.by_index(SERVICE, &key).map(Arc::as_ref),
+            &port.name,
+            context.options.families(),
+        );
         backend.set(target.protocol.unwrap_or(port.protocol), addresses, &service.meta.uid);
     }
 

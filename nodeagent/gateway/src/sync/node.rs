@@ -74,17 +74,24 @@ impl OwnNode {
     /// Pods are reached from the first address of the node's range, by which the policies of all nodes know the gateway. The
     /// pods' bridge has that address only once there is a pod, so the loopback interface gets it too. False if that failed.
     pub async fn take_source_address(&self, node: &Node, context: &Context) -> bool {
-        let Some(pods) = context.options.cluster_cidr else { return true };
         let ranges = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
-        let own = ranges.filter_map(|range| range.parse::<IpNet>().ok()).find(|range| pods.contains(range));
-        let wanted = own.and_then(|range| range.hosts().find(|address| *address != range.network()));
-        let source = &context.server.dialer.source;
-        let Some(address) = wanted.filter(|_| *source.lock() != wanted) else { return true };
-        match add_to_loopback(address).await {
-            Ok(()) => *source.lock() = wanted,
-            Err(error) => tracing::warn!(%address, %error, "cannot add the gateway's source address to lo"),
+        let is_of_pods = |range: &IpNet| context.options.cluster_cidr.iter().any(|pods| pods.contains(range));
+        let own = ranges.filter_map(|range| range.parse().ok()).filter(is_of_pods);
+        let wanted: Vec<IpAddr> =
+            own.filter_map(|range| range.hosts().find(|address| *address != range.network())).collect();
+        let sources = &context.server.dialer.sources;
+        if wanted.is_empty() || *sources.lock() == wanted {
+            return true;
         }
-        *source.lock() == wanted
+        let mut taken = Vec::new();
+        for &address in &wanted {
+            match add_to_loopback(address).await {
+                Ok(()) => taken.push(address),
+                Err(error) => tracing::warn!(%address, %error, "cannot add the gateway's source address to lo"),
+            }
+        }
+        sources.lock().clone_from(&taken);
+        taken == wanted
     }
 }
 
@@ -98,7 +105,7 @@ async fn add_to_loopback(address: IpAddr) -> Result<(), rtnetlink::Error> {
 
 pub fn addresses(node: &Node, context: &Context) -> HashSet<IpAddr> {
     let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    listed.filter_map(|entry| entry.address.parse().ok()).chain([context.options.node_ip]).collect()
+    listed.filter_map(|entry| entry.address.parse().ok()).chain(context.options.node_ip.iter().copied()).collect()
 }
 
 /// Tells the controller which ports are open here. False if that failed.

@@ -73,14 +73,19 @@ pub fn slim(slice: &mut EndpointSlice) {
 }
 
 /// The endpoints that are ready and not terminating. If there are none, those that still serve while they terminate (KEP-1669).
-pub fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>, port: &str, node_ip: IpAddr) -> Vec<SocketAddr> {
+/// A pod is listed once in each address family, so they are all of one: the first of `families` that has any.
+pub fn endpoints<'a>(
+    slices: impl Iterator<Item = &'a EndpointSlice>,
+    port: &str,
+    families: impl Iterator<Item = IpAddr> + Clone,
+) -> Vec<SocketAddr> {
     let (mut ready, mut ending) = (Vec::new(), Vec::new());
     for slice in slices {
         let number = slice.ports.iter().flatten().find(|own| own.name.as_deref().unwrap_or_default() == port);
         let Some(number) = number.and_then(|own| u16::try_from(own.port?).ok()) else { continue };
         for endpoint in slice.endpoints.iter().flatten() {
             let address = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok());
-            let Some(address) = address.filter(|it| it.is_ipv4() == node_ip.is_ipv4() && may_serve(it)) else {
+            let Some(address) = address.filter(may_serve) else {
                 continue;
             };
             let conditions = endpoint.conditions.clone().unwrap_or_default();
@@ -92,7 +97,13 @@ pub fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>, port: &str
             }
         }
     }
-    if ready.is_empty() { ending } else { ready }
+    for mut found in [ready, ending] {
+        if let Some(family) = families.clone().find(|own| found.iter().any(|it| it.is_ipv4() == own.is_ipv4())) {
+            found.retain(|it| it.is_ipv4() == family.is_ipv4());
+            return found;
+        }
+    }
+    Vec::new()
 }
 
 /// Whoever writes EndpointSlices must not reach what only the node itself may.
@@ -111,6 +122,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn endpoints_are_of_one_family_that_the_node_has() {
+        let slice = |family: &str, ip: &str| -> EndpointSlice {
+            let slice =
+                json!({ "addressType": family, "endpoints": [{ "addresses": [ip] }], "ports": [{ "port": 80 }] });
+            serde_json::from_value(slice).expect("a slice")
+        };
+        let both = [slice("IPv4", "192.0.2.1"), slice("IPv6", "fd00::1")];
+        for (slices, node, expected) in [
+            (&both[..], "192.0.2.9,fd00::9", "192.0.2.1:80"),
+            (&both[..], "fd00::9,192.0.2.9", "[fd00::1]:80"),
+            (&both[1..], "192.0.2.9,fd00::9", "[fd00::1]:80"),
+            (&both[1..], "192.0.2.9", ""),
+        ] {
+            let chosen = endpoints(slices.iter(), "", node.split(',').map(|ip| ip.parse().expect("an address")));
+            assert_eq!(chosen.iter().map(ToString::to_string).collect::<String>(), expected);
+        }
+    }
+
+    #[test]
     fn terminating_endpoints_are_used_only_if_there_is_no_other() {
         let all = [
             ("192.0.2.1", json!({})),
@@ -124,7 +154,7 @@ mod tests {
             let ports = json!([{ "name": "other", "port": 1 }, { "name": "http", "port": 8080 }]);
             let slice = json!({ "addressType": "IPv4", "endpoints": listed.collect::<Vec<_>>(), "ports": ports });
             let slice: EndpointSlice = serde_json::from_value(slice).expect("a slice");
-            let chosen = endpoints([&slice].into_iter(), "http", [192, 0, 2, 9].into());
+            let chosen = endpoints([&slice].into_iter(), "http", [[192, 0, 2, 9].into()].into_iter());
             assert_eq!(chosen.iter().map(ToString::to_string).collect::<String>(), expected);
         }
     }
