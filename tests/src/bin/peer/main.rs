@@ -39,8 +39,8 @@ fn serve(ports: &[&str]) -> Result<()> {
     end.thread_block()?;
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_owned();
     for port in ports {
-        let address = SocketAddr::from(([0, 0, 0, 0], port.parse()?));
-        let (listener, socket) = (TcpListener::bind(address)?, UdpSocket::bind(address)?);
+        let addresses = anywhere(port.parse()?);
+        let (listener, socket) = (TcpListener::bind(&addresses[..])?, UdpSocket::bind(&addresses[..])?);
         let (over_tcp, over_udp) = (name.clone(), name.clone());
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -50,12 +50,17 @@ fn serve(ports: &[&str]) -> Result<()> {
         });
         thread::spawn(move || {
             while let Ok((_, client)) = socket.recv_from(&mut [0; LARGEST_ANSWER]) {
-                let _ = socket.send_to(format!("{over_udp} {}\n", client.ip()).as_bytes(), client);
+                let _ = socket.send_to(format!("{over_udp} {}\n", client.ip().to_canonical()).as_bytes(), client);
             }
         });
     }
     end.wait()?;
     Ok(())
+}
+
+/// Both families, or IPv4 on a kernel without IPv6.
+fn anywhere(port: u16) -> [SocketAddr; 2] {
+    [([0u16; 8], port).into(), ([0u8; 4], port).into()]
 }
 
 fn answer(mut stream: TcpStream, name: &str) -> Result<()> {
@@ -64,7 +69,7 @@ fn answer(mut stream: TcpStream, name: &str) -> Result<()> {
             break;
         }
     }
-    let body = format!("{name} {}\n", stream.peer_addr()?.ip());
+    let body = format!("{name} {}\n", stream.peer_addr()?.ip().to_canonical());
     let head = format!("HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n", body.len());
     Ok(stream.write_all((head + &body).as_bytes())?)
 }
@@ -91,7 +96,7 @@ fn over_tcp(address: SocketAddr) -> Result<String> {
 }
 
 fn over_udp(address: SocketAddr) -> Result<String> {
-    let socket = UdpSocket::bind("0.0.0.0:0")?;
+    let socket = UdpSocket::bind(anywhere(0)[usize::from(address.is_ipv4())])?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(PATIENCE))?;
     socket.send(b"?")?;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Fleet, Machine, Result, busybox, catching, eventually};
+use crate::harness::{Fleet, Machine, Result, busybox, catching, eventually, run};
 
 pub const IMAGE: &str = "busybox:1";
 
@@ -15,6 +15,12 @@ pub fn on_machines<const N: usize>(names: [&str; N], story: fn(&Fleet, &mut [Mac
         let logs = machines.each_ref().map(|machine| format!("=== {}\n{}", machine.name, machine.cluster.log_tails()));
         format!("{error}\n{}", logs.concat()).into()
     })
+}
+
+/// Runs a line of shell at the wire's own end, which is no node, and demands success.
+pub fn on_the_wire(fleet: &Fleet, line: &str) -> Result<String> {
+    let output = fleet.on_the_wire(|| run("sh", &["-ec", line], None))?;
+    if output.succeeded() { Ok(output.stdout) } else { Err(output.stderr.into()) }
 }
 
 /// The command failed with these words, and said what to do.

@@ -8,8 +8,8 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::lossless::{only_pod, probed_deployment};
-use super::means::{create, load_image, on_machines, refused, until};
-use crate::harness::{Attempt, Fleet, Load, Machine, Result, eventually, run};
+use super::means::{create, load_image, on_machines, on_the_wire, refused, until};
+use crate::harness::{Attempt, Fleet, Load, Machine, Result, eventually};
 
 const API: &str = "198.18.0.100";
 const BALANCER: &str = "198.18.0.200";
@@ -37,11 +37,6 @@ fn holder(machines: &[Machine], address: &str, former: Option<usize>) -> Result<
             ref holders => Err(format!("{holders:?}").into()),
         }
     })
-}
-
-fn on_the_wire(fleet: &Fleet, line: &str) -> Result<String> {
-    let output = fleet.on_the_wire(|| run("sh", &["-ec", line], None))?;
-    if output.succeeded() { Ok(output.stdout) } else { Err(output.stderr.into()) }
 }
 
 fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result<()> {
