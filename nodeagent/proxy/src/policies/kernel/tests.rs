@@ -128,6 +128,8 @@ impl Node {
         let object = json!({"metadata": {"name": name, "namespace": "x", "uid": name}, "spec": spec});
         self.planner.put_policy(Policy::new(&serde_json::from_value(object).expect("a policy")));
         self.write();
+        // Pods have to find each other anew, under the policy.
+        self.pods.iter().for_each(|pod| pod.ip("neighbor flush all"));
     }
 
     /// Who gets a TCP connection to whom, a row each: pod 0 to 0, 1, 2, and so on.
