@@ -13,7 +13,7 @@ mod writers;
 use super::World;
 use crate::harness::Scenario;
 
-pub const SCENARIOS: [Scenario<World>; 8] = [
+pub const SCENARIOS: [Scenario<World>; 7] = [
     Scenario::apart("servers-join", mistakes::joining),
     Scenario::apart("servers-hang-move-and-leave", losses::hang_move_and_leave),
     Scenario::apart("servers-stop-in-order", stopping::in_order),
@@ -21,13 +21,13 @@ pub const SCENARIOS: [Scenario<World>; 8] = [
     Scenario::apart("virtual-ips-move", virtual_ips::quick),
     Scenario::apart("virtual-ips-move-by-ndp", virtual_ips::by_ndp),
     Scenario::apart("ipv6-is-added", ipv6::added),
-    Scenario::apart("ipv6-alone", ipv6::alone),
 ];
 
-pub const LONG: [Scenario<World>; 5] = [
+pub const LONG: [Scenario<World>; 6] = [
     Scenario::apart("five-machines", losses::five_machines),
     Scenario::apart("compose", compose::chaos),
     Scenario::apart("hundred-rollouts", lossless::long),
     Scenario::apart("twenty-failovers", virtual_ips::long),
+    Scenario::apart("ipv6-alone", ipv6::alone),
     Scenario::apart("ipv6-servers", ipv6::servers),
 ];
