@@ -40,6 +40,7 @@ use tokio::sync::{mpsc, oneshot};
 pub use companion::Companion;
 pub use encrypted::{decryption_error, undecryptable};
 use encryption::Encryption;
+pub use endpoints::with_tls;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
 pub use error::Error;
 use leases::Leases;
