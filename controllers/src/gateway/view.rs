@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Node, Service};
 use keelson_client::ObjectKey;
 use keelson_client::informer::Snapshot;
+use keelson_objects::virtual_ips::EXCLUDED_LABEL;
 use keelson_routing::meta::Problem;
 use keelson_routing::published::{self, OPEN, Ports};
 use keelson_routing::rule::{Port, Target};
@@ -12,7 +13,6 @@ use keelson_routing::rule::{Port, Target};
 use super::secrets::Secret;
 use crate::{meta, nodes};
 
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// As many as a Gateway's status may have.
 const MOST_ADDRESSES: usize = 16;
 
@@ -32,7 +32,7 @@ impl Offer {
         let all = node.status.as_ref()?.addresses.as_ref()?;
         let of = |kind: &str| all.iter().find(|entry| entry.type_ == kind)?.address.parse().ok();
         let internal = of("InternalIP")?;
-        let external = nodes::label(node, EXCLUDED).is_none().then(|| of("ExternalIP").unwrap_or(internal));
+        let external = nodes::label(node, EXCLUDED_LABEL).is_none().then(|| of("ExternalIP").unwrap_or(internal));
         Some(Offer { node: meta::name(&node.metadata).to_owned(), internal, external, ports })
     }
 

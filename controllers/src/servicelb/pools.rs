@@ -33,8 +33,9 @@ pub enum Refusal {
 
 pub type Assignments = BTreeMap<ObjectKey, Result<Vec<IpAddr>, Refusal>>;
 
+/// An empty value is as good as none.
 fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {
-    service.metadata.annotations.as_ref()?.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    meta::annotation(&service.metadata, key).filter(|value| !value.is_empty())
 }
 
 fn requested(service: &Service) -> Option<&str> {

@@ -11,6 +11,7 @@ use keelson_client::address_pools::{self, Pools};
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
 use keelson_client::{Client, ObjectKey, Patch, reference};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::{plan, pools};
@@ -25,6 +26,17 @@ pub struct Balancers {
     slices: Informer<EndpointSlice>,
     pool_config: Informer<ConfigMap>,
     events: EventRecorder,
+    /// A change queues all Services, and their rounds share one assignment.
+    assigned: Mutex<Option<(Inputs, pools::Assignments)>>,
+}
+
+/// What an assignment follows from.
+#[derive(PartialEq)]
+struct Inputs {
+    changes_of_services: u64,
+    changes_of_nodes: u64,
+    api_address: Option<IpAddr>,
+    pools: Pools,
 }
 
 fn is_here(service: &Service) -> bool {
@@ -40,6 +52,7 @@ impl Balancers {
             slices: context.informer(),
             pool_config,
             events: context.events("service-controller"),
+            assigned: Mutex::default(),
         }
     }
 
@@ -54,14 +67,27 @@ impl Balancers {
     }
 
     fn pool_addresses(&self, key: &ObjectKey, pools: &Pools) -> Result<Vec<String>, String> {
+        let mut assigned = self.assigned.lock();
         let (services, nodes) = (self.services.store(), self.nodes.store());
-        let of_nodes = nodes.values().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
-        let mut reserved: BTreeSet<IpAddr> = of_nodes.filter_map(|one| one.address.parse().ok()).collect();
-        reserved.extend(self.slices.get("default", "kubernetes").and_then(|slice| address_pools::api_address(&slice)));
-        let all = services.values().map(Arc::as_ref).filter(|service| is_here(service) && plan::is_for_pools(service));
-        match pools::assign(pools, &reserved, all).remove(key).unwrap_or(Ok(Vec::new())) {
-            Ok(addresses) => Ok(addresses.iter().map(ToString::to_string).collect()),
-            Err(refusal) => Err(refusal.to_string()),
+        let api_address = self.slices.get("default", "kubernetes").and_then(|slice| address_pools::api_address(&slice));
+        let inputs = Inputs {
+            changes_of_services: services.changes(),
+            changes_of_nodes: nodes.changes(),
+            api_address,
+            pools: pools.clone(),
+        };
+        assigned.take_if(|(known, _)| *known != inputs);
+        let (_, assignments) = assigned.get_or_insert_with(|| {
+            let of_nodes = nodes.values().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+            let reserved: BTreeSet<IpAddr> =
+                of_nodes.filter_map(|one| one.address.parse().ok()).chain(api_address).collect();
+            let all = services.values().map(Arc::as_ref).filter(|one| is_here(one) && plan::is_for_pools(one));
+            (inputs, pools::assign(pools, &reserved, all))
+        });
+        match assignments.get(key) {
+            Some(Ok(addresses)) => Ok(addresses.iter().map(ToString::to_string).collect()),
+            Some(Err(refusal)) => Err(refusal.to_string()),
+            None => Ok(Vec::new()),
         }
     }
 

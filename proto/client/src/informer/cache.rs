@@ -20,6 +20,7 @@ type IndexMap = HashMap<Arc<str>, Objects>;
 struct Contents {
     objects: Objects,
     indexes: Vec<(&'static str, IndexMap)>,
+    changes: u64,
 }
 
 /// The state of a cache at one moment.
@@ -41,6 +42,11 @@ impl<K: 'static> Snapshot<K> {
 
     pub fn is_empty(&self) -> bool {
         self.contents.objects.is_empty()
+    }
+
+    /// How often the cache has changed. Two snapshots of one cache with the same number are the same.
+    pub fn changes(&self) -> u64 {
+        self.contents.changes
     }
 
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Arc<K>> {
@@ -108,7 +114,7 @@ fn close(state: &mut State) {
 impl Cache {
     pub(super) fn new(functions: Vec<AnyIndex>) -> Cache {
         let indexes = functions.iter().map(|index| (index.name, IndexMap::new())).collect();
-        let contents = Contents { objects: Objects::new(), indexes };
+        let contents = Contents { objects: Objects::new(), indexes, changes: 0 };
         Cache { functions, state: RwLock::new(State { contents, subscribers: Vec::new(), closed: false }) }
     }
 
@@ -171,6 +177,7 @@ impl Cache {
 
     fn insert(&self, state: &mut State, key: ObjectKey, object: Held) {
         let old = state.contents.objects.insert(key.clone(), object.clone());
+        state.contents.changes += 1;
         for (function, (_, values)) in self.functions.iter().zip(&mut state.contents.indexes) {
             let after = (function.function)(&object);
             for value in old.iter().flat_map(|old| (function.function)(old)) {
@@ -189,6 +196,7 @@ impl Cache {
 
     fn remove(&self, state: &mut State, key: &ObjectKey, last: &Held) {
         let Some(old) = state.contents.objects.remove(key) else { return };
+        state.contents.changes += 1;
         for (function, (_, values)) in self.functions.iter().zip(&mut state.contents.indexes) {
             for value in (function.function)(&old) {
                 unindex(values, &value, key);
