@@ -42,6 +42,16 @@ static STORAGE: Histograms = Histograms::new(
     &["operation_name", "status"],
     Buckets::Listed(&[0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 15.0, 25.0, 50.0, 120.0, 300.0, 600.0]),
 );
+static USER_NAMESPACED: Counters = Counters::new(
+    "kubelet_started_user_namespaced_pods_total",
+    "Sandboxes with a user namespace that were started",
+    &[],
+);
+static USER_NAMESPACED_ERRORS: Counters = Counters::new(
+    "kubelet_started_user_namespaced_pods_errors_total",
+    "Sandboxes and containers with a user namespace that could not be started",
+    &[],
+);
 pub static EVICTIONS: Counters = Counters::new("kubelet_evictions", "Pods that were evicted", &["eviction_signal"]);
 static CLIENT_TTL: Gauges =
     Gauges::new("kubelet_certificate_manager_client_ttl_seconds", "Until the client certificate expires", &[]);
@@ -53,6 +63,12 @@ pub fn runtime_operation(name: &str, succeeded: bool, began: Instant) {
     OPERATIONS.inc(&[name]);
     ERRORS.add(&[name], (!succeeded).into());
     OPERATION_SECONDS.time(&[name], began.elapsed());
+}
+
+/// The sandbox, or a container, of a pod with `hostUsers: false` was started or has failed to.
+pub(crate) fn user_namespaced_start(is_sandbox: bool, succeeded: bool) {
+    USER_NAMESPACED.add(&[], is_sandbox.into());
+    USER_NAMESPACED_ERRORS.add(&[], (!succeeded).into());
 }
 
 pub fn volumes_mounted(succeeded: bool, began: Instant) {

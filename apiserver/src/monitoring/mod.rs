@@ -6,6 +6,7 @@
 
 mod discovery;
 mod relay;
+mod resources;
 pub(crate) mod stored;
 
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use keelson_objects::names;
 use keelson_process::identity::Trust;
 use keelson_process::scraping::{self, Refusal, Target};
 
+use super::resources;
 use crate::pipeline::Pipeline;
 use crate::reach::{self, Access, Client, Destination};
 use crate::request_info::RequestInfo;
@@ -77,11 +78,19 @@ impl Target for Relayed<'_> {
         let (user, _) = cluster.user_of_token(token, audiences).await.ok_or_else(scraping::unauthorized)?;
         let authorized = self.pipeline.authorize_request(&user, &RequestInfo::of_path("get", path)).await;
         authorized.map_err(|_| scraping::forbidden(&user.name, path))?;
+        if path == resources::PATH {
+            let page = resources::page(&cluster).await;
+            return page.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()));
+        }
         let page = tokio::time::timeout(TIMEOUT, self.fetch(path)).await.unwrap_or(Err("timed out".into()));
         page.map_err(|error| {
             let why = reach::in_words(error.as_ref());
             (StatusCode::BAD_GATEWAY, format!("{} does not respond: {why}", self.relay.service))
         })
+    }
+
+    fn own_path(&self) -> Option<&'static str> {
+        (self.relay.service == "kube-scheduler").then_some(resources::PATH)
     }
 }
 

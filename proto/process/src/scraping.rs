@@ -32,6 +32,11 @@ pub type Refusal = (StatusCode, String);
 pub trait Target: Sync {
     /// The page at `path`, if the owner of the token may `get` that non-resource URL.
     fn page(&self, path: &'static str, token: &str) -> impl Future<Output = Result<String, Refusal>> + Send;
+
+    /// A path that only this target has.
+    fn own_path(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 pub fn unauthorized() -> Refusal {
@@ -98,7 +103,8 @@ async fn serve_connection(stream: TcpStream, tls: Option<TlsAcceptor>, target: &
 
 async fn page(request: Request<Incoming>, target: &impl Target) -> Result<String, Refusal> {
     let (head, _) = request.into_parts();
-    let path = PATHS.into_iter().find(|path| *path == head.uri.path() && head.method == Method::GET);
+    let mut paths = PATHS.into_iter().chain(target.own_path());
+    let path = paths.find(|path| *path == head.uri.path() && head.method == Method::GET);
     let path = path.ok_or_else(|| (StatusCode::NOT_FOUND, "not found: try /metrics or /metrics/slis".to_owned()))?;
     let credentials = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
     let token = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer")).map(|(_, token)| token.trim());

@@ -3,10 +3,12 @@
 use serde_json::json;
 
 use super::World;
+use super::servers::means::until;
 use crate::harness::{Result, Scenario, eventually, run};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("components-are-scraped", scraped)];
 
+const RESOURCES: &str = "/metrics/resources";
 /// The Service's label, the port's name, its scheme, and a metric that it must have.
 const TARGETS: [(&str, &str, &str, &str); 5] = [
     (
@@ -66,6 +68,21 @@ fn scraped(world: &World) -> Result<()> {
         ] {
             let page = get(path, token)?;
             assert!(page.ends_with(code), "{url}{path}: {page}");
+        }
+        // As upstream, `system:monitoring` does not allow the page that names all pods.
+        let is_scheduler = label.ends_with("kube-scheduler");
+        assert!(get(RESOURCES, &allowed)?.ends_with(if is_scheduler { "403" } else { "404" }));
+        if is_scheduler {
+            kubectl.run(&format!("create clusterrole scraping --verb=get --non-resource-url={RESOURCES}"))?;
+            kubectl.run("create serviceaccount costs")?;
+            kubectl.run("create clusterrolebinding costs --clusterrole=scraping --serviceaccount=scraping:costs")?;
+            let pod = json!({ "metadata": { "name": "waiting" }, "spec": { "schedulerName": "nobody",
+                "containers": [{ "name": "c", "image": "none:1", "resources": { "limits": { "cpu": "250m" } } }] } });
+            kubectl.api.call("POST", "/api/v1/namespaces/scraping/pods", Some(&pod))?;
+            let series = r#"{namespace="scraping",node="",pod="waiting",priority="0",resource="cpu",scheduler="nobody",unit="cores"} 0.25"#;
+            let token = kubectl.run("create token costs")?;
+            until(2, series, || get(RESOURCES, &token))?;
+            kubectl.run("delete pod waiting")?;
         }
     }
 

@@ -54,6 +54,9 @@ impl Job {
         let span = self.span(&action);
         let (began, (work, operation)) = (std::time::Instant::now(), names_in_metrics(&action));
         let mounts = action == Action::MountVolumes && spec::spec(&self.pod).volumes.is_some();
+        let is_sandbox = matches!(action, Action::CreateSandbox { .. });
+        let starts_user_namespaced = spec::spec(&self.pod).host_users == Some(false)
+            && (is_sandbox || matches!(action, Action::StartContainer { attempt: 0, .. }));
         let outcome = async move {
             match action {
                 Action::Prepare => self.prepare().await,
@@ -77,6 +80,9 @@ impl Job {
         .await;
         metrics::POD_WORK.time(&[work], began.elapsed());
         operation.into_iter().for_each(|name| metrics::runtime_operation(name, outcome.is_ok(), began));
+        if starts_user_namespaced {
+            metrics::user_namespaced_start(is_sandbox, outcome.is_ok());
+        }
         if mounts {
             metrics::volumes_mounted(outcome.is_ok(), began);
         }

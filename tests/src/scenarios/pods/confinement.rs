@@ -55,5 +55,9 @@ fn own_users(world: &World) -> Result<()> {
     } else {
         event(&kubectl, "web", "FailedCreatePodSandBox", "does not support user namespaces")?;
     }
+    let metrics = kubectl.run("get --raw=/api/v1/nodes/node-1/proxy/metrics")?;
+    let count = |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
+    assert!(count("kubelet_started_user_namespaced_pods_total") > Some(0), "{metrics}");
+    assert!(count("kubelet_started_user_namespaced_pods_errors_total").is_some(), "{metrics}");
     kubectl.run("delete pod web").map(drop)
 }
