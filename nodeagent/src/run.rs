@@ -163,7 +163,8 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let tls = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
     let address = SocketAddr::new(options.address, options.port);
     let meter = Arc::new(Meter::default());
-    let door = door::open_with(context.clone(), directory.clone(), meter.clone(), address, &tls).await?;
+    let traces = options.telemetry.trace_dir.clone();
+    let door = door::open_traced(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
     let changed = Arc::new(Notify::new());
     let heartbeat = Heartbeat {
         context: context.clone(),

@@ -23,6 +23,7 @@ pub(super) async fn respond(
     let parameters = Parameters::parse(http.query_string());
     match (http.method(), http.path().strip_prefix(PREFIX).unwrap_or_default()) {
         (&Method::GET, "trace") => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
+        (&Method::GET, "trace/spans") => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
         (&Method::GET, "why") => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
         (&Method::POST, "plan") => {
             let payload = payload.as_mut().ok_or_else(|| StatusError::internal("the body was taken"))?;

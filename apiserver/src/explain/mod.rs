@@ -9,6 +9,7 @@ mod budgets;
 mod objects;
 mod parameters;
 mod plan;
+mod spans;
 mod trace;
 mod view;
 mod why;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 pub(crate) use parameters::Parameters;
 pub(crate) use plan::plan;
+pub(crate) use spans::for_server as spans;
 pub(crate) use trace::trace;
 pub(crate) use why::why;
 

@@ -13,6 +13,9 @@ use crate::fields::Fields;
 /// Group and resource.
 pub type Resource<'a> = (&'a str, &'a str);
 
+/// Of the nodes that are servers.
+pub const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
 pub const PODS: Resource = ("", "pods");
 pub const NODES: Resource = ("", "nodes");
 pub const NAMESPACES: Resource = ("", "namespaces");

@@ -1,21 +1,20 @@
-//! `GET /keelson/v1/trace`: the spans of the request that last changed an object's spec, as far as this machine's processes have them.
+//! `GET /keelson/v1/trace`: the spans of the request that last changed an object's spec, from all machines that took part.
 //!
 //! A client chooses its own trace IDs, so one trace may touch many namespaces. Each span is shown only to who may read its object.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use keelson_objects::{meta, status::StatusError};
-use keelson_process::telemetry::{SpanRecord, read_spans};
+use keelson_process::telemetry::SpanRecord;
 use serde::Serialize;
-use tokio::sync::Semaphore;
 
 use super::objects::mentions;
+use super::spans::{Gathered, MOST_SPANS};
 use super::{Explain, Parameters};
 use crate::cache::Entry;
 use crate::caller::Caller;
 
-const MOST_SPANS: usize = 10_000;
 /// The attributes by which components name a span's object as `<namespace>/<name>`, with its group and resource.
 const SUBJECTS: [(&str, &str, &str); 6] = [
     ("pod", "", "pods"),
@@ -33,6 +32,8 @@ pub(crate) struct Trace {
     spans: Vec<SpanRecord>,
     /// How many more there are than are sent.
     omitted: usize,
+    /// What is missing.
+    notes: Vec<String>,
 }
 
 pub(crate) async fn trace(caller: &Caller, explain: &Explain, parameters: &Parameters) -> Result<Trace, StatusError> {
@@ -44,14 +45,19 @@ pub(crate) async fn trace(caller: &Caller, explain: &Explain, parameters: &Param
         return Err(StatusError::bad_request(message));
     }
     let entry = if kind.kind == "CronJob" { last_run(caller, &entry).await.unwrap_or(entry) } else { entry };
-    let trace =
-        entry.traceparent().and_then(|parent| parent.split('-').nth(1)).map(str::to_owned).ok_or_else(|| {
-            StatusError::bad_request(format!("{} carries no trace: it was made while tracing was off", entry.name()))
-        })?;
-    let mut spans = read(explain, trace.clone()).await?;
+    let trace = trace_of(&entry).ok_or_else(|| {
+        StatusError::bad_request(format!("{} carries no trace: it was made while tracing was off", entry.name()))
+    })?;
+    let mut gathered = Gathered::default();
+    gathered.ask_servers(caller, explain, trace).await?;
+    gathered.spans = visible(caller, gathered.spans).await;
+    let nodes = nodes(caller, entry.namespace(), trace, &gathered.spans).await;
+    gathered.ask_nodes(caller, trace, &nodes).await;
+    let (mut spans, mut notes) = (visible(caller, gathered.spans).await, gathered.notes);
     let omitted = spans.len().saturating_sub(MOST_SPANS);
     spans.truncate(MOST_SPANS);
-    Ok(Trace { trace, spans: visible(caller, spans).await, omitted })
+    notes.extend((omitted > 0).then(|| format!("Only the first {MOST_SPANS} spans are shown.")));
+    Ok(Trace { trace: trace.to_owned(), spans, omitted, notes })
 }
 
 /// Each Job of a CronJob begins a trace of its own.
@@ -62,13 +68,23 @@ async fn last_run(caller: &Caller, cron_job: &Entry) -> Option<Arc<Entry>> {
     caller.may_read("batch", "jobs", last.namespace(), last.name()).await.then_some(last)
 }
 
-/// The files hold up to 16 MiB for each process, so one request at a time reads them.
-async fn read(explain: &Explain, trace: String) -> Result<Vec<SpanRecord>, StatusError> {
-    static READERS: Semaphore = Semaphore::const_new(1);
-    let Some(directory) = explain.traces.clone() else { return Ok(Vec::new()) };
-    let permit = READERS.acquire().await.map_err(StatusError::internal)?;
-    let reading = tokio::task::spawn_blocking(move || (read_spans(&directory, &trace), permit).0);
-    reading.await.map_err(StatusError::internal)?.map_err(StatusError::internal)
+/// Where the trace's pods ran, as far as the caller may read them. The scheduler's spans know those that are gone.
+async fn nodes(caller: &Caller, namespace: &str, trace: &str, visible: &[SpanRecord]) -> Vec<String> {
+    let mut nodes: BTreeSet<String> = visible.iter().filter_map(|span| span.attributes.get("node")).cloned().collect();
+    let (kind, pods) = (caller.kind("", "pods"), caller.cluster.snapshot("", "pods"));
+    let pods = pods.iter().flat_map(|pods| pods.in_namespace(namespace));
+    let traced: Vec<Arc<Entry>> = pods.filter(|pod| trace_of(pod) == Some(trace)).cloned().collect();
+    for pod in traced {
+        let node = kind.as_ref().ok().and_then(|kind| pod.field(kind, "spec.nodeName")).unwrap_or_default();
+        if !node.is_empty() && !nodes.contains(node) && caller.may_read("", "pods", namespace, pod.name()).await {
+            nodes.insert(node.to_owned());
+        }
+    }
+    nodes.into_iter().collect()
+}
+
+fn trace_of(entry: &Entry) -> Option<&str> {
+    entry.traceparent()?.split('-').nth(1)
 }
 
 /// Group, resource, namespace and name.
@@ -84,10 +100,12 @@ fn subject<'a>(caller: &'a Caller, span: &'a SpanRecord) -> Option<[&'a str; 4]>
     })
 }
 
-/// A span that names no object, such as a commit of the store, is shown if its parent is.
+/// Each span once, by their start. A transaction or a commit of the store names no object, and is shown if its parent is.
 async fn visible(caller: &Caller, mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
-    let mut decided = HashMap::new();
-    let mut shown = HashSet::new();
+    let mut seen = HashSet::new();
+    spans.retain(|span| seen.insert(span.span.clone()));
+    spans.sort_by_key(|span| (span.start, span.end));
+    let (mut decided, mut shown) = (HashMap::new(), HashSet::new());
     for span in &spans {
         let Some(key @ [group, resource, namespace, name]) = subject(caller, span) else { continue };
         let is_readable = match decided.get(&key) {
@@ -99,10 +117,13 @@ async fn visible(caller: &Caller, mut spans: Vec<SpanRecord>) -> Vec<SpanRecord>
             shown.insert(span.span.clone());
         }
     }
-    spans.retain(|span| {
-        let follows_parent =
-            || subject(caller, span).is_none() && span.parent.as_ref().is_some_and(|it| shown.contains(it));
-        shown.contains(&span.span) || follows_parent()
-    });
+    for step in ["store transaction", "raft commit"] {
+        for span in spans.iter().filter(|span| span.name == step) {
+            if span.parent.as_ref().is_some_and(|parent| shown.contains(parent)) {
+                shown.insert(span.span.clone());
+            }
+        }
+    }
+    spans.retain(|span| shown.contains(&span.span));
     spans
 }

@@ -10,7 +10,7 @@ use futures::Stream;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use keelson_objects::status::{GroupResource, StatusError};
-use keelson_process::{BoxError, identity::Trust};
+use keelson_process::BoxError;
 use tokio::time::timeout;
 
 use super::files::timeline::{self, Summary};
@@ -18,11 +18,9 @@ use super::files::{self, Archive, NewSegment};
 use super::{History, forget};
 use crate::caller::PREFIX;
 use crate::cluster::Cluster;
-use crate::reach::{self, Access, Destination};
+use crate::reach::own;
 use crate::user::User;
 
-/// The common name and the organization of every API server's certificate.
-const SERVER: (&str, &str) = ("keelson:apiserver", "keelson:apiservers");
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// They end after half an hour.
 const ATTEMPTS: u32 = 11;
@@ -84,20 +82,11 @@ async fn copy_from(history: &Arc<History>, cluster: &Cluster, server: SocketAddr
 }
 
 async fn get(cluster: &Cluster, server: SocketAddr, file: &str) -> Result<Incoming, BoxError> {
-    let own = cluster.settings().node_client.as_ref().ok_or("there is no --kubelet-client-certificate")?.load()?;
-    let host = server.ip().to_string();
-    let access = Access { server_name: host.clone(), trust: Trust { ca: own.ca.clone(), anybody: false } };
-    let client = cluster.reach().client_of(cluster, &access, Some(&own), Some(SERVER.0))?;
-    let uri = Destination::Host { host, port: server.port() }.uri(&format!("{PREFIX}history/files{file}"))?;
-    let response = timeout(TIMEOUT, client.send(http::Request::get(uri).body(reach::body(""))?)).await??;
-    match response.status() {
-        http::StatusCode::OK => Ok(response.into_body()),
-        status => Err(format!("it responds with {status}").into()),
-    }
+    timeout(TIMEOUT, own::get_from_server(cluster, server, &format!("{PREFIX}history/files{file}"))).await?
 }
 
 fn require_server(user: &User) -> Result<(), StatusError> {
-    match user.name == SERVER.0 && user.in_group(SERVER.1) {
+    match own::is_server(user) {
         true => Ok(()),
         false => Err(StatusError::forbidden(&GroupResource::new("", "history"), "", "its files are for API servers")),
     }

@@ -15,7 +15,6 @@ use crate::reach::{Access, Client, Destination};
 use crate::registry::Connect;
 use crate::request::Request;
 use crate::streams;
-use crate::user::User;
 
 pub struct OfService;
 pub struct OfPod;
@@ -110,19 +109,7 @@ impl Connect for OfNode {
             let destination = Destination::Host { host: host.to_owned(), port };
             return pass(cluster, &request, &http, payload, destination, asked.is_secure).await;
         }
-        let Some(files) = &cluster.settings().node_client else {
-            let why = "this API server has no certificate for node agents (--kubelet-client-certificate)";
-            return Err(StatusError::internal(why));
-        };
-        let own = files.load().map_err(StatusError::internal)?;
-        let trust = Trust { ca: own.ca.clone(), anybody: false };
-        let access = Access { server_name: host.to_owned(), trust };
-        // A node reports its own address and port. If the CA of nodes also vouches for the API server and the store, they must not
-        // be reached in its place, with this server's certificate (CVE-2022-3294).
-        let shares_ca = files.ca == cluster.settings().trusted.clients;
-        let peer = shares_ca.then(|| format!("{}{}", User::NODE, asked.name));
-        let client = cluster.reach().client_of(cluster, &access, Some(&own), peer.as_deref());
-        let client = client.map_err(StatusError::internal)?;
+        let client = crate::reach::own::agent_client(cluster, asked.name, host).map_err(StatusError::internal)?;
         let destination = Destination::Host { host: host.to_owned(), port };
         pass_with(client, cluster, &request, &http, payload, destination).await
     }

@@ -10,6 +10,7 @@ mod configured;
 mod connector;
 mod destination;
 mod failure;
+pub(crate) mod own;
 mod tunnel;
 mod webhook;
 

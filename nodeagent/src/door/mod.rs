@@ -52,12 +52,24 @@ pub async fn open_with(
     address: SocketAddr,
     files: &TlsFiles,
 ) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
+    open_traced(context, directory, meter, address, files, None).await
+}
+
+/// The same with the directory of the agent's spans.
+pub(crate) async fn open_traced(
+    context: Context,
+    directory: Directory,
+    meter: Arc<Meter>,
+    address: SocketAddr,
+    files: &TlsFiles,
+    traces: Option<std::path::PathBuf>,
+) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
     let mut configuration = files.server_config(ClientAuth::Optional)?;
     configuration.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
     let shutdown = context.process.shutdown.clone();
     let connections = tls::accept(listener, configuration, shutdown.clone());
-    let pages = pages::Pages::new(context.clone(), directory.clone(), meter.clone());
+    let pages = pages::Pages::new(context.clone(), directory.clone(), meter.clone(), traces);
     let service = service::NodeService { context, directory, meter, quota: quota::Quota::default() };
     Ok(Box::pin(serve::run(connections, service, pages, shutdown)))
 }

@@ -13,13 +13,11 @@ use super::world::{End, TIMEOUT, World};
 use crate::caller::Access;
 use crate::explain::advisers::Adviser;
 use crate::explain::objects::{
-    NODES, PODS, Ref, VOLUMES, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
+    NODES, PODS, Ref, SERVER_LABEL, VOLUMES, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
 };
 use crate::explain::view::parsed;
 use crate::fields::{Fields, FieldsMut};
 use crate::subresources::eviction::surge::{self, Surge};
-
-const SERVER: &str = "node-role.kubernetes.io/control-plane";
 
 /// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
 pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
@@ -111,7 +109,8 @@ fn report_scratch(world: &mut World, pod: &Value) {
 
 /// The node stops reporting, and does not come back.
 pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
-    let pods: Vec<Value> = residents(world, &node)?.into_iter().filter(|pod| !belongs_to_node(pod)).collect();
+    let (own, pods): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
+    own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node, and is down"));
     let mut taints = node.sub("spec").items("taints").to_vec();
     taints.extend(
         ["NoSchedule", "NoExecute"].map(|effect| json!({ "key": "node.kubernetes.io/unreachable", "effect": effect })),
@@ -160,10 +159,11 @@ pub fn report_losses(world: &mut World, node: &Value) {
             world.report(Effect::of(Type::DataLost, &volume, format!("it is on this node only{user}")));
         }
     }
-    if meta::label(node, SERVER).is_some() {
+    if meta::label(node, SERVER_LABEL).is_some() {
         let mut servers = world.view.entries(NODES, "");
-        servers.retain(|other| other.name() != name && mentions(other, SERVER));
-        let left = parsed(&servers).filter(|other| meta::label(other, SERVER).is_some() && is_ready(other)).count();
+        servers.retain(|other| other.name() != name && mentions(other, SERVER_LABEL));
+        let left =
+            parsed(&servers).filter(|other| meta::label(other, SERVER_LABEL).is_some() && is_ready(other)).count();
         let message = format!(
             "whether the store keeps its majority: this is a server, {left} others are ready, and the plan assumes so"
         );

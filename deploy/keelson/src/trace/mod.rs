@@ -1,11 +1,9 @@
 //! `keelson trace KIND/NAME`: the timeline of what made an object.
 //!
 //! The object carries the context of the request that made it (annotation `keelson.dev/traceparent`), and every process
-//! keeps its newest spans in files. The API server joins the two for its machine; root on another machine sees that one's spans too.
+//! keeps its newest spans in files. The API server joins the two, from all machines that took part.
 
 mod timeline;
-
-use std::collections::HashSet;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -21,45 +19,40 @@ use crate::remote::{self, Remote};
 
 const ANNOTATION: &str = "keelson.dev/traceparent";
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Trace {
     trace: String,
     spans: Vec<SpanRecord>,
     omitted: usize,
+    #[serde(default)]
+    notes: Vec<String>,
 }
 
 pub async fn trace(options: &remote::Options, object: &str) -> Result<()> {
-    let machine = options.machine();
-    let has_admin = machine.as_ref().is_none_or(|layout| layout.kubeconfig("admin").exists());
-    let mut trace = match &machine {
-        Some(layout) if !has_admin => {
-            of_worker(layout, object, options.namespace.as_deref().unwrap_or("default")).await?
-        }
-        _ => {
+    let trace = match options.machine().filter(|layout| !layout.kubeconfig("admin").exists()) {
+        Some(layout) => of_worker(&layout, object, options.namespace.as_deref().unwrap_or("default")).await?,
+        None => {
             let remote = Remote::connect(options).await?;
             let target = remote.resolve(object).await?;
             remote.get(&remote::keelson_path("trace", &target.query())).await?
         }
     };
-    if let Some(layout) = machine {
-        let directory = layout.traces();
-        let own = read_spans(&directory, &trace.trace).map_err(|error| Error::file("read", &directory, error))?;
-        let known: HashSet<String> = trace.spans.iter().map(|span| span.span.clone()).collect();
-        trace.spans.extend(own.into_iter().filter(|span| !known.contains(&span.span)));
-        trace.spans.sort_by_key(|span| (span.start, span.end));
-        trace.omitted = 0;
-    }
     if trace.spans.is_empty() {
         return Err(Error::new(format!("no process remembers the trace {} of {object}", trace.trace))
+            .listing(trace.notes)
             .hint("processes keep their newest spans only; act on the object and look again"));
     }
     match options.output {
         Format::Json => output::json(&trace),
-        Format::Text => output::lines(timeline::draw(object, &trace.trace, &trace.spans)),
+        Format::Text => {
+            let mut lines = timeline::draw(object, &trace.trace, &trace.spans);
+            lines.extend(trace.notes.iter().map(|note| format!("Note: {note}")));
+            output::lines(lines)
+        }
     }
 }
 
-/// A worker has no kubeconfig for the REST API. Its node's identity gets the trace ID over gRPC.
+/// A worker has no kubeconfig for the REST API. Its node's identity gets the trace ID over gRPC, and the spans are its own.
 async fn of_worker(layout: &Layout, object: &str, namespace: &str) -> Result<Trace> {
     let (kind, name) = remote::split_object(object)?;
     let client = api::client(layout)?;
@@ -77,7 +70,10 @@ async fn of_worker(layout: &Layout, object: &str, namespace: &str) -> Result<Tra
                 .hint("give --kubeconfig, or run the command on a server"));
         }
     };
-    Ok(Trace { trace: traceparent.split('-').nth(1).unwrap_or_default().to_owned(), ..Trace::default() })
+    let (trace, directory) = (traceparent.split('-').nth(1).unwrap_or_default().to_owned(), layout.traces());
+    let spans = read_spans(&directory, &trace).map_err(|error| Error::file("read", &directory, error))?;
+    let note = "These are this machine's spans. For all of them, give --kubeconfig or run the command on a server.";
+    Ok(Trace { trace, spans, omitted: 0, notes: vec![note.to_owned()] })
 }
 
 async fn traceparent<K: Object>(client: &Client, namespace: &str, name: &str) -> Result<String> {

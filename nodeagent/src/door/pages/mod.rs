@@ -11,6 +11,7 @@ mod look;
 mod permission;
 mod summary;
 mod texts;
+mod traces;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,12 +43,13 @@ pub struct Pages {
     gauge: Gauge,
     /// Where the machine's logs lie.
     logs: PathBuf,
+    traces: Option<PathBuf>,
 }
 
 impl Pages {
-    pub fn new(context: Context, directory: Directory, meter: Arc<Meter>) -> Pages {
+    pub fn new(context: Context, directory: Directory, meter: Arc<Meter>, traces: Option<PathBuf>) -> Pages {
         let logs = context.runtime.log_root();
-        Pages { judge: Judge::new(context.clone()), context, directory, meter, gauge: Gauge::default(), logs }
+        Pages { judge: Judge::new(context.clone()), context, directory, meter, gauge: Gauge::default(), logs, traces }
     }
 
     pub async fn answer(&self, peer: Option<&Identity>, request: &Parts) -> Response<Body> {
@@ -89,7 +91,10 @@ impl Pages {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
                 (JSON, summary::of(&look().await?, &rates, &disks).to_string())
             }
-            _ => return Ok(None),
+            _ => match path.strip_prefix("/traces/") {
+                Some(trace) => (JSON, traces::page(self.traces.clone(), trace.to_owned()).await?),
+                None => return Ok(None),
+            },
         }))
     }
 

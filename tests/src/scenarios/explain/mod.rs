@@ -1,5 +1,6 @@
 //! `keelson why`, `plan`, `trace` and `support` on a cluster of their own: they look at all of it, and play nodes in it.
 
+mod machines;
 mod reality;
 mod rights;
 mod situations;
@@ -9,7 +10,8 @@ use serde_json::Value;
 use super::{World, life_cycle};
 use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("explain", quick)];
+pub const SCENARIOS: [Scenario<World>; 2] =
+    [Scenario::apart("explain", quick), Scenario::apart("explain-on-several-machines", machines::run)];
 pub const LONG: [Scenario<World>; 2] =
     [Scenario::apart("why-everything", all_situations), Scenario::apart("plan-against-reality", all_seeds)];
 
@@ -29,7 +31,7 @@ fn quick() -> Result<()> {
         situations::run(world, true)?;
         rights::run(world)?;
         // Not the seeds that lose a node, which takes half a minute.
-        (0..3).try_for_each(|seed| reality::run(world, seed))
+        [0, 1, 2, 7, 17].into_iter().try_for_each(|seed| reality::run(world, seed))
     })
 }
 
@@ -37,9 +39,9 @@ fn all_situations() -> Result<()> {
     on_a_cluster(|world| situations::run(world, false).and_then(|()| situations::of_nodes(world)))
 }
 
-/// `PLAN_SEEDS=20..30` chooses others.
+/// `PLAN_SEEDS=40..50` chooses others.
 fn all_seeds() -> Result<()> {
-    let seeds = std::env::var("PLAN_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
+    let seeds = std::env::var("PLAN_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
     let (first, end) = seeds.split_once("..").ok_or("PLAN_SEEDS is FIRST..END")?;
     let mut seeds = first.parse::<u64>()?..end.parse()?;
     on_a_cluster(|world| seeds.try_for_each(|seed| reality::run(world, seed)))

@@ -1,7 +1,8 @@
 //! Plan against reality: a random cluster, a plan, the same done with kubectl's requests, and a comparison of where both end.
 //!
 //! The test plays the nodes. All pods have one size and each workload its own priority, so that the end does not depend on the order
-//! of events or on the scheduler's dice, which no plan could foresee.
+//! of events or on the scheduler's dice, which no plan could foresee. A seed's last digit chooses the action, and from 5 on
+//! the cluster has a Job and a DaemonSet too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,6 +60,26 @@ fn workload(random: &mut StdRng, namespace: &str, rank: usize, replicas: usize) 
     json!({ "apiVersion": "apps/v1", "kind": kind, "metadata": { "name": name }, "spec": spec })
 }
 
+/// The Job `w3`, below all other workloads, and the DaemonSet `w4`, above them.
+fn job_and_daemon_set(random: &mut StdRng, namespace: &str) -> [Value; 2] {
+    let [mut job, mut set] = [3, 4].map(|rank| workload(random, namespace, rank, 0));
+    (job["apiVersion"], job["kind"], set["kind"]) = ("batch/v1".into(), "Job".into(), "DaemonSet".into());
+    set["spec"] = json!({ "selector": set["spec"]["selector"], "template": set["spec"]["template"] });
+    if random.random_bool(0.5) {
+        set["spec"]["updateStrategy"] = json!({ "rollingUpdate": { "maxSurge": 1, "maxUnavailable": 0 } });
+    }
+    // Each failure doubles the time before a pod is replaced, so there are few.
+    job["spec"] = json!({ "parallelism": 2, "backoffLimit": 0, "template": job["spec"]["template"] });
+    job["spec"]["template"]["spec"]["restartPolicy"] = "Never".into();
+    let disrupted = json!({ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget" }] });
+    match random.random_range(0..3) {
+        0 => job["spec"]["backoffLimit"] = 100.into(),
+        1 => job["spec"]["podFailurePolicy"] = json!({ "rules": [disrupted] }),
+        _ => {}
+    }
+    [job, set]
+}
+
 impl Stage {
     fn call(&self, method: &str, path: &str, body: Value) -> Result<Value> {
         self.kubectl.api.call(method, path, Some(&body))
@@ -93,6 +114,7 @@ impl Stage {
             let is_on = |chosen: &Option<String>| chosen.as_deref() == Some(node);
             if pod["metadata"]["deletionTimestamp"].is_string() {
                 if !is_on(&self.lost) {
+                    self.call("PATCH", &format!("{path}/status"), json!({ "status": { "phase": "Failed" } }))?;
                     self.call(
                         "DELETE",
                         &path,
@@ -107,7 +129,7 @@ impl Stage {
                 self.call("PATCH", &format!("{path}/status"), json!({ "status": status }))?;
                 is_quiet = false;
             }
-            if is_on(&self.draining) {
+            if is_on(&self.draining) && pod["metadata"]["ownerReferences"][0]["kind"] != "DaemonSet" {
                 let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
                 is_quiet &= self.call("POST", &format!("{path}/eviction"), eviction).is_err();
             }
@@ -149,32 +171,60 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
         draining: None,
     };
     let sizes: Vec<usize> = nodes.iter().map(|_| random.random_range(2..5)).collect();
-    nodes.iter().zip(&sizes).try_for_each(|(node, cpus)| stage.add_node(node, *cpus))?;
+    let (has_job, mut state) = (seed / 5 % 2 == 1, State::new());
+    for (number, (node, cpus)) in nodes.iter().zip(&sizes).enumerate() {
+        stage.add_node(node, cpus + if has_job { 1 + usize::from(number < 2) } else { 0 })?;
+    }
     let all = sizes.iter().sum::<usize>() - random.random_range(0..3usize);
     let first = random.random_range(2..=nodes.len()).min(all - 2);
     let second = random.random_range(1..all - first);
     let replicas = [first, second, all - first - second];
     let mut workloads: Vec<Value> =
         replicas.iter().enumerate().map(|(rank, replicas)| workload(random, &namespace, rank, *replicas)).collect();
-    let class = |rank: usize| json!({ "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": { "name": format!("rank-{rank}") }, "value": 30 - 10 * rank });
+    let class = |rank: usize| json!({ "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": { "name": format!("rank-{rank}") }, "value": ([30, 20, 10, 0, 40][rank]) });
     let budget = json!({ "minAvailable": first - random.random_range(0..2usize), "selector": { "matchLabels": { "app": "w0" } } });
     let budget = json!({ "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": { "name": "w0" }, "spec": budget });
-    let quota = json!({ "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": "team" }, "spec": { "hard": { "pods": (all + 2).to_string() } } });
-    stage.apply(&[&[class(0), class(1), class(2), budget, quota][..], &workloads[..]].concat())?;
-    let mut state: State =
-        replicas.iter().enumerate().map(|(rank, replicas)| (format!("w{rank}"), (*replicas as i64, 0))).collect();
-    let before = stage.reach("all pods run", &state, |_| true)?;
-
-    let (node, chosen) = (&nodes[random.random_range(0..nodes.len())], &mut workloads[random.random_range(0..3)]);
+    let quota = json!({ "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": "team" }, "spec": { "hard": { "pods": (all + 2 + if has_job { nodes.len() + 2 } else { 0 }).to_string() } } });
+    stage.apply(&Vec::from_iter((0..5).map(class).chain([budget, quota])))?;
+    let mut start = |workloads: &[Value], replicas: &[usize]| {
+        stage.apply(workloads)?;
+        let names = workloads.iter().map(|workload| text(&workload["metadata"]["name"]).to_owned());
+        state.extend(names.zip(replicas.iter().map(|replicas| (*replicas as i64, 0))));
+        stage.reach("all pods run", &state, |_| true)
+    };
+    let (before, node, chosen);
+    if has_job {
+        // In the order of their priorities, so that the Job begins without a failure.
+        let [job, set] = job_and_daemon_set(random, &namespace);
+        start(std::slice::from_ref(&set), &[nodes.len()])?;
+        start(&workloads, &replicas)?;
+        before = start(std::slice::from_ref(&job), &[2])?;
+        node = text(&stage.kubectl.get("pods --selector=app=w3")?["items"][0]["spec"]["nodeName"]).to_owned();
+        workloads.extend([job, set]);
+        chosen = &mut workloads[3 + (seed / 10 % 2) as usize];
+    } else {
+        before = start(&workloads, &replicas)?;
+        node = nodes[random.random_range(0..nodes.len())].clone();
+        chosen = &mut workloads[random.random_range(0..3)];
+    }
     let object = format!("{}/{}", text(&chosen["kind"]), text(&chosen["metadata"]["name"]));
     let (words, input) = match seed % 5 {
         0 => (format!("drain {node}"), None),
         1 => {
-            chosen["spec"]["replicas"] = json!(random.random_range(1..10));
+            match text(&chosen["kind"]) {
+                "Job" => chosen["spec"]["parallelism"] = json!(random.random_range(0..6)),
+                "DaemonSet" => {
+                    chosen["spec"]["template"]["spec"]["nodeSelector"]["kubernetes.io/hostname"] = json!(node)
+                }
+                _ => chosen["spec"]["replicas"] = json!(random.random_range(1..10)),
+            }
             ("apply -f -".to_owned(), Some(list(std::slice::from_ref(chosen))))
         }
         2 => {
-            chosen["spec"]["template"]["spec"]["containers"][0]["image"] = "none:2".into();
+            match text(&chosen["kind"]) {
+                "Job" => chosen["spec"]["suspend"] = true.into(),
+                _ => chosen["spec"]["template"]["spec"]["containers"][0]["image"] = "none:2".into(),
+            }
             ("apply -f -".to_owned(), Some(list(std::slice::from_ref(chosen))))
         }
         3 => (format!("delete {object}"), None),
@@ -207,6 +257,9 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
     let have_ended = |now: &BTreeSet<String>| before.difference(now).count() >= ending.len();
     stage.reach(&format!("seed {seed}: keelson {question}\n{}", shown.stdout), &state, have_ended)?;
     println!("seed {seed}: keelson {question}\n{}", shown.stdout);
+    let conditions = stage.kubectl.run("get jobs --output=jsonpath={.items[*].status.conditions[*].type}")?;
+    let fails = items(&plan, "effects").iter().any(|effect| effect["type"] == "JobFails");
+    assert_eq!(conditions.contains("FailureTarget"), fails, "seed {seed}: {conditions}");
 
     stage.call("DELETE", &format!("/api/v1/namespaces/{namespace}"), json!({}))?;
     stage.call("DELETE", &format!("/api/v1/namespaces/{namespace}/pods"), json!({ "gracePeriodSeconds": 0 }))?;

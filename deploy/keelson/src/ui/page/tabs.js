@@ -68,8 +68,8 @@ function took(nanoseconds) {
 
 /** @param {Subject} subject */
 export async function trace({ ref, signal }) {
-  /** @type {{trace: string, spans: Span[]}} */
-  const { trace, spans } = await get("/keelson/v1/trace", named(ref), signal);
+  /** @type {{trace: string, spans: Span[], notes: string[]}} */
+  const { trace, spans, notes } = await get("/keelson/v1/trace", named(ref), signal);
   if (spans.length === 0) return make("p", "faint", "The server no longer has the spans of this object's last change.");
   const begin = Math.min(...spans.map((span) => span.start));
   const total = Math.max(1, ...spans.map((span) => span.end - begin));
@@ -93,6 +93,7 @@ export async function trace({ ref, signal }) {
     legend,
     make("ol", "", ...rows),
     make("p", "faint", `${counted(spans.length, "span")} in ${took(total)}${cut}. Trace ${trace}`),
+    ...notes.map((note) => make("p", "faint", note)),
   );
 }
 

@@ -1,0 +1,129 @@
+//! Gathers the spans of a trace from the machines that keep them: this one, the other servers, and nodes.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use keelson_objects::meta;
+use keelson_objects::status::{GroupResource, StatusError};
+use keelson_process::BoxError;
+use keelson_process::telemetry::{SpanRecord, read_spans};
+use tokio::sync::Semaphore;
+
+use super::objects::{SERVER_LABEL, is_ready, mentions};
+use super::{Explain, Parameters};
+use crate::caller::{Access, Caller, PREFIX};
+use crate::reach::{self, own};
+use crate::{fellows, streams};
+
+pub const MOST_SPANS: usize = 10_000;
+/// All are asked at once.
+const MOST_NODES: usize = 50;
+const TIMEOUT: Duration = Duration::from_secs(5);
+const MOST_BYTES_OF_SERVER: usize = 16 << 20;
+const MOST_BYTES_OF_NODE: usize = 2 << 20;
+
+/// Spans that nobody has authorized yet.
+#[derive(Default)]
+pub struct Gathered {
+    pub spans: Vec<SpanRecord>,
+    /// Whose spans are missing, and why.
+    pub notes: Vec<String>,
+}
+
+impl Gathered {
+    fn add(&mut self, machine: &str, outcome: Result<Vec<SpanRecord>, String>) {
+        match outcome {
+            Ok(spans) => self.spans.extend(spans),
+            Err(why) => self.notes.push(format!("The spans of {machine} are missing: {why}.")),
+        }
+    }
+
+    /// A server's address, which an error may repeat, is for those who may see the control plane.
+    pub async fn ask_servers(&mut self, caller: &Caller, explain: &Explain, trace: &str) -> Result<(), StatusError> {
+        let (cluster, path) = (&caller.cluster, &format!("{PREFIX}trace/spans?trace={trace}"));
+        let this = SocketAddr::new(cluster.settings().advertise_address, cluster.settings().secure_port);
+        let others: Vec<SocketAddr> = fellows::published(cluster).into_iter().filter(|it| *it != this).collect();
+        let asked = others.iter().map(|it| receive(own::get_from_server(cluster, *it, path), MOST_BYTES_OF_SERVER));
+        let (local, remote) = tokio::join!(of_this_machine(explain, trace), futures::future::join_all(asked));
+        self.spans.extend(local?);
+        let may_know = caller.may(Access::list("", "componentstatuses", "")).await;
+        for (server, outcome) in others.iter().zip(remote) {
+            match may_know {
+                true => self.add(&format!("server {server}"), outcome),
+                false => self.add("a server", outcome.map_err(|_| "it does not respond".to_owned())),
+            }
+        }
+        // One that has been away for some seconds is not published any more.
+        let nodes = cluster.snapshot("", "nodes");
+        let marked = nodes.iter().flat_map(|nodes| nodes.in_namespace("")).filter(|it| mentions(it, SERVER_LABEL));
+        for node in marked.filter_map(|entry| entry.value().ok()) {
+            let address = streams::agent_place(&node).and_then(|(host, _)| host.parse().ok());
+            let was_asked = others.iter().chain([&this]).any(|server| Some(server.ip()) == address);
+            if meta::label(&node, SERVER_LABEL).is_some() && !was_asked && !is_ready(&node) {
+                let machine = if may_know { format!("server {}", meta::name(&node)) } else { "a server".to_owned() };
+                self.add(&machine, Err("it is away".to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The caller knows these names from pods. A node is believed only in what it says of pods.
+    pub async fn ask_nodes(&mut self, caller: &Caller, trace: &str, nodes: &[String]) {
+        let (cluster, path) = (&caller.cluster, &format!("/traces/{trace}"));
+        let ask = async |name: &str| {
+            let node = cluster.cached("", "nodes", "", name).and_then(|node| node.value().ok());
+            let node = node.ok_or("it is no longer in the cluster")?;
+            own::get_from_agent(cluster, name, streams::agent_place(&node).ok_or("it has no address")?, path).await
+        };
+        let asked = nodes.iter().take(MOST_NODES).map(|name| receive(ask(name), MOST_BYTES_OF_NODE));
+        let outcomes = futures::future::join_all(asked).await;
+        let may_know = caller.may(Access::list("", "nodes", "")).await;
+        for (name, outcome) in nodes.iter().zip(outcomes) {
+            let mut outcome = outcome.map_err(|why| if may_know { why } else { "it does not respond".to_owned() });
+            if let Ok(spans) = &mut outcome {
+                spans.retain(|span| span.attributes.contains_key("pod") && !span.attributes.contains_key("resource"));
+            }
+            self.add(&format!("node {name}"), outcome);
+        }
+        if nodes.len() > MOST_NODES {
+            self.notes.push(format!("Only {MOST_NODES} of {} nodes were asked for their spans.", nodes.len()));
+        }
+    }
+}
+
+async fn receive(
+    response: impl Future<Output = Result<Incoming, BoxError>>,
+    most_bytes: usize,
+) -> Result<Vec<SpanRecord>, String> {
+    let receiving = async {
+        let body = Limited::new(response.await?, most_bytes).collect().await?.to_bytes();
+        Ok::<_, BoxError>(serde_json::from_slice(&body)?)
+    };
+    let received = tokio::time::timeout(TIMEOUT, receiving).await.map_err(|_| "it does not respond")?;
+    received.map_err(|error| reach::in_words(error.as_ref()))
+}
+
+/// `GET trace/spans`, by which API servers ask each other. One span more than is shown tells that there are more.
+pub(crate) async fn for_server(
+    caller: &Caller,
+    explain: &Explain,
+    parameters: &Parameters,
+) -> Result<Vec<SpanRecord>, StatusError> {
+    if !own::is_server(&caller.user) {
+        return Err(StatusError::forbidden(&GroupResource::new("", "spans"), "", "they are for API servers"));
+    }
+    let mut spans = of_this_machine(explain, parameters.get("trace")).await?;
+    spans.truncate(MOST_SPANS + 1);
+    Ok(spans)
+}
+
+/// The files hold up to 16 MiB for each process, so one request at a time reads them.
+async fn of_this_machine(explain: &Explain, trace: &str) -> Result<Vec<SpanRecord>, StatusError> {
+    static READERS: Semaphore = Semaphore::const_new(1);
+    let (Some(directory), trace) = (explain.traces.clone(), trace.to_owned()) else { return Ok(Vec::new()) };
+    let permit = READERS.acquire().await.map_err(StatusError::internal)?;
+    let reading = tokio::task::spawn_blocking(move || (read_spans(&directory, &trace), permit).0);
+    reading.await.map_err(StatusError::internal)?.map_err(StatusError::internal)
+}

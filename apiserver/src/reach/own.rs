@@ -1,0 +1,55 @@
+//! Requests to the cluster's own machines, with this server's client certificate: to other API servers, and to node agents.
+
+use std::net::SocketAddr;
+
+use hyper::body::Incoming;
+use keelson_process::BoxError;
+use keelson_process::identity::Trust;
+
+use super::{Access, Client, Destination, body};
+use crate::cluster::Cluster;
+use crate::user::User;
+
+/// The common name and the organization of every API server's certificate.
+const SERVER: (&str, &str) = ("keelson:apiserver", "keelson:apiservers");
+
+pub(crate) fn is_server(user: &User) -> bool {
+    user.name == SERVER.0 && user.in_group(SERVER.1)
+}
+
+fn client(cluster: &Cluster, host: &str, peer: Option<&str>) -> Result<Client, String> {
+    let lacking = "this API server has no certificate for node agents (--kubelet-client-certificate)";
+    let own = cluster.settings().node_client.as_ref().ok_or(lacking)?.load().map_err(|error| error.to_string())?;
+    let access = Access { server_name: host.to_owned(), trust: Trust { ca: own.ca.clone(), anybody: false } };
+    cluster.reach().client_of(cluster, &access, Some(&own), peer)
+}
+
+/// A node reports its own address and port. If the CA of nodes also vouches for the API server and the store, they must not be
+/// reached in its place, with this server's certificate (CVE-2022-3294).
+pub(crate) fn agent_client(cluster: &Cluster, node: &str, host: &str) -> Result<Client, String> {
+    let settings = cluster.settings();
+    let shares_ca = settings.node_client.as_ref().is_some_and(|files| files.ca == settings.trusted.clients);
+    client(cluster, host, shares_ca.then(|| format!("{}{node}", User::NODE)).as_deref())
+}
+
+pub(crate) async fn get_from_server(cluster: &Cluster, server: SocketAddr, path: &str) -> Result<Incoming, BoxError> {
+    let host = server.ip().to_string();
+    get(client(cluster, &host, Some(SERVER.0))?, Destination::Host { host, port: server.port() }, path).await
+}
+
+pub(crate) async fn get_from_agent(
+    cluster: &Cluster,
+    node: &str,
+    (host, port): (&str, u16),
+    path: &str,
+) -> Result<Incoming, BoxError> {
+    get(agent_client(cluster, node, host)?, Destination::Host { host: host.to_owned(), port }, path).await
+}
+
+async fn get(client: Client, destination: Destination, path: &str) -> Result<Incoming, BoxError> {
+    let response = client.send(http::Request::get(destination.uri(path)?).body(body(""))?).await?;
+    match response.status() {
+        http::StatusCode::OK => Ok(response.into_body()),
+        status => Err(format!("it responds with {status}").into()),
+    }
+}
