@@ -3,15 +3,18 @@
 //! All watches share one inotify instance: the kernel gives a user 128 of them, and root's are for the whole machine.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nix::errno::Errno;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
 use parking_lot::Mutex;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 
 const EVENTS: AddWatchFlags = AddWatchFlags::IN_MODIFY
@@ -56,9 +59,12 @@ impl DirectoryWatch {
         let inotify = match &shared.inotify {
             Some(inotify) => inotify.clone(),
             None => {
-                let inotify = Arc::new(Inotify::init(InitFlags::IN_CLOEXEC)?);
+                let inotify = Arc::new(Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?);
                 let read = inotify.clone();
-                std::thread::Builder::new().name("inotify".to_owned()).spawn(move || dispatch(&read))?;
+                keelson_process::spawn_thread("inotify", async move {
+                    let Err(error) = keelson_process::supervised!("inotify", dispatch(&read)).await;
+                    tracing::error!(%error, "cannot read changes of files; followed logs and static pods will lag");
+                })?;
                 shared.inotify.insert(inotify).clone()
             }
         };
@@ -92,23 +98,25 @@ impl Drop for DirectoryWatch {
     }
 }
 
-fn dispatch(inotify: &Inotify) {
+async fn dispatch(inotify: &Inotify) -> io::Result<Infallible> {
+    // SAFETY: the descriptor is borrowed, so it stays open for as long as it is registered.
+    let readable = unsafe { AsyncFd::register_with_interest(inotify.as_fd(), Interest::READABLE) }?;
+    // A panic may have lost events.
+    wake_all(&SHARED.lock());
     loop {
-        match inotify.read_events() {
-            Ok(events) => events.iter().for_each(deliver),
-            Err(Errno::EINTR) => {}
-            Err(error) => {
-                tracing::error!(%error, "cannot read changes of files; followed logs and static pods will lag");
-                return;
-            }
-        }
+        let events = readable.async_io(Interest::READABLE, |_| Ok(inotify.read_events()?)).await?;
+        events.iter().for_each(deliver);
     }
+}
+
+fn wake_all(shared: &Shared) {
+    shared.watchers.values().flatten().for_each(|watcher| watcher.changed.notify_one());
 }
 
 fn deliver(event: &InotifyEvent) {
     let shared = SHARED.lock();
     if event.mask.contains(AddWatchFlags::IN_Q_OVERFLOW) {
-        shared.watchers.values().flatten().for_each(|watcher| watcher.changed.notify_one());
+        wake_all(&shared);
     }
     for watcher in shared.watchers.get(&event.wd).into_iter().flatten() {
         if event.mask.contains(AddWatchFlags::IN_CLOSE_WRITE) && event.name == watcher.file {

@@ -114,7 +114,12 @@ pub async fn start(options: Options, process: &Process) -> Result<Running, Error
     let limits = Limits { max_txn_ops: options.max_txn_ops, max_request_bytes: options.max_request_bytes as usize };
     let requests = Arc::new(Requests::new(consensus.clone(), leases, limits));
     let client_addresses = open_client_doors(&options, &requests, descriptors, &process.shutdown).await?;
-    tokio::spawn(introduce(consensus.clone(), options.name.clone(), client_urls(&options), process.shutdown.clone()));
+    let attributes =
+        wire::MemberAttributes { id: consensus.id(), name: options.name.clone(), client_urls: client_urls(&options) };
+    let (own, shutdown) = (consensus.clone(), process.shutdown.clone());
+    tokio::spawn(
+        async move { keelson_process::supervised!("introduction", introduce(&own, &attributes, &shutdown)).await },
+    );
     ready.set_ok();
     tracing::info!(?client_addresses, "ready for clients");
     Ok(Running { consensus, client_addresses })
@@ -200,11 +205,9 @@ fn retention(options: &Options) -> Result<Retention, Error> {
 }
 
 /// Tells the others this member's name and where its clients go, as soon as somebody can be told.
-async fn introduce(consensus: Arc<Consensus>, name: String, client_urls: Vec<String>, shutdown: Shutdown) {
-    let id = consensus.id();
-    let attributes = wire::MemberAttributes { id, name, client_urls };
+async fn introduce(consensus: &Arc<Consensus>, attributes: &wire::MemberAttributes, shutdown: &Shutdown) {
     while !shutdown.has_begun() {
-        let known = consensus.machine().state().members.get(&id).is_some_and(|known| **known == attributes);
+        let known = consensus.machine().state().members.get(&attributes.id).is_some_and(|known| **known == *attributes);
         if known {
             return;
         }

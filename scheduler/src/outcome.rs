@@ -14,6 +14,7 @@ use keelson_client::events::{EventRecorder, EventType};
 use keelson_client::{Cached, Client, DeleteOptions, Error, Patch, reference, trace};
 use keelson_objects::storage::{BOUND_BY_CONTROLLER, SELECTED_NODE};
 use keelson_objects::time;
+use keelson_process::supervision::caught;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tracing::{Instrument, Span};
@@ -115,10 +116,14 @@ impl Outcomes {
     {
         let outcomes = self.clone();
         tokio::spawn(async move {
-            let result = match binder {
-                None => outcomes.post_binding(&pod, &node).instrument(span).await.map_err(Refusal::of),
-                Some(binder) => binder.bind(&pod, &node).await.map_err(|why| Refusal { why, is_gone: false }),
+            let refusal = |why| Refusal { why, is_gone: false };
+            let binding = async {
+                match binder {
+                    None => outcomes.post_binding(&pod, &node).instrument(span).await.map_err(Refusal::of),
+                    Some(binder) => binder.bind(&pod, &node).await.map_err(refusal),
+                }
             };
+            let result = caught("binding", binding).await.map_err(refusal).flatten();
             match &result {
                 Ok(()) => {
                     let message = format!("Successfully assigned {} to {node}", pod.key);

@@ -4,7 +4,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::losses::Losses;
 use super::rotation::RotatingFile;
@@ -20,7 +21,7 @@ pub(super) struct Log {
     /// None: standard output.
     file: Mutex<Option<RotatingFile>>,
     waiting: Mutex<Waiting>,
-    wake: Condvar,
+    wake: Notify,
     losses: Losses,
 }
 
@@ -33,19 +34,14 @@ struct Waiting {
 
 impl Log {
     pub fn new(file: Option<RotatingFile>, losses: Losses) -> Arc<Log> {
-        Arc::new(Log { file: Mutex::new(file), waiting: Mutex::default(), wake: Condvar::new(), losses })
+        Arc::new(Log { file: Mutex::new(file), waiting: Mutex::default(), wake: Notify::new(), losses })
     }
 
     /// Starts the thread that writes what [`enqueue`](Self::enqueue) leaves. It ends with [`close`](Self::close).
     pub fn start_writer(self: &Arc<Log>) -> io::Result<()> {
         let log = self.clone();
-        let writer = move || {
-            while log.wait_for_events() {
-                log.flush();
-                std::thread::sleep(REST);
-            }
-        };
-        std::thread::Builder::new().name("audit-log".to_owned()).spawn(writer).map(drop)
+        let writer = async move { keelson_process::supervised!("audit-log", log.write_batches()).await };
+        keelson_process::spawn_thread("audit-log", writer)
     }
 
     /// Writes the event before it returns. False: it is lost.
@@ -64,7 +60,9 @@ impl Log {
             waiting.lines.extend_from_slice(event);
             waiting.lines.push(b'\n');
             waiting.events += 1;
-            self.wake.notify_one();
+            if waiting.events == 1 {
+                self.wake.notify_one();
+            }
         }
     }
 
@@ -75,10 +73,12 @@ impl Log {
         self.flush();
     }
 
-    fn wait_for_events(&self) -> bool {
-        let mut waiting = self.waiting.lock();
-        self.wake.wait_while(&mut waiting, |waiting| waiting.events == 0 && !waiting.is_closed);
-        !waiting.is_closed
+    async fn write_batches(&self) {
+        while !self.waiting.lock().is_closed {
+            self.flush();
+            tokio::time::sleep(REST).await;
+            self.wake.notified().await;
+        }
     }
 
     fn flush(&self) {

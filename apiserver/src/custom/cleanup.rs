@@ -32,7 +32,7 @@ struct Progress {
 /// Comes back with the definition's uid when there is nothing left to do.
 pub async fn run(cluster: Cluster, definitions: Arc<Kind>, known: Arc<Known>) -> String {
     let cleanup = Cleanup { cluster, definitions, known };
-    while let Err(error) = cleanup.try_run().await {
+    while let Err(error) = keelson_process::supervised!("custom-resource-cleanup", cleanup.try_run()).await {
         let name = &cleanup.known.definition.metadata.name;
         tracing::warn!(%error, name, "the objects of a deleted kind cannot be deleted yet");
         tokio::time::sleep(LOOK_EVERY).await;

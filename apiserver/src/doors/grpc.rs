@@ -70,8 +70,9 @@ pub(crate) async fn serve_through(
         .add_service(endpoints)
         .add_service(service);
     tokio::spawn(async move {
-        let ended = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned()).await;
-        if let Err(error) = ended {
+        let serving = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned());
+        let ended = keelson_process::supervision::caught("grpc-listener", serving).await;
+        if let Err(error) = ended.and_then(|ended| ended.map_err(|error| error.to_string())) {
             tracing::error!(%error, "the gRPC listener failed");
             shutdown.fail(format!("the gRPC listener failed: {error}"));
         }

@@ -59,7 +59,7 @@ pub(crate) fn serve_through(
     workers: usize,
 ) -> std::io::Result<(SocketAddr, ServerHandle)> {
     tls.alpn_protocols = vec![HTTP_2.to_vec(), b"http/1.1".to_vec()];
-    let pipeline = gate.pipeline.clone();
+    let (pipeline, shutdown) = (gate.pipeline.clone(), process.shutdown.clone());
     let door = web::Data::new(Door::new(gate, process));
     let mut builder =
         Server::build().workers(workers).max_concurrent_connections(CONNECTIONS).disable_signals().shutdown_timeout(2);
@@ -97,7 +97,12 @@ pub(crate) fn serve_through(
     })?;
     let running = builder.run();
     let handle = running.handle();
-    tokio::spawn(running);
+    tokio::spawn(async move {
+        let ended = keelson_process::supervision::caught("rest-listener", running).await;
+        if let Err(error) = ended.and_then(|ended| ended.map_err(|error| error.to_string())) {
+            shutdown.fail(format!("the REST listener failed: {error}"));
+        }
+    });
     Ok((bound, handle))
 }
 

@@ -102,7 +102,7 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
     ending.arguments.push(format!("--end-pods={grace}"));
     // Critical pods have their turn after the others.
     let limit = Duration::from_secs(2 * u64::from(grace) + 30);
-    match supervisor::Child::start(layout, &ending, 0) {
+    match supervisor::Child::start(layout, &ending, 0, None) {
         Ok(child) => {
             if tokio::time::timeout(limit, child.ended()).await.is_err() {
                 child.stop(Duration::ZERO).await;

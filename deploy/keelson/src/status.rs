@@ -18,6 +18,7 @@ struct Status {
     healthy: bool,
     problems: Vec<String>,
     supervisor_running: bool,
+    supervisor_restarted_actors: Vec<Actor>,
     processes: Vec<Process>,
     store_members: Vec<Member>,
     api_servers: Vec<ApiServer>,
@@ -77,7 +78,9 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     let cluster = Cluster::demand(layout)?;
     let supervisor_running = supervisor::is_running(layout);
     let mut status = Status { version: keelson_process::VERSION, supervisor_running, ..Status::default() };
-    if !supervisor_running {
+    if supervisor_running {
+        status.supervisor_restarted_actors = restarted_actors(layout, supervisor::NAME);
+    } else {
         status.problems.push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
     }
     let specs = plan::processes(&cluster, layout, &machine::facts());
@@ -116,6 +119,12 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     }
 }
 
+fn restarted_actors(layout: &Layout, process: &str) -> Vec<Actor> {
+    let actors = keelson_process::supervision::read_actors(&layout.actors(process)).into_iter();
+    let restarted = actors.filter(|(_, actor)| actor.restarts > 0);
+    restarted.map(|(name, actor)| Actor { name, restarts: actor.restarts, last_cause: actor.last_cause }).collect()
+}
+
 impl Status {
     fn add_process(&mut self, layout: &Layout, spec: &ProcessSpec, fault: Option<String>) {
         let (name, log) = (&spec.name, layout.log(&spec.name));
@@ -129,11 +138,7 @@ impl Status {
             (process.pid, process.memory_bytes, process.restarts) =
                 (Some(record.pid), resident_bytes(record.pid), record.restarts);
             process.age_seconds = jiff::Timestamp::now().as_second() - record.started_at;
-            let actors = keelson_process::supervision::read_actors(&layout.actors(name)).into_iter();
-            let restarted = actors.filter(|(_, actor)| actor.restarts > 0);
-            process.restarted_actors = restarted
-                .map(|(name, actor)| Actor { name, restarts: actor.restarts, last_cause: actor.last_cause })
-                .collect();
+            process.restarted_actors = restarted_actors(layout, name);
         }
         // Without a supervisor, that is the one thing to say.
         if let Some(fault) = fault.filter(|_| self.supervisor_running) {
@@ -156,13 +161,15 @@ impl Status {
                 None => format!("{name:<24} not running"),
             });
         }
-        if self.processes.iter().any(|process| !process.restarted_actors.is_empty()) {
+        let mut restarted = vec![(supervisor::NAME, &self.supervisor_restarted_actors)];
+        restarted.extend(self.processes.iter().map(|process| (process.name.as_str(), &process.restarted_actors)));
+        if restarted.iter().any(|(_, actors)| !actors.is_empty()) {
             lines.extend([String::new(), format!("{:<56} {:>9}  LAST CAUSE", "RESTARTED ACTOR", "RESTARTS")]);
         }
-        for process in &self.processes {
-            for Actor { name, restarts, last_cause } in &process.restarted_actors {
+        for (process, actors) in restarted {
+            for Actor { name, restarts, last_cause } in actors {
                 // A panic's message may quote an object.
-                let (name, cause) = (format!("{}/{name}", process.name), last_cause.replace(char::is_control, " "));
+                let (name, cause) = (format!("{process}/{name}"), last_cause.replace(char::is_control, " "));
                 lines.push(format!("{name:<56} {restarts:>9}  {cause}"));
             }
         }

@@ -9,7 +9,7 @@ use keelson_process::Process;
 use crate::serve::Server;
 use crate::{Options, sync};
 
-/// For requests in flight when the process stops. The ports are closed meanwhile, so it is short.
+/// For requests in flight when the process stops. New connections wait meanwhile, so it is short.
 const DRAIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]

@@ -41,7 +41,8 @@ impl Devices {
                     tracing::warn!(resource = request.resource_name, error, "cannot register a device plugin");
                     Status::unknown(error)
                 })?;
-                keelson_process::spawn(async move { shutdown.token().run_until_cancelled(connection.follow()).await });
+                let following = async move { keelson_process::supervised!("device-plugin", connection.follow()).await };
+                keelson_process::spawn(async move { shutdown.token().run_until_cancelled(following).await });
                 Ok(Vec::new())
             })
         })
@@ -96,7 +97,7 @@ impl Devices {
 
 impl Connection {
     /// Returns false when the plugin has gone, and true when another has replaced it.
-    pub async fn follow(self) -> bool {
+    pub async fn follow(&self) -> bool {
         let mut inventory = self.devices.inventory.subscribe();
         let replaced = async {
             let _ =

@@ -25,7 +25,10 @@ impl Devices {
             tasks.retain(|socket, _| sockets.contains(socket));
             for socket in sockets {
                 tasks.entry(socket).or_insert_with_key(|(_, path)| {
-                    AbortOnDropHandle::new(keelson_process::spawn(self.clone().follow_socket(path.clone())))
+                    let (devices, path) = (self.clone(), path.clone());
+                    AbortOnDropHandle::new(keelson_process::spawn(async move {
+                        keelson_process::supervised!("plugin-socket", devices.clone().follow_socket(path.clone())).await
+                    }))
                 });
             }
             match &watch {

@@ -100,9 +100,12 @@ fn listen<K: Object>(informer: &Arc<Informer<K>>, link: &Link) -> JoinHandle<()>
         }
         let mut changes = informer.subscribe();
         changes.take_ready();
-        while changes.batch().await.is_some() {
-            link.send(Mail::SourcesChanged).await;
-        }
+        keelson_process::supervised!("pod-references", async {
+            while changes.batch().await.is_some() {
+                link.send(Mail::SourcesChanged).await;
+            }
+        })
+        .await;
     })
 }
 

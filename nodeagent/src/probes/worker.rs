@@ -71,14 +71,19 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let results = Arc::<Results>::default();
-    Worker { task: tasks.spawn(run(assignment, results.clone(), report)), results }
+    // The lock lets each life of the loop borrow a function that is not `Sync`.
+    let (counted, report) = (results.clone(), parking_lot::Mutex::new(report));
+    let report = move |verdict| report.lock()(verdict);
+    let task =
+        tasks.spawn(async move { keelson_process::supervised!("probe", run(&assignment, &counted, &report)).await });
+    Worker { task, results }
 }
 
-async fn run<F>(assignment: Assignment, results: Arc<Results>, report: impl Fn(Report) -> F + Send)
+async fn run<F>(assignment: &Assignment, results: &Results, report: impl Fn(Report) -> F + Send)
 where
     F: Future<Output = ()> + Send,
 {
-    let Assignment { kind, probe, target, started_at, events } = assignment;
+    let &Assignment { kind, ref probe, ref target, started_at, ref events } = assignment;
     let seconds = |value: Option<i32>, default: u64| {
         Duration::from_secs(value.and_then(|value| u64::try_from(value).ok()).filter(|s| *s > 0).unwrap_or(default))
     };
@@ -88,13 +93,13 @@ where
     let age = Duration::try_from(Timestamp::now().duration_since(started_at)).unwrap_or_default();
     tokio::time::sleep(delay.saturating_sub(age)).await;
 
-    let mut thresholds = Thresholds::new(&probe);
+    let mut thresholds = Thresholds::new(probe);
     let mut verdict = None;
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let outcome = check(&target, &probe, timeout).await;
+        let outcome = check(target, probe, timeout).await;
         let count = match outcome {
             Outcome::Success | Outcome::Warning(_) => &results.successful,
             Outcome::Failure(_) => &results.failed,

@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::containerd::failed;
 use super::record::{EXIT, exit_document};
+use super::table::Row;
 use super::{Container, ContainerState, Error, Event, Exit, Inner, Runtime, TerminationMessagePolicy, sandbox};
 use crate::untrusted::Handle;
 
@@ -137,6 +138,17 @@ impl Runtime {
             ContainerState::Running { started_at } => started_at,
             _ => finished_at,
         };
+        // Nobody else will end it now, so without an exit its pod would take it for running.
+        let ending = self.record_end(&row, exit_code, started_at, finished_at);
+        let exit = keelson_process::supervision::caught("container-exit", ending).await.unwrap_or_else(|message| {
+            let (started_at, reason) = (Some(started_at), "Error".to_owned());
+            Exit { started_at, finished_at, exit_code, signal: 0, reason, message }
+        });
+        self.tell(id, exit);
+    }
+
+    async fn record_end(&self, row: &Row, exit_code: i32, started_at: SystemTime, finished_at: SystemTime) -> Exit {
+        let id = row.container.id.as_str();
         let oom_killed = exit_code != 0 && self.inner.cgroups.was_oom_killed(&row.record.cgroup);
         let reason = match exit_code {
             _ if oom_killed => "OOMKilled",
@@ -162,7 +174,7 @@ impl Runtime {
             exit.message = end_of_log(&row.record.log_path);
             self.write_down(id, &exit).await;
         }
-        self.tell(id, exit);
+        exit
     }
 
     /// Of a container whose task is gone, or never was.

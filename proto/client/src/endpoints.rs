@@ -44,6 +44,10 @@ impl Acknowledger {
 
     /// Runs until it is dropped. Terminating pods wait for this process for as long as it runs.
     pub async fn run(&self, client: &Client) -> Infallible {
+        keelson_process::supervised!("endpoint-acknowledgements", self.reconnect(client)).await
+    }
+
+    async fn reconnect(&self, client: &Client) -> Infallible {
         let mut backoff = FIRST_BACKOFF;
         loop {
             let (server, opened) = (client.transport().choice.current(), Instant::now());

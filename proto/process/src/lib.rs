@@ -16,6 +16,7 @@ pub mod metrics;
 mod process;
 pub mod scraping;
 mod shutdown;
+mod socket_store;
 pub mod supervision;
 mod task;
 pub mod telemetry;
@@ -25,7 +26,8 @@ pub use eager::Eagerness;
 pub use file_stream::FileStream;
 pub use process::{Process, main};
 pub use shutdown::Shutdown;
-pub use task::spawn;
+pub use socket_store::SocketStore;
+pub use task::{spawn, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
 
 /// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.

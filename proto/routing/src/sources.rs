@@ -34,19 +34,23 @@ impl Watcher {
         &self,
         resource: &Resource,
         options: InformerOptions<K>,
-        matters: impl Fn(&Event<K>) -> bool + Send + 'static,
+        matters: impl Fn(&Event<K>) -> bool + Send + Sync + 'static,
     ) -> Watch<K> {
         let (api, end) = (self.client.resource(resource, &options.namespace), self.shutdown.child());
         let informer = Informer::start_on(api, options, &end);
         let (mut changes, own, wake) = (informer.subscribe(), informer.clone(), self.wake.clone());
         keelson_process::spawn(async move {
-            own.synced().await;
-            wake();
-            while let Some(batch) = changes.batch().await {
-                if batch.iter().filter(|event| matters(event)).count() > 0 {
-                    wake();
+            // What a panic has lost is made up for by the first wake-up.
+            keelson_process::supervised!("routing-changes", async {
+                own.synced().await;
+                wake();
+                while let Some(batch) = changes.batch().await {
+                    if batch.iter().filter(|event| matters(event)).count() > 0 {
+                        wake();
+                    }
                 }
-            }
+            })
+            .await;
         });
         Watch { informer, end }
     }

@@ -7,6 +7,7 @@ use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use keelson_client::events::EventType;
 use keelson_client::resource_claims::FINALIZER;
 use keelson_client::{Api, Cached, Error, Patch};
+use keelson_process::supervision::caught;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -35,13 +36,14 @@ impl Outcomes {
         for (claim, allocation) in plan.allocations {
             let mut write = Write::Refused;
             if writes.outcome.is_ok() {
-                writes.outcome = allocate(&api, &claim, &allocation, &consumer, &mut write).await;
+                let allocating = allocate(&api, &claim, &allocation, &consumer, &mut write);
+                writes.outcome = caught("claim-allocation", allocating).await.flatten();
             }
             writes.allocations.push((claim, write));
         }
         for claim in plan.reservations {
             if writes.outcome.is_ok() {
-                writes.outcome = reserve(&api, &claim, &consumer).await;
+                writes.outcome = caught("claim-allocation", reserve(&api, &claim, &consumer)).await.flatten();
             }
         }
         if let Err(why) = &writes.outcome {

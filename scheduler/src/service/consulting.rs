@@ -86,8 +86,10 @@ impl Scheduler {
         self.line.is_asking = true;
         let news = self.turns.news.clone();
         tokio::spawn(async move {
+            // All other pods of extenders wait for this message.
+            let answer = keelson_process::supervision::caught("extender-call", asking).await.flatten();
             // A closed channel means that the process ends.
-            let _ = news.send(Mail::Answered { pod, attempts, answer: asking.await });
+            let _ = news.send(Mail::Answered { pod, attempts, answer });
         });
     }
 

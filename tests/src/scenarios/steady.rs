@@ -1,29 +1,34 @@
 //! Panics and stalls end no process, and what a small idle cluster costs.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::servers::means::{self, until};
 use super::{World, names};
 use crate::harness::{
-    Background, Kubectl, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run,
+    Attempt, Background, Kubectl, Load, Network, Result, Scenario, Shape, catching, eventually, eventually_within,
+    on_a_machine_of_its_own, program, run,
 };
 
 pub const SCENARIOS: [Scenario<World>; 1] =
     [Scenario::apart("panics-and-stalls", || on_one_node(1, panics_and_stalls))];
 
-pub const LONG: [Scenario<World>; 3] = [
+pub const LONG: [Scenario<World>; 4] = [
     Scenario::apart("slow-disk", || [1, 3].into_iter().try_for_each(|members| on_one_node(members, slow_disk))),
+    Scenario::apart("starved-cpu", || [1, 3].into_iter().try_for_each(|members| on_one_node(members, starved_cpu))),
     Scenario::apart("at-rest", || on_one_node(1, at_rest)),
     Scenario::apart("small-node", || on_one_node(1, small_node)),
 ];
 
 const CONTROL_PLANE: [&str; 4] = ["raftstore-member-1", "apiserver", "controllers", "scheduler"];
-const NODE: [&str; 2] = ["nodeagent-node-1", "nodeproxy-node-1"];
+const NODE: [&str; 4] = ["nodeagent-node-1", "nodeproxy-node-1", GATEWAY, "supervisor"];
+const GATEWAY: &str = "gateway-node-1";
 
 fn on_one_node(members: u8, story: fn(&mut World) -> Result<()>) -> Result<()> {
     on_a_machine_of_its_own(|| {
@@ -69,27 +74,48 @@ fn assert_undisturbed(world: &World, kubectl: &Kubectl, before: &BTreeMap<String
 
 fn panics_and_stalls(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("steady")?;
-    deploy(world, &kubectl, "before", 1)?;
+    deploy_probed(world, &kubectl)?;
+    kubectl.run("expose deployment before --port=80")?;
+    kubectl.run("create ingress before --rule=/*=before:80")?;
+    let port_80 = [SocketAddr::from(([127, 0, 0, 1], 80))];
+    let load = Load::start(&port_80, Attempt::Request)?;
     let before = pids(world)?;
 
     for process in CONTROL_PLANE.into_iter().chain(NODE) {
-        signal(world, process, Signal::SIGUSR2)?;
+        // A loop may be dropped by its panicking owner before it meets the signal, and then needs another one.
         eventually(&format!("every actor of {process} has panicked"), || {
-            let file = world.cluster.root().join(format!("run/keelson/processes/{process}.actors"));
-            let actors: BTreeMap<String, Value> = serde_json::from_slice(&std::fs::read(file)?)?;
-            let spared: Vec<_> = actors.iter().filter(|(_, actor)| actor["restarts"] == 0).collect();
-            if spared.is_empty() { Ok(()) } else { Err(format!("not {spared:?}").into()) }
+            signal(world, process, Signal::SIGUSR2)?;
+            eventually_within(Duration::from_secs(8), "after one signal", || {
+                let file = world.cluster.root().join(format!("run/keelson/processes/{process}.actors"));
+                let actors: BTreeMap<String, Value> = serde_json::from_slice(&std::fs::read(file)?)?;
+                let spared: Vec<_> = actors.iter().filter(|(_, actor)| actor["restarts"] == 0).collect();
+                if spared.is_empty() { Ok(()) } else { Err(format!("not {spared:?}").into()) }
+            })
         })?;
     }
+    assert_eq!(load.finish()?.failures, Vec::<String>::new());
     deploy(world, &kubectl, "after-panics", 1)?;
+    for (command, replicas) in [("rm", "0/1"), ("touch", "1/1")] {
+        kubectl.run(&format!("exec deployment/before -- {command} /tmp/ready"))?;
+        until(1, replicas, || kubectl.run("get deployment before"))?;
+    }
     let status = eventually("the cluster is healthy", || world.cluster.keelson("status", &[]))?.stdout;
     for actor in [
         "raftstore-member-1/proposer",
         "apiserver/watch-cache",
+        "apiserver/audit-log",
         "controllers/deployment-controller",
+        "controllers/routing-changes",
         "scheduler/scheduler",
         "nodeagent-node-1/pod-dispatcher",
+        "nodeagent-node-1/probe",
+        "nodeagent-node-1/pod-references",
+        "nodeagent-node-1/inotify",
         "nodeproxy-node-1/dns-udp",
+        "gateway-node-1/listener",
+        "gateway-node-1/endpoint-acknowledgements",
+        "supervisor/backups",
+        "supervisor/gateway-node-1",
     ] {
         assert!(status.contains(actor), "status shows {actor}:\n{status}");
     }
@@ -105,8 +131,106 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
     have_stopped?;
     deploy(world, &kubectl, "after-the-stall", 1)?;
     assert_undisturbed(world, &kubectl, &before, 3)?;
+    let audited = world.cluster.root().join("var/log/keelson/audit.log");
+    eventually("the audit log goes on", || match std::fs::read_to_string(&audited)?.contains("after-the-stall") {
+        true => Ok(()),
+        false => Err("it lacks the last Deployment".into()),
+    })?;
+    ports_stay_open(world, &kubectl, port_80[0])?;
     // Services and their names, through the proxy whose actors were restarted.
     names::services(world)
+}
+
+/// The Deployment `before`, whose pod is ready while it has the file /tmp/ready.
+fn deploy_probed(world: &World, kubectl: &Kubectl) -> Result<()> {
+    let mut before = means::deployment(1);
+    before["metadata"]["name"] = "before".into();
+    let container = &mut before["spec"]["template"]["spec"]["containers"][0];
+    (container["image"], container["imagePullPolicy"]) = (world.image("busybox:1")?.into(), "IfNotPresent".into());
+    container["command"][2] = "touch /tmp/ready /tmp/index.html; exec httpd -f -h /tmp".into();
+    container["readinessProbe"] = json!({ "exec": { "command": ["test", "-e", "/tmp/ready"] },
+        "periodSeconds": 1, "timeoutSeconds": 30, "failureThreshold": 1 });
+    kubectl.feed("apply --filename=-", &before.to_string())?;
+    kubectl.run("rollout status deployment/before --timeout=170s").map(drop)
+}
+
+/// The supervisor's actor has taken the gateway over after its panic, as a new supervisor does in an upgrade.
+fn ports_stay_open(world: &World, kubectl: &Kubectl, port: SocketAddr) -> Result<()> {
+    let load = Load::start(&[port], Attempt::Request)?;
+    world.cluster.keelson("restart", &["gateway".to_owned()])?;
+    let counts = load.finish()?;
+    println!("a restart of the gateway held requests up for {} ms", counts.longest_gap.as_millis());
+    assert_eq!(counts.failures, Vec::<String>::new());
+
+    // A crash loses the requests in flight, but refuses no connection.
+    let (load, killed) =
+        (Load::start(&[port], Attempt::Connect(Duration::from_secs(10)))?, world.cluster.pid_of(GATEWAY)?);
+    signal(world, GATEWAY, Signal::SIGKILL)?;
+    eventually("a new gateway serves", || match world.cluster.pid_of(GATEWAY)? == killed {
+        true => Err("there is none".into()),
+        false => Attempt::Request.make(port),
+    })?;
+    assert_eq!(load.finish()?.failures, Vec::<String>::new());
+
+    kubectl.run("delete ingress before")?;
+    eventually("the port is given back", || TcpStream::connect(port).map_or(Ok(()), |_| Err("it is open".into())))
+}
+
+/// A cgroup with a quota of CPU time, which busy loops share with the processes that are put into it.
+struct Starvation {
+    group: PathBuf,
+    busy: Vec<Background>,
+}
+
+impl Starvation {
+    fn begin(world: &World, percent: u64) -> Result<Starvation> {
+        let (hierarchy, file, quota) = match Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+            true => ("/sys/fs/cgroup", "cpu.max", format!("{} 100000", percent * 1000)),
+            false => ("/sys/fs/cgroup/cpu", "cpu.cfs_quota_us", (percent * 1000).to_string()),
+        };
+        let group = Path::new(hierarchy).join(format!("starved-{}", std::process::id()));
+        std::fs::create_dir(&group)?;
+        let mut starvation = Starvation { group, busy: Vec::new() };
+        std::fs::write(starvation.group.join(file), quota)?;
+        for _ in 0..2 {
+            starvation.busy.push(Background::start("sh", &["-c", "while :; do :; done"])?);
+        }
+        let busy = starvation.busy.iter().map(|busy| busy.pid().to_string());
+        for pid in pids(world)?.values().map(i32::to_string).chain(busy) {
+            std::fs::write(starvation.group.join("cgroup.procs"), pid)?;
+        }
+        Ok(starvation)
+    }
+}
+
+impl Drop for Starvation {
+    fn drop(&mut self) {
+        self.busy.clear();
+        // Processes may fork while they are moved out.
+        let _ = eventually("the cgroup is removed", || {
+            for pid in std::fs::read_to_string(self.group.join("cgroup.procs"))?.lines() {
+                std::fs::write(self.group.with_file_name("cgroup.procs"), pid)?;
+            }
+            Ok(std::fs::remove_dir(&self.group)?)
+        });
+    }
+}
+
+/// All processes and two busy loops share a tenth of a CPU, or `STARVED_PERCENT`, for twice a node's grace period.
+fn starved_cpu(world: &mut World) -> Result<()> {
+    let kubectl = world.namespace("starved")?;
+    deploy(world, &kubectl, "before", 1)?;
+    let before = pids(world)?;
+    let starvation = Starvation::begin(world, number_from("STARVED_PERCENT", 10)?)?;
+    let begun = std::time::Instant::now();
+    deploy(world, &kubectl, "meanwhile", 1)?;
+    println!("{} member(s): a Deployment took {} s", world.shape.members, begun.elapsed().as_secs());
+    std::thread::sleep(Duration::from_secs(100).saturating_sub(begun.elapsed()));
+    let throttling = std::fs::read_to_string(starvation.group.join("cpu.stat"))?;
+    assert!(!throttling.lines().any(|line| line == "nr_throttled 0"), "{throttling}");
+    drop(starvation);
+    deploy(world, &kubectl, "after", 1)?;
+    assert_undisturbed(world, &kubectl, &before, 3)
 }
 
 /// Each sync of each member takes two seconds, for longer than a node's grace period.

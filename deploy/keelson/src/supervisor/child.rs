@@ -1,12 +1,13 @@
 //! One running process: started here, or found again.
 
 use std::fs::OpenOptions;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use keelson_process::SocketStore;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::{Mode, umask};
@@ -28,7 +29,7 @@ pub struct Child {
 
 impl Child {
     /// Starts a process in a session of its own, with its output appended to its log, and records it.
-    pub fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32) -> Result<Self> {
+    pub fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Self> {
         let log_path = layout.log(&spec.name);
         let log = OpenOptions::new()
             .create(true)
@@ -45,7 +46,9 @@ impl Child {
             None => None,
         };
         let mut command = Command::new(&spec.program);
-        command.args(&spec.arguments).stdin(Stdio::null()).stdout(log).stderr(errors);
+        let sockets = sockets.map(|store| store.as_fd().try_clone_to_owned()).transpose();
+        let sockets = sockets.map_err(|error| Error::file("start", &spec.program, error))?;
+        command.args(&spec.arguments).stdin(sockets.map_or_else(Stdio::null, Stdio::from)).stdout(log).stderr(errors);
         let actors = layout.actors(&spec.name);
         crate::files::remove(&actors)?;
         command.env(keelson_process::supervision::ACTORS_FILE, actors);
@@ -106,6 +109,15 @@ impl Child {
             .map_err(std::io::Error::from)
             .map_err(|error| Error::tried(format!("watch process {pid}"), error))?;
         Ok(Self { pid: Pid::from_raw(pid), descriptor })
+    }
+
+    /// The store that an earlier supervisor has given it as standard input.
+    pub fn socket_store(&self) -> Option<SocketStore> {
+        // SAFETY: pidfd_getfd takes three integers and returns a new descriptor or an error.
+        let copy = unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_getfd, self.descriptor.as_raw_fd(), 0, 0) };
+        let copy = i32::try_from(copy).ok().filter(|copy| *copy >= 0)?;
+        // SAFETY: the descriptor was just made and belongs to nobody else.
+        SocketStore::from_descriptor(unsafe { OwnedFd::from_raw_fd(copy) })
     }
 
     /// Waits for the end; says how it ended where the kernel tells (it does for children).

@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::time::Duration;
 
+use keelson_process::{SocketStore, supervised, supervision};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -23,6 +24,8 @@ const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const LAST_BACKOFF: Duration = Duration::from_secs(10);
 /// A process that ran this long was well: its next restart is quick again.
 const STEADY: Duration = Duration::from_secs(30);
+/// When a gateway's restart takes longer, its ports are closed, so that clients go elsewhere.
+const PORTS_KEPT: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(15);
 const BINARY_CHECK: Duration = Duration::from_secs(3);
 /// As in the systemd unit.
@@ -87,6 +90,8 @@ pub async fn run<Door: Future<Output = ()> + Send + 'static>(
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let mut reload = signal(SignalKind::hangup()).map_err(failed)?;
+    crate::files::remove(&layout.actors(NAME))?;
+    supervision::report_to(layout.actors(NAME)).map_err(failed)?;
     // Only now: who finds the record sends signals.
     Record::of_this_process().save(&layout, NAME)?;
     limit_open_files();
@@ -100,14 +105,16 @@ pub async fn run<Door: Future<Output = ()> + Send + 'static>(
             .into_iter()
             .map(|spec| (spec.stage, tokio::spawn(keep(layout.clone(), spec, stages.clone()))))
             .collect();
-        let door = tokio::spawn(door(layout.clone(), cluster.clone(), facts.clone()));
+        let own = (layout.clone(), cluster.clone(), facts.clone());
+        let door = move || door(own.0.clone(), own.1.clone(), own.2.clone());
+        let door = tokio::spawn(async move { supervised!("join-listener", door()).await });
         let stop = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
-            () = certs::keep(&layout, &cluster) => false,
+            () = supervised!("certificates", certs::keep(&layout, &cluster)) => false,
             _ = reload.recv() => false,
-            () = lookout::keep(&layout, &cluster) => false,
-            () = firewall::keep(&cluster) => false,
+            () = supervised!("server-list", lookout::keep(&layout, &cluster)) => false,
+            () = supervised!("firewall", firewall::keep(&cluster)) => false,
         };
         door.abort();
         // Its port has to be free for the next one.
@@ -165,29 +172,49 @@ async fn replaced(layout: &Layout, spec: &ProcessSpec) {
 
 /// What does not hang on the plan.
 async fn chores(layout: Layout) {
-    let own_log = async {
+    let own_log = || async {
         loop {
             tokio::time::sleep(LOG_CHECK).await;
             bound_log(&layout, NAME);
         }
     };
-    tokio::join!(backup::keep(&layout), crate::room::keep(&layout), crate::manifests::keep(&layout), own_log);
+    tokio::join!(
+        supervised!("backups", backup::keep(&layout)),
+        supervised!("disk-space", crate::room::keep(&layout)),
+        supervised!("manifests", crate::manifests::keep(&layout)),
+        supervised!("log-rotation", own_log()),
+    );
 }
 
 /// An agent finds the images of the directory there, or it would ask a registry for them.
-async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32) -> Result<Child> {
+async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Child> {
     if spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());
         let _ = tokio::task::spawn_blocking(move || images::load_directory(&layout, &node)).await;
     }
-    Child::start(layout, spec, restarts)
+    Child::start(layout, spec, restarts, sockets)
 }
 
 /// Keeps one process running until its stage is stopped.
-async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Option<Stage>>) {
+async fn keep(layout: Layout, spec: ProcessSpec, stages: watch::Receiver<Option<Stage>>) {
+    supervised!(spec.name.clone(), keep_running(layout.clone(), spec.clone(), stages.clone())).await;
+}
+
+/// The store that keeps a gateway's ports open from one process to the next.
+fn socket_store(spec: &ProcessSpec, running: Option<&Child>) -> Option<SocketStore> {
+    if !spec.is(crate::gateway::NAME) {
+        return None;
+    }
+    let failed =
+        |error: &std::io::Error| tracing::warn!(%error, "the gateway's ports will be closed while it restarts");
+    running.and_then(Child::socket_store).or_else(|| SocketStore::new().inspect_err(failed).ok())
+}
+
+async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Option<Stage>>) {
     let mut restarts = 0;
     let mut backoff = FIRST_BACKOFF;
     let mut found = Child::adopt(&layout, &spec);
+    let sockets = socket_store(&spec, found.as_ref().map(|(child, _)| child));
     if let Some((child, record)) = found.take_if(|(_, record)| !Child::fits(record, &spec)) {
         tracing::info!(process = spec.name, pid = record.pid, "replacing a process of an older plan");
         child.stop(GRACE).await;
@@ -199,7 +226,7 @@ async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Opt
                 restarts = record.restarts;
                 Ok(child)
             }
-            None => start(&layout, &spec, restarts).await,
+            None => start(&layout, &spec, restarts, sockets.as_ref()).await,
         };
         let since = Instant::now();
         match child {
@@ -231,6 +258,9 @@ async fn keep(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Opt
         }
         backoff = if since.elapsed() > STEADY { FIRST_BACKOFF } else { (backoff * 2).min(LAST_BACKOFF) };
         restarts += 1;
+        if let Some(sockets) = sockets.as_ref().filter(|_| backoff > PORTS_KEPT) {
+            sockets.take();
+        }
         tokio::select! {
             () = tokio::time::sleep(backoff) => {}
             () = stopping(&mut stages, spec.stage) => return,

@@ -29,6 +29,8 @@ const FIRST_REQUEST: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// For a client that takes nothing of its responses.
 const STALLED: Duration = Duration::from_secs(60);
+/// At the shutdown, for the request of a client that has just connected. hyper would close its connection as an idle one.
+const LAST_CALL: Duration = Duration::from_millis(200);
 const MOST_STREAMS: u32 = 128;
 
 static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
@@ -98,7 +100,7 @@ async fn converse(peer: &Arc<Peer>, stream: Box<dyn Stream>) {
             return;
         }
         is_idle = overdue(activity) => if !is_idle { return observer.closed("slow_client") },
-        () = shutdown.begun() => {}
+        () = async { shutdown.begun().await; sleep(LAST_CALL).await } => {}
     }
     connection.as_mut().graceful_shutdown();
     // A request may have arrived just now, and is served to its end.

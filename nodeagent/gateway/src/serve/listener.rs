@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ const DEAD_PEER: Duration = Duration::from_secs(120);
 /// The port closes when this is dropped. Connections that it has accepted go on.
 pub struct Listener {
     pub address: SocketAddr,
+    socket: Arc<TcpListener>,
     accepting: JoinHandle<()>,
 }
 
@@ -32,15 +34,22 @@ impl Listener {
                 bound => bound?,
             },
         };
-        let _entered = runtime.enter();
-        let listener = TcpListener::from_std(socket.into())?;
-        let address = listener.local_addr()?;
-        Ok(Listener { address, accepting: runtime.spawn(accept(server.clone(), listener, port)) })
+        Listener::on(server, runtime, socket, port)
     }
 
-    /// False after a panic, and after the shutdown.
-    pub fn is_accepting(&self) -> bool {
-        !self.accepting.is_finished()
+    /// With a socket that listens already.
+    pub fn on(server: &Arc<Server>, runtime: &Handle, socket: Socket, port: u16) -> io::Result<Listener> {
+        let _entered = runtime.enter();
+        let socket = Arc::new(TcpListener::from_std(socket.into())?);
+        let (address, server, own) = (socket.local_addr()?, server.clone(), socket.clone());
+        let accepting = async move { keelson_process::supervised!("listener", accept(&server, &own, port)).await };
+        Ok(Listener { address, socket, accepting: runtime.spawn(accepting) })
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
     }
 }
 
@@ -70,7 +79,7 @@ fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {
     Ok(socket)
 }
 
-async fn accept(server: Arc<Server>, listener: TcpListener, port: u16) {
+async fn accept(server: &Arc<Server>, listener: &TcpListener, port: u16) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,

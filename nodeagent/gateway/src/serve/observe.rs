@@ -255,12 +255,13 @@ impl Observer {
         log.lines.push(b'\n');
         if let (false, Ok(runtime)) = (log.has_writer, tokio::runtime::Handle::try_current()) {
             log.has_writer = true;
-            runtime.spawn(self.clone().write());
+            let observer = self.clone();
+            runtime.spawn(async move { keelson_process::supervised!("access-log", observer.write()).await });
         }
     }
 
     /// Runs while there are lines.
-    async fn write(self: Arc<Self>) {
+    async fn write(&self) {
         while let Some(log) = &self.log {
             tokio::time::sleep(LOG_DELAY).await;
             self.flush().await;

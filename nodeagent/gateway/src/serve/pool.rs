@@ -125,14 +125,15 @@ impl Pool {
         if state.idle.len() < MOST_IDLE && state.retired_at.is_none_or(|retired| opened > retired) {
             state.idle.push(Idle { sender, opened, is_fresh: true });
             if !std::mem::replace(&mut state.is_swept, true) {
-                tokio::spawn(sweep(Arc::downgrade(self)));
+                let pool = Arc::downgrade(self);
+                tokio::spawn(async move { keelson_process::supervised!("idle-connections", sweep(&pool)).await });
             }
         }
     }
 }
 
 /// Runs while the pool has connections.
-async fn sweep(pool: Weak<Pool>) {
+async fn sweep(pool: &Weak<Pool>) {
     loop {
         tokio::time::sleep(IDLE).await;
         let Some(pool) = pool.upgrade() else { return };

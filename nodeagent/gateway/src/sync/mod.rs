@@ -7,6 +7,7 @@ mod node;
 mod ports;
 mod secrets;
 mod services;
+mod sockets;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use k8s_openapi::api::core::v1::Secret;
 use keelson_client::{Client, ListOptions, Resource};
 use keelson_process::health::HealthCheck;
 use keelson_process::supervision::{Role, Spec, supervise};
-use keelson_process::{BoxError, Process};
+use keelson_process::{BoxError, Process, SocketStore};
 use keelson_routing::plan::{Owners, plan};
 use keelson_routing::published::{self, State};
 use keelson_routing::sources::{self, Sources, Watch, Watcher};
@@ -32,6 +33,7 @@ use backends::Backends;
 use node::OwnNode;
 use ports::Ports;
 use secrets::Published;
+use sockets::Sockets;
 
 /// After a port could not be opened, or the Node could not be written.
 const RETRY: Duration = Duration::from_secs(5);
@@ -105,6 +107,7 @@ struct Syncer {
     published: Watch<Published>,
     state: Option<Arc<State>>,
     active: Option<Active>,
+    sockets: Sockets,
     /// The Node is known to report no ports.
     is_withdrawn: bool,
     retry_at: Option<Instant>,
@@ -127,6 +130,7 @@ impl Role for Syncer {
     type Mail = ();
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
+        self.sockets.close_expired();
         if !self.published.has_synced() {
             return Ok(());
         }
@@ -140,7 +144,8 @@ impl Role for Syncer {
         let is_settled = match self.state.clone() {
             Some(state) => {
                 self.is_withdrawn = false;
-                self.active.get_or_insert_with(|| Active::start(&self.context)).sync(&self.context, &state).await
+                let active = self.active.get_or_insert_with(|| Active::start(&self.context));
+                active.sync(&self.context, &mut self.sockets, &state).await
             }
             None => self.rest().await,
         };
@@ -164,10 +169,13 @@ impl Syncer {
     fn new(context: Context) -> Syncer {
         let secrets = Flagged::new(&context.watcher);
         let published = secrets.watcher.watch(&Resource::of::<Secret>(), sources::published());
-        Syncer { context, secrets, published, state: None, active: None, is_withdrawn: false, retry_at: None }
+        let sockets = Sockets::inherit(SocketStore::inherited());
+        wake_after(&context.watcher, sockets::LONGEST_WAIT);
+        Syncer { context, secrets, published, state: None, active: None, sockets, is_withdrawn: false, retry_at: None }
     }
 
     async fn rest(&mut self) -> bool {
+        self.sockets.keep([]);
         if self.active.take().is_some() {
             tracing::info!("there is nothing to serve any more; closing the ports");
             let server = &self.context.server;
@@ -196,7 +204,7 @@ impl Active {
     }
 
     /// False if something is to be tried again. A watch that has not synced yet wakes the actor when it has.
-    async fn sync(&mut self, context: &Context, state: &State) -> bool {
+    async fn sync(&mut self, context: &Context, sockets: &mut Sockets, state: &State) -> bool {
         self.sources.follow(&self.objects.watcher, &state.versions);
         let Some(node) = self.node.get().filter(|_| self.backends.have_synced()) else {
             return true;
@@ -218,7 +226,8 @@ impl Active {
         let mut rivals = self.node.host_ports();
         rivals.extend(self.backends.service_ports(&addresses));
         let reported = published::ports_of(&node);
-        let (ports, are_settled) = self.ports.sync(context, wanted, &rivals, &reported, self.has_other_controller);
+        let (ports, are_settled) =
+            self.ports.sync(context, sockets, wanted, &rivals, &reported, self.has_other_controller);
         context.ready.set_ok();
         (ports == reported || node::report(context, &ports).await) && are_settled && has_source
     }

@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use keelson_routing::published::{self, OPEN};
 
 use super::Context;
+use super::sockets::Sockets;
 use crate::serve::listener::Listener;
 
 #[derive(Default)]
@@ -23,12 +24,13 @@ impl Ports {
     pub fn sync(
         &mut self,
         context: &Context,
+        sockets: &mut Sockets,
         wanted: &HashSet<u16>,
         rivals: &HashMap<u16, String>,
         reported: &published::Ports,
         has_other_controller: bool,
     ) -> (published::Ports, bool) {
-        self.open.retain(|port, listener| wanted.contains(port) && listener.is_accepting());
+        self.open.retain(|port, _| wanted.contains(port));
         // After a restart, the Node still says what this gateway had.
         let before = self.last.as_ref().unwrap_or(reported);
         let (mut states, mut are_settled) = (published::Ports::new(), true);
@@ -38,7 +40,11 @@ impl Ports {
                 self.open.remove(&port);
                 format!("it is left to {rival}")
             } else if let Entry::Vacant(closed) = self.open.entry(port) {
-                match Listener::open(&context.server, &context.runtime, context.options.bind_address, port) {
+                let opened = match sockets.take(context.options.bind_address, port) {
+                    Some(socket) => Listener::on(&context.server, &context.runtime, socket, port),
+                    None => Listener::open(&context.server, &context.runtime, context.options.bind_address, port),
+                };
+                match opened {
                     Ok(listener) => {
                         tracing::info!(address = %listener.address, "listening");
                         closed.insert(listener);
@@ -56,6 +62,9 @@ impl Ports {
                 tracing::warn!(port, reason = state, "a port is not open");
             }
             states.insert(port, state);
+        }
+        if self.last.as_ref() != Some(&states) {
+            sockets.keep(self.open.values());
         }
         self.last = Some(states.clone());
         (states, are_settled)

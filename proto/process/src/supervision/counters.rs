@@ -5,7 +5,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -22,6 +22,7 @@ const MAX_ACTORS: usize = 512;
 const MAX_CAUSE: usize = 300;
 
 static RESTARTS: LazyLock<Family<[(&str, String); 2], Counter>> = LazyLock::new(Family::default);
+static OWN_FILE: OnceLock<PathBuf> = OnceLock::new();
 static ACTORS: Mutex<BTreeMap<String, ActorStatus>> = Mutex::new(BTreeMap::new());
 
 /// What is known of the actors of one name.
@@ -40,6 +41,12 @@ pub fn read_actors(file: &Path) -> BTreeMap<String, ActorStatus> {
     std::fs::read(file).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
 }
 
+/// For a process that has loops but no [`Process`](crate::Process), and nobody who gives it an [`ACTORS_FILE`].
+pub fn report_to(file: PathBuf) -> std::io::Result<()> {
+    let _ = OWN_FILE.set(file);
+    super::faults::listen()
+}
+
 pub(super) fn register(metrics: &Metrics) {
     let help = "Number of restarts of supervised actors, by cause: panic, error or stuck";
     metrics.register("role_restarts", help, RESTARTS.clone());
@@ -52,7 +59,8 @@ pub(super) fn count_restart(name: &str, kind: &str, cause: &str) {
     let actor = actors.entry(name.to_owned()).or_default();
     actor.restarts += 1;
     actor.last_cause = cause.chars().take(MAX_CAUSE).collect();
-    let Some(file) = std::env::var_os(ACTORS_FILE).map(PathBuf::from) else { return };
+    let file = OWN_FILE.get().cloned().or_else(|| std::env::var_os(ACTORS_FILE).map(PathBuf::from));
+    let Some(file) = file else { return };
     let fresh = file.with_extension("new");
     let json = serde_json::to_vec(&*actors).expect("names and numbers are always JSON");
     if let Err(error) = std::fs::write(&fresh, json).and_then(|()| std::fs::rename(&fresh, &file)) {

@@ -84,10 +84,26 @@ impl LoopSupervisor {
     }
 }
 
+/// Runs work that cannot be repeated, and whose end somebody waits for. A panic is counted like an actor's, and becomes an error.
+pub async fn caught<Work: Future>(name: &'static str, work: Work) -> Result<Work::Output, String> {
+    AssertUnwindSafe(work).catch_unwind().await.map_err(|panic| {
+        let cause = format!("panicked: {}", message_of(panic.as_ref()));
+        count_restart(name, "panic", &cause);
+        tracing::error!(role = name, cause, "a task failed");
+        format!("{name} {cause}")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::metrics::Metrics;
+
+    #[tokio::test]
+    async fn the_panic_of_a_task_is_an_error() {
+        assert_eq!(caught("sound", async { 1 }).await, Ok(1));
+        assert_eq!(caught("broken", async { panic!("oh") }).await, Err::<(), _>("broken panicked: oh".to_owned()));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_loop_keeps_what_it_borrows_and_is_restarted_ever_more_slowly() {

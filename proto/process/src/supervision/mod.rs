@@ -21,9 +21,9 @@ mod spec;
 mod supervisor;
 
 pub use arbiters::Arbiters;
-pub use counters::{ACTORS_FILE, ActorStatus, read_actors};
+pub use counters::{ACTORS_FILE, ActorStatus, read_actors, report_to};
 pub use inbox::{Inbox, Rejected};
-pub use loops::LoopSupervisor;
+pub use loops::{LoopSupervisor, caught};
 pub use role::Role;
 pub use spec::{Escalation, Spec};
 pub use supervisor::supervise;

@@ -1,0 +1,123 @@
+//! Keeps a process' listening sockets open while it is restarted, so that connections wait in the kernel instead of being refused.
+//!
+//! The store is a datagram socket that is connected to itself. The process sends its sockets into it (`SCM_RIGHTS`, unix(7)), where
+//! they stay open for as long as anybody has the store. The supervisor holds it, and gives it to each new process as standard input.
+
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+
+use socket2::{Domain, MaybeUninitSlice, MsgHdr, MsgHdrMut, SockAddr, Socket, Type};
+
+/// The kernel's `SCM_MAX_FD`.
+const CAPACITY: usize = 253;
+
+/// A control message of `SCM_RIGHTS`, as cmsg(3) lays it out.
+#[repr(C)]
+struct Rights {
+    header: libc::cmsghdr,
+    descriptors: [RawFd; CAPACITY],
+}
+
+const HEADER: usize = std::mem::offset_of!(Rights, descriptors);
+
+impl Rights {
+    fn empty() -> Rights {
+        // SAFETY: it consists of integers.
+        unsafe { std::mem::zeroed() }
+    }
+}
+
+pub struct SocketStore(Socket);
+
+impl SocketStore {
+    pub fn new() -> io::Result<SocketStore> {
+        let socket = Socket::new(Domain::UNIX, Type::DGRAM.nonblocking(), None)?;
+        // For an empty name the kernel chooses an abstract one.
+        socket.bind(&SockAddr::unix("")?)?;
+        socket.connect(&socket.local_addr()?)?;
+        // From now on nobody else can send to it, but somebody may have been quick.
+        let store = SocketStore(socket);
+        store.take();
+        Ok(store)
+    }
+
+    /// None if the descriptor is something else.
+    pub fn from_descriptor(descriptor: OwnedFd) -> Option<SocketStore> {
+        let socket = Socket::from(descriptor);
+        let (own, peer) = (socket.local_addr().ok()?, socket.peer_addr().ok()?);
+        (own.as_abstract_namespace()? == peer.as_abstract_namespace()?).then_some(SocketStore(socket))
+    }
+
+    /// The one that this process was started with.
+    pub fn inherited() -> Option<SocketStore> {
+        SocketStore::from_descriptor(io::stdin().as_fd().try_clone_to_owned().ok()?)
+    }
+
+    /// Empties the store.
+    pub fn take(&self) -> Vec<OwnedFd> {
+        std::iter::from_fn(|| self.receive().ok()).flatten().collect()
+    }
+
+    /// Makes these sockets the store's content.
+    pub fn replace(&self, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
+        self.take();
+        sockets.chunks(CAPACITY).try_for_each(|chunk| self.send(chunk))
+    }
+
+    fn send(&self, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
+        let (mut rights, length) = (Rights::empty(), HEADER + size_of::<RawFd>() * sockets.len());
+        (rights.header.cmsg_level, rights.header.cmsg_type) = (libc::SOL_SOCKET, libc::SCM_RIGHTS);
+        rights.header.cmsg_len = length as _;
+        rights.descriptors.iter_mut().zip(sockets).for_each(|(slot, socket)| *slot = socket.as_raw_fd());
+        // SAFETY: the bytes lie within `rights`, and are those of integers.
+        let control = unsafe { std::slice::from_raw_parts((&raw const rights).cast::<u8>(), length) };
+        self.0.sendmsg(&MsgHdr::new().with_buffers(&[IoSlice::new(&[0])]).with_control(control), 0).map(drop)
+    }
+
+    fn receive(&self) -> io::Result<Vec<OwnedFd>> {
+        let (mut rights, mut byte) = (Rights::empty(), [MaybeUninit::uninit()]);
+        // SAFETY: the bytes are those of `rights`, for which any content is valid.
+        let control = unsafe { std::slice::from_raw_parts_mut((&raw mut rights).cast(), size_of::<Rights>()) };
+        let mut buffers = [MaybeUninitSlice::new(&mut byte)];
+        let mut message = MsgHdrMut::new().with_buffers(&mut buffers).with_control(control);
+        self.0.recvmsg(&mut message, libc::MSG_CMSG_CLOEXEC)?;
+        if (rights.header.cmsg_level, rights.header.cmsg_type) != (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
+            return Ok(Vec::new());
+        }
+        let length: usize = rights.header.cmsg_len as _;
+        let received = rights.descriptors.iter().take(length.saturating_sub(HEADER) / size_of::<RawFd>());
+        // SAFETY: the kernel has just made these descriptors for this call.
+        Ok(received.map(|descriptor| unsafe { OwnedFd::from_raw_fd(*descriptor) }).collect())
+    }
+}
+
+impl AsFd for SocketStore {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_connection_waits_for_whoever_takes_the_socket_next() {
+        let (store, listener) =
+            (SocketStore::new().expect("a store"), TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let address = listener.local_addr().expect("an address");
+        store.replace(&[listener.as_fd(); CAPACITY + 1]).expect("stored");
+        drop(listener);
+        let client = TcpStream::connect(address).expect("the port is still open");
+
+        let copy = store.as_fd().try_clone_to_owned().expect("a copy");
+        let mut sockets = SocketStore::from_descriptor(copy).expect("it is a store").take();
+        assert_eq!((sockets.len(), store.take().len()), (CAPACITY + 1, 0));
+        let (_, peer) = TcpListener::from(sockets.remove(0)).accept().expect("the connection has waited");
+        assert_eq!(peer, client.local_addr().expect("an address"));
+        assert!(SocketStore::from_descriptor(client.into()).is_none());
+    }
+}
