@@ -222,13 +222,20 @@ fn starved_cpu(world: &mut World) -> Result<()> {
     deploy(world, &kubectl, "before", 1)?;
     let before = pids(world)?;
     let starvation = Starvation::begin(world, number_from("STARVED_PERCENT", 10)?)?;
-    let begun = std::time::Instant::now();
-    deploy(world, &kubectl, "meanwhile", 1)?;
-    println!("{} member(s): a Deployment took {} s", world.shape.members, begun.elapsed().as_secs());
-    std::thread::sleep(Duration::from_secs(100).saturating_sub(begun.elapsed()));
+    // With too little CPU the store has no leader, and nothing is rolled out. Nothing may be disturbed then either.
+    let (begun, lasting) = (std::time::Instant::now(), Duration::from_secs(100));
+    let create = format!("create deployment meanwhile --image={}", world.image("nginx:1")?);
+    let rolled_out = eventually_within(lasting, "a rollout", || {
+        kubectl.attempt(&create, None)?;
+        kubectl.run("rollout status deployment/meanwhile --timeout=20s")
+    });
+    let took = rolled_out.map_or("longer".to_owned(), |_| format!("{} s", begun.elapsed().as_secs()));
+    println!("{} member(s): a Deployment took {took}", world.shape.members);
+    std::thread::sleep(lasting.saturating_sub(begun.elapsed()));
     let throttling = std::fs::read_to_string(starvation.group.join("cpu.stat"))?;
     assert!(!throttling.lines().any(|line| line == "nr_throttled 0"), "{throttling}");
     drop(starvation);
+    deploy(world, &kubectl, "meanwhile", 1)?;
     deploy(world, &kubectl, "after", 1)?;
     assert_undisturbed(world, &kubectl, &before, 3)
 }

@@ -22,6 +22,8 @@ pub struct Tracked {
     pub failure: Option<String>,
     /// Pods on a lost node for which none has been created.
     pub unreplaced: Vec<Ref>,
+    /// Preempted pods for which none has been created. A new pod stands for one of these before it does for a lost one.
+    pub preempted: usize,
 }
 
 /// What planners read of a pod or a node. Reading only this much is several times faster than reading all.
@@ -90,11 +92,27 @@ impl Tracked {
         let nodes = nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })).collect();
         let is_rolling = matches!(kind, "StatefulSet" | "DaemonSet");
         let workload = Workload { owner, parts, pods, nodes };
-        Tracked { workload, is_due: true, is_rolling, rejection: None, failure: None, unreplaced: Vec::new() }
+        Tracked {
+            workload,
+            is_due: true,
+            is_rolling,
+            rejection: None,
+            failure: None,
+            unreplaced: Vec::new(),
+            preempted: 0,
+        }
     }
 
     pub fn pod(&mut self, name: &str) -> Option<&mut Value> {
         self.workload.pods.iter_mut().find(|pod| meta::name(pod) == name)
+    }
+
+    pub fn add(&mut self, pod: Value) {
+        self.workload.pods.push(pod);
+        match self.preempted.checked_sub(1) {
+            Some(fewer) => self.preempted = fewer,
+            None => drop(self.unreplaced.pop()),
+        }
     }
 
     pub fn forget(&mut self, name: &str) {

@@ -157,6 +157,7 @@ impl<'a> World<'a> {
         if let Some(new) = self.new_pods.remove(&key(pod)) {
             if let Some(tracked) = new.owner.and_then(|owner| self.workloads.get_mut(&owner)) {
                 tracked.forget(meta::name(pod));
+                tracked.preempted += usize::from(end == End::Preempted);
                 tracked.is_due = true;
             }
             return;
@@ -169,6 +170,7 @@ impl<'a> World<'a> {
         );
         let now = time::seconds(self.view.now);
         let Some(tracked) = self.track_owner_of(pod) else { return self.has_no_workload(pod, end) };
+        tracked.preempted += usize::from(end == End::Preempted);
         let is_of_job = meta::kind(&tracked.workload.owner) == "Job";
         if end == End::Lost {
             tracked.unreplaced.push(Ref::of(pod));
@@ -238,8 +240,7 @@ impl<'a> World<'a> {
         };
         let lacks = pods::required(&pod).into_iter().find(is_absent).map(|(_, object)| object);
         if let Some(tracked) = owner.as_ref().and_then(|owner| self.workloads.get_mut(owner)) {
-            tracked.workload.pods.push(pod.clone());
-            tracked.unreplaced.pop();
+            tracked.add(pod.clone());
         }
         let has_devices = !pod.sub("spec").items("resourceClaims").is_empty();
         let outcome = has_devices.then(|| Outcome::Unknown("the allocation of its ResourceClaims".to_owned()));

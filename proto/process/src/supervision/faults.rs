@@ -2,9 +2,13 @@
 //! every supervised actor panic once. A loop panics wherever it waits at that moment, any other actor between two messages.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
+
+/// Loops panic first by this much, or an actor would take those that it owns along before they have met the fault.
+pub(super) const LEAD_OF_LOOPS: Duration = Duration::from_millis(500);
 
 static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("KEELSON_TEST_PANICS").is_some());
 static REQUESTS: Notify = Notify::const_new();

@@ -92,6 +92,9 @@ impl Supervisor {
                 () = faults::requested() => Some(Work::Panic),
             };
             let Some(work) = work else { break };
+            if matches!(work, Work::Panic) {
+                tokio::time::sleep(faults::LEAD_OF_LOOPS).await;
+            }
             if let Err(failure) = self.deliver(&incarnation, work).await {
                 self.record(&failure, &incarnation).await?;
                 incarnation = self.incarnate().await?;

@@ -31,7 +31,7 @@ fn quick() -> Result<()> {
         situations::run(world, true)?;
         rights::run(world)?;
         // Not the seeds that lose a node, which takes half a minute.
-        [0, 1, 2, 7, 17].into_iter().try_for_each(|seed| reality::run(world, seed))
+        [0, 1, 2, 7, 18].into_iter().try_for_each(|seed| reality::run(world, seed))
     })
 }
 

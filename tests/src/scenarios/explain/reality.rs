@@ -160,6 +160,19 @@ fn list(objects: &[Value]) -> String {
     json!({ "apiVersion": "v1", "kind": "List", "items": objects }).to_string()
 }
 
+/// Each pod that a workload is short of afterwards is reported, unless a quota or the Job's failure explains it.
+fn assert_losses_are_named(plan: &Value, after: &State, before: &State) {
+    for (name, (running, pending)) in after {
+        let count = |types: &[&str], field: &str| {
+            let is_meant = |it: &&Value| types.contains(&text(&it["type"])) && it[field]["name"] == **name;
+            items(plan, "effects").iter().filter(is_meant).count() as i64
+        };
+        if count(&["QuotaBlocks", "JobFails"], "object") == 0 {
+            assert_eq!(running + pending + count(&["NotReplaced"], "workload"), before[name].0, "{name}: {plan:#}");
+        }
+    }
+}
+
 pub fn run(world: &World, seed: u64) -> Result<()> {
     let (random, namespace) = (&mut StdRng::seed_from_u64(seed), format!("plan-{seed}"));
     let nodes: Vec<String> = (0..random.random_range(3..6)).map(|number| format!("played-{seed}-{number}")).collect();
@@ -234,7 +247,7 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
     let (plan, shown) = (report(world, &question, input.as_deref())?, keelson(world, &question, input.as_deref())?);
     assert_eq!(shown.succeeded(), plan["stuck"] == false);
     assert_eq!(stage.play()?.1, before, "a plan changes nothing");
-    let mut ending = BTreeSet::new();
+    let (mut ending, workloads_before) = (BTreeSet::new(), state.clone());
     for effect in items(&plan, "effects").iter().filter(|effect| effect["object"]["namespace"] == *namespace) {
         let Some(counts) = state.get_mut(text(&effect["workload"]["name"])) else { continue };
         match text(&effect["type"]) {
@@ -244,6 +257,9 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
             _ => {}
         }
         ending.extend((effect["type"] == "PodEnds").then(|| text(&effect["object"]["name"])));
+    }
+    if seed % 5 == 4 {
+        assert_losses_are_named(&plan, &state, &workloads_before);
     }
     state.retain(|_, counts| *counts != (0, 0));
 
