@@ -33,6 +33,8 @@ const CONNECTIONS: usize = 20_000;
 /// Connections that wait to be accepted: all clients come at once after a restart.
 const BACKLOG: i32 = 1024;
 const KEEP_ALIVE: Duration = Duration::from_secs(180);
+/// As long as client-go waits. The library's 3 s are too few on a starved CPU.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// So long a connection that ends may take to bring its last bytes.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,7 +66,8 @@ pub(crate) fn serve_through(
     let mut builder =
         Server::build().workers(workers).max_concurrent_connections(CONNECTIONS).disable_signals().shutdown_timeout(2);
     let stopping = builder.graceful_shutdown_signal();
-    let acceptor = Acceptor::new(tls);
+    let mut acceptor = Acceptor::new(tls);
+    acceptor.set_handshake_timeout(HANDSHAKE_TIMEOUT);
     let listener = TcpListener::bind(address)?;
     // Adjusts what bind has begun (listen(2)).
     SockRef::from(&listener).listen(BACKLOG)?;
