@@ -169,7 +169,8 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
     let tls = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
     let address = SocketAddr::new(options.address, options.port);
     let meter = Arc::new(Meter::default());
-    let door = door::open_with(context.clone(), directory.clone(), meter.clone(), address, &tls).await?;
+    let traces = options.telemetry.trace_dir.clone();
+    let door = door::open_traced(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
     let changed = Arc::new(Notify::new());
     let heartbeat = Heartbeat {
         context: context.clone(),
@@ -214,8 +215,10 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
     let devices = context.devices.start(&process, Arc::new(move || pods_here.all()));
     devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
     let drivers = supervised!("csi-registration", context.csi.run(nodes.clone(), shutdown));
-    let network =
-        supervised!("pod-network", watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone()));
+    let network = supervised!(
+        "pod-network",
+        watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone())
+    );
     let keeper = supervised!("volume-removal", keeper::run(context.clone(), directories.clone()));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(

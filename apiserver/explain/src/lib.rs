@@ -8,6 +8,7 @@ mod agent;
 mod budgets;
 mod objects;
 mod plan;
+mod spans;
 mod trace;
 mod view;
 mod why;
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use plan::plan;
+pub use spans::for_server as spans;
 pub use trace::trace;
 pub use why::why;
 

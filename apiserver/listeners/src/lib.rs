@@ -47,4 +47,4 @@ use apiserver_core::{
 use apiserver_explain as explain;
 use apiserver_handlers::{aggregation, presence, proxy, streams};
 use apiserver_storage as storage;
-use apiserver_validation::{config_file, fields};
+use apiserver_validation::{amounts, config_file, fields};

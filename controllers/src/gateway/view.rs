@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Node, Service};
 use keelson_client::ObjectKey;
 use keelson_client::informer::Snapshot;
+use keelson_objects::virtual_ips::EXCLUDED_LABEL;
 use keelson_routing::meta::Problem;
 use keelson_routing::published::{self, OPEN, Ports};
 use keelson_routing::rule::{Port, Target};
@@ -12,7 +13,6 @@ use keelson_routing::rule::{Port, Target};
 use super::secrets::Secret;
 use crate::{meta, nodes};
 
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// As many as a Gateway's status may have.
 const MOST_ADDRESSES: usize = 16;
 
@@ -38,7 +38,7 @@ impl Offer {
         let secondary = of("InternalIP").find(|address| address.is_ipv6() != primary.is_ipv6());
         let internal: Vec<IpAddr> = [primary].into_iter().chain(secondary).collect();
         let outside = |own: &IpAddr| of("ExternalIP").find(|it| it.is_ipv6() == own.is_ipv6()).unwrap_or(*own);
-        let external = internal.iter().filter(|_| nodes::label(node, EXCLUDED).is_none()).map(outside).collect();
+        let external = internal.iter().filter(|_| nodes::label(node, EXCLUDED_LABEL).is_none()).map(outside).collect();
         Some(Offer { node: meta::name(&node.metadata).to_owned(), internal, external, ports })
     }
 

@@ -29,7 +29,8 @@ pub async fn publish(client: &Client, cluster: &Cluster) {
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { ANNOTATION: ranges } } }));
     let (objects, begun) = (client.dynamic(&service_cidrs(), ""), Instant::now());
     // A new cluster's API server makes the object while it serves already.
-    while let Err(error) = in_time("tell the other machines the ranges", TIMEOUT, objects.patch(DEFAULT, &patch)).await {
+    while let Err(error) = in_time("tell the other machines the ranges", TIMEOUT, objects.patch(DEFAULT, &patch)).await
+    {
         if begun.elapsed() > TIMEOUT {
             return say!("Warning: {error}. Run `keelson up` again.");
         }

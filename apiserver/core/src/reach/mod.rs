@@ -11,6 +11,7 @@ mod configured;
 mod connector;
 mod destination;
 mod failure;
+pub mod own;
 pub mod servers;
 mod tunnel;
 mod webhook;

@@ -6,6 +6,7 @@
 
 mod discovery;
 mod relay;
+mod resources;
 pub mod stored;
 
 use std::sync::Arc;

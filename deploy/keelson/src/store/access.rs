@@ -92,7 +92,11 @@ impl Access {
         let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
         let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
         let (certificate, key) = (layout.pki_file("operator", "crt"), layout.pki_file("operator", "key"));
-        Ok(Self { endpoints, tls: Some(Credentials::read(&layout.pki_file("ca", "crt"), &certificate, &key)?), is_given: false })
+        Ok(Self {
+            endpoints,
+            tls: Some(Credentials::read(&layout.pki_file("ca", "crt"), &certificate, &key)?),
+            is_given: false,
+        })
     }
 
     pub async fn connect(&self, url: &str) -> Result<Channel> {

@@ -82,8 +82,7 @@ fn tracer_provider(process: &'static str, options: &Options) -> Result<Option<Sd
     }
     if let Some(endpoint) = &options.otlp_endpoint {
         let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(endpoint).build()?;
-        provider =
-            provider.with_span_processor(Batches::start(exporter, &resource));
+        provider = provider.with_span_processor(Batches::start(exporter, &resource));
     }
     Ok(Some(provider.build()))
 }
