@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// The ranges of Services: one for each address family, the primary one first.
-    pub(crate) fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
+    pub fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
         [self.settings().service_cidr].into_iter().chain(self.registry().second_service_cidr).collect()
     }
 
