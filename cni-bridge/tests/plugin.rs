@@ -324,7 +324,8 @@ fn pods_have_ipv6_at_once_and_the_node_keeps_its_router_advertisements() {
     assert!(ip(&node.namespace, "link show").contains("alias pod 10.244.3.2 fd00:3::2\n"));
     assert_eq!(ip(&web, "-6 address show dev eth0 tentative"), "");
     succeeded(node.call("CHECK", "web", &web.path(), &with_previous(&config, &result, "1.0.0")));
-    let setting = |name: &str| node.namespace.run(|| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")));
+    let setting =
+        |name: &str| node.namespace.run(|| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")));
     let settings = ["uplink/forwarding", "uplink/accept_ra", "cnio0/accept_ra", "cnio0/accept_dad"];
     assert_eq!(settings.map(|name| setting(name).expect("a setting")).concat(), "1\n2\n0\n0\n");
 

@@ -29,7 +29,9 @@ fn pair<T: FromStr<Err: ToString>>(text: &str) -> Result<(T, Option<T>), String>
     let parse = |item: &str| item.trim().parse().map_err(|error: T::Err| error.to_string());
     match text.split_once(',') {
         None => Ok((parse(text)?, None)),
-        Some((first, second)) if first.contains(':') != second.contains(':') => Ok((parse(first)?, Some(parse(second)?))),
+        Some((first, second)) if first.contains(':') != second.contains(':') => {
+            Ok((parse(first)?, Some(parse(second)?)))
+        }
         Some(_) => Err("expected at most one of IPv4 and one of IPv6".to_owned()),
     }
 }

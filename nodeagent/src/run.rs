@@ -214,8 +214,10 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
     let devices = context.devices.start(&process, Arc::new(move || pods_here.all()));
     devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
     let drivers = supervised!("csi-registration", context.csi.run(nodes.clone(), shutdown));
-    let network =
-        supervised!("pod-network", watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone()));
+    let network = supervised!(
+        "pod-network",
+        watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone())
+    );
     let keeper = supervised!("volume-removal", keeper::run(context.clone(), directories.clone()));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(

@@ -59,7 +59,8 @@ fn attach(
         host.set_port(port.index, options).map_err(refused("setting the bridge port"))?;
     }
     // By it the node proxy finds the port of a pod that NetworkPolicies isolate. Five addresses fit into an alias.
-    let alias = addresses.ips.iter().take(5).fold("pod".to_owned(), |alias, ip| format!("{alias} {}", ip.address.addr()));
+    let alias =
+        addresses.ips.iter().take(5).fold("pod".to_owned(), |alias, ip| format!("{alias} {}", ip.address.addr()));
     host.set_alias(port.index, alias).map_err(refused("naming the bridge port"))?;
     let link = inside
         .link(&request.interface)

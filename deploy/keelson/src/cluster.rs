@@ -376,9 +376,10 @@ impl Cluster {
         let digits = |number: u8| u16::from_str_radix(&number.to_string(), 16).expect("three digits fit");
         match family {
             Family::V4 => IpNet::new_assert(Ipv4Addr::new(172, 29, self.slot, host).into(), 24),
-            Family::V6 => {
-                IpNet::new_assert(Ipv6Addr::new(0xfd00, 0x172, 0x29, digits(self.slot), 0, 0, 0, digits(host)).into(), 64)
-            }
+            Family::V6 => IpNet::new_assert(
+                Ipv6Addr::new(0xfd00, 0x172, 0x29, digits(self.slot), 0, 0, 0, digits(host)).into(),
+                64,
+            ),
         }
     }
 

@@ -255,7 +255,9 @@ fn ranges(cluster: Option<&Cluster>) -> Outcome {
         let routes = machine::routes()?;
         let ranges = match cluster {
             Some(cluster) => cluster.ranges,
-            None => crate::ranges::Options::default().choose(&routes, machine::Addresses::default().families(), 1, false)?,
+            None => {
+                crate::ranges::Options::default().choose(&routes, machine::Addresses::default().families(), 1, false)?
+            }
         };
         ranges.refuse_overlap(&routes).map(|()| ranges)
     };

@@ -101,7 +101,10 @@ mod tests {
     #[test]
     fn a_list_has_one_item_of_each_family_at_most() {
         let parse = |text| PerFamily::parse(text, |item| item.parse::<IpAddr>().map_err(|error| error.to_string()));
-        assert_eq!(parse("2001:DB8::1, 192.0.2.1").map(|list| list.to_string()).as_deref(), Ok("2001:db8::1,192.0.2.1"));
+        assert_eq!(
+            parse("2001:DB8::1, 192.0.2.1").map(|list| list.to_string()).as_deref(),
+            Ok("2001:db8::1,192.0.2.1")
+        );
         for text in ["", "192.0.2.1,", "192.0.2.1,192.0.2.2", "::1,192.0.2.1,::2"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -11,7 +11,8 @@ use crate::error::{Error, Result};
 use crate::families::Family;
 
 /// What the CNI plugin and the node proxy put into the network where they run; a node's namespace takes its own with it.
-const NODE_TABLES: [&str; 6] = ["keelson-cni", "keelson-dns", "keelson-services", "keelson-policies", "keelson-policies6", "keelson-pod-ports"];
+const NODE_TABLES: [&str; 6] =
+    ["keelson-cni", "keelson-dns", "keelson-services", "keelson-policies", "keelson-policies6", "keelson-pod-ports"];
 const FAMILIES: [&str; 3] = ["ip", "ip6", "bridge"];
 
 /// Where nodes and pods have their addresses, as far as the machine forwards for them.
@@ -33,7 +34,8 @@ pub async fn keep(cluster: &Cluster) {
         let now = dump::generation().ok();
         if now != seen {
             let is_there = table_families(cluster).all(|family| {
-                let family = if family == Family::V4 { keelson_nftables::Family::Ipv4 } else { keelson_nftables::Family::Ipv6 };
+                let family =
+                    if family == Family::V4 { keelson_nftables::Family::Ipv4 } else { keelson_nftables::Family::Ipv6 };
                 dump::tables(family).is_ok_and(|tables| tables.contains(&nft_table(cluster)))
             });
             let mended = if is_there { open_firewalls(cluster) } else { ensure(cluster) };
@@ -92,7 +94,8 @@ fn table_families(cluster: &Cluster) -> impl Iterator<Item = Family> {
 fn script(cluster: &Cluster, family: Family) -> String {
     let (table, ip) = (nft_table(cluster), if family == Family::V4 { "ip" } else { "ip6" });
     let (pods, services) = (cluster.ranges.pods.of(family), cluster.ranges.services.of(family));
-    let drop = |condition: &str| services.map(|range| format!("{condition} {ip} daddr {range} drop")).unwrap_or_default();
+    let drop =
+        |condition: &str| services.map(|range| format!("{condition} {ip} daddr {range} drop")).unwrap_or_default();
     let chain = |hook: &str, kind: &str, priority: &str, rule: String| {
         format!("chain {hook} {{\ntype {kind} hook {hook} priority {priority}; policy accept;\n{rule}\n}}\n")
     };

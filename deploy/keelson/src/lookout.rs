@@ -45,7 +45,8 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
         if !matches!(learnt, Ok(Ok(()))) {
             tracing::debug!(?learnt, "the servers stay as they are known");
         }
-        let node = timeout(PATIENCE, client.all::<Node>().get(&cluster.node_names()[0])).await.ok().and_then(|node| node.ok());
+        let node =
+            timeout(PATIENCE, client.all::<Node>().get(&cluster.node_names()[0])).await.ok().and_then(|node| node.ok());
         if node.as_ref().is_some_and(is_removed) {
             tracing::warn!("this machine was removed from the cluster, and stops");
             if let Err(error) = Mark::Removed.set(layout) {
@@ -101,7 +102,9 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
     loop {
         sleep(LOOK_EVERY).await;
         let (place, before) = (layout.clone(), cluster.clone());
-        let choose = move || machine::choose_address(&place, &before).map(|first| (first, machine::choose_second_address(&before)));
+        let choose = move || {
+            machine::choose_address(&place, &before).map(|first| (first, machine::choose_second_address(&before)))
+        };
         // A machine that is off every network waits for the next one.
         if let Ok(Ok((address, second))) = tokio::task::spawn_blocking(choose).await
             && !address.is_loopback()

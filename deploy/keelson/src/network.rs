@@ -161,9 +161,8 @@ fn prepare_link(name: &str, family: Family) -> Result<()> {
 fn forward(family: Family) -> Result<()> {
     match family {
         Family::V4 => write_sysctl("net/ipv4/ip_forward", "1"),
-        Family::V6 => {
-            keelson_nftables::forwarding::enable_ipv6().map_err(|error| Error::tried("switch IPv6 forwarding on", error))
-        }
+        Family::V6 => keelson_nftables::forwarding::enable_ipv6()
+            .map_err(|error| Error::tried("switch IPv6 forwarding on", error)),
     }
 }
 

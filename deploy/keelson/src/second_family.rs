@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
 use keelson_client::{Client, Patch, Resource};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::api;
 use crate::cluster::Cluster;
 use crate::error::in_time;
 use crate::output::say;
@@ -15,6 +17,8 @@ use crate::ranges::Ranges;
 const ANNOTATION: &str = "keelson.dev/ranges";
 const DEFAULT: &str = "kubernetes";
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The leading controllers may be those of another server, which has to follow first.
+const ALLOCATION: Duration = Duration::from_secs(60);
 
 fn service_cidrs() -> Resource {
     Resource::new("networking.k8s.io", "v1", "servicecidrs")
@@ -29,9 +33,29 @@ pub async fn publish(client: &Client, cluster: &Cluster) {
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { ANNOTATION: ranges } } }));
     let (objects, begun) = (client.dynamic(&service_cidrs(), ""), Instant::now());
     // A new cluster's API server makes the object while it serves already.
-    while let Err(error) = in_time("tell the other machines the ranges", TIMEOUT, objects.patch(DEFAULT, &patch)).await {
+    while let Err(error) = in_time("tell the other machines the ranges", TIMEOUT, objects.patch(DEFAULT, &patch)).await
+    {
         if begun.elapsed() > TIMEOUT {
             return say!("Warning: {error}. Run `keelson up` again.");
+        }
+        sleep(TIMEOUT / 50).await;
+    }
+    wait_for_pod_cidrs(client, &cluster.node_names()).await;
+}
+
+/// So that a pod that is created after `keelson up` has both addresses.
+async fn wait_for_pod_cidrs(client: &Client, names: &[String]) {
+    let has_only_one = |node: &Node| {
+        let pod_cidrs = node.spec.as_ref().and_then(|spec| spec.pod_cidrs.as_ref());
+        node.metadata.name.as_ref().is_some_and(|name| names.contains(name))
+            && pod_cidrs.is_some_and(|all| all.len() == 1)
+    };
+    let begun = Instant::now();
+    while !api::nodes(client).await.is_ok_and(|nodes| !nodes.iter().any(has_only_one)) {
+        if begun.elapsed() > ALLOCATION {
+            return say!(
+                "Warning: this machine has no second podCIDR yet. See `keelson logs controllers` on the servers."
+            );
         }
         sleep(TIMEOUT / 50).await;
     }

@@ -329,7 +329,12 @@ fn take_up(mut cluster: Cluster, options: &Options) -> Result<Cluster> {
     }
     let mut ranges = cluster.ranges;
     if options.ranges.add_a_family(&ranges) {
-        ranges = options.ranges.extend(&ranges, &machine::routes()?, cluster.nodes, cluster.network == Network::Namespaces)?;
+        ranges = options.ranges.extend(
+            &ranges,
+            &machine::routes()?,
+            cluster.nodes,
+            cluster.network == Network::Namespaces,
+        )?;
     }
     options.ranges.refuse_change(&ranges, cluster.dns_address())?;
     // A worker's supervisor passes on what the servers say. One configuration file may serve all machines, so this is no error.

@@ -119,7 +119,8 @@ impl Keeper {
         let mut subnets = own.map(|node| routes::subnets(&node)).unwrap_or_default();
         // A second family waits until the node has been told its range: the proxy, which enforces policies, is told with it.
         let first = subnets.first().copied();
-        let is_in_use = |subnet: &IpNet| first.iter().chain(&self.pods).any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4());
+        let is_in_use =
+            |subnet: &IpNet| first.iter().chain(&self.pods).any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4());
         subnets.retain(is_in_use);
         self.context.runtime.set_pod_cidrs(&subnets);
         if self.network.bridge.is_empty() {

@@ -167,7 +167,12 @@ impl Runtime {
             cgroup: &spec.cgroup_parent,
             subnets: &subnets,
         };
-        self.inner.network.add_with(&pod, Some(&capabilities)).await.map(|ips| self.primary_first(ips)).map_err(Error::Network)
+        self.inner
+            .network
+            .add_with(&pod, Some(&capabilities))
+            .await
+            .map(|ips| self.primary_first(ips))
+            .map_err(Error::Network)
     }
 
     async fn prepare_pause(

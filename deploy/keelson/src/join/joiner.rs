@@ -71,7 +71,8 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     let mut cluster = existing.unwrap_or_else(|| Cluster::new(reserved.slot, Network::Host, 1, 0, binaries.clone()));
     cluster.binaries = binaries;
     if !goes_on {
-        let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given).map(PerFamily::one));
+        let from =
+            options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given).map(PerFamily::one));
         let asked = ask(&options.server, &options.token, &name, from, cluster.slot);
         let asked = progress.step("Asking the cluster", asked).await?;
         options.addresses.refuse_ranges(&asked.welcome.ranges, Cluster::load(layout)?.map(|before| before.ranges))?;

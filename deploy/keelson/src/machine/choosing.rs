@@ -48,7 +48,10 @@ fn single(text: &str) -> std::result::Result<IpAddr, String> {
         IpAddr::V4(address) => !address.is_broadcast(),
         IpAddr::V6(address) => !address.is_unicast_link_local() && address.to_ipv4_mapped().is_none(),
     };
-    text.parse().ok().filter(is_usable).ok_or_else(|| "write the IP address of one machine, not a link-local one".to_owned())
+    text.parse()
+        .ok()
+        .filter(is_usable)
+        .ok_or_else(|| "write the IP address of one machine, not a link-local one".to_owned())
 }
 
 #[derive(Clone, Copy)]
@@ -57,9 +60,9 @@ struct VirtualIp(Option<IpAddr>);
 fn virtual_ip(text: &str) -> std::result::Result<VirtualIp, String> {
     match text {
         "none" => Ok(VirtualIp(None)),
-        _ => single(text)
-            .map(|address| VirtualIp(Some(address)))
-            .map_err(|_| "write an IP address, or none".to_owned()),
+        _ => {
+            single(text).map(|address| VirtualIp(Some(address))).map_err(|_| "write an IP address, or none".to_owned())
+        }
     }
 }
 
@@ -114,6 +117,8 @@ impl Addresses {
                 .hint("leave --node-ip and --advertise-address out"));
         }
         let primary = cluster.ranges.primary();
+        // The flag replaces both addresses.
+        cluster.second_address_is_given &= self.node_ip.is_none();
         for address in self.given()?.into_iter().flat_map(PerFamily::iter) {
             match address.family() {
                 family if family == primary => (cluster.address, cluster.address_is_given) = (Some(address), true),
@@ -123,13 +128,17 @@ impl Addresses {
                 // A worker may be told its address before the cluster has the family.
                 _ if !cluster.is_server() && self.node_ip.is_some_and(|given| given.second.is_some()) => {}
                 family => {
-                    return Err(Error::new(format!("--node-ip {address} is of {family}, and the cluster has no such ranges"))
-                        .hint(format!("leave it out, or append an {family} range to --cluster-cidr on a server")));
+                    return Err(Error::new(format!(
+                        "--node-ip {address} is of {family}, and the cluster has no such ranges"
+                    ))
+                    .hint(format!("leave it out, or append an {family} range to --cluster-cidr on a server")));
                 }
             }
         }
         if let Some(address) = self.advertise_address.filter(|address| address.family() != primary) {
-            return Err(Error::new(format!("--advertise-address {address} is not of {primary}, the cluster's primary family")));
+            return Err(Error::new(format!(
+                "--advertise-address {address} is not of {primary}, the cluster's primary family"
+            )));
         }
         cluster.address = Some(choose_address(layout, cluster)?);
         cluster.second_address = choose_second_address(cluster);
@@ -189,8 +198,12 @@ fn without_a_route(candidates: &[(String, IpAddr)], family: Family) -> Result<Ip
     match fitting[..] {
         [(_, only)] => Ok(only),
         [] if candidates.is_empty() => Ok(family.loopback()),
-        [] => Err(Error::new(format!("this machine has no {family} address, and the cluster's first ranges are of {family}"))
-            .hint("put ranges of the machine's family first, or keep the cluster within the machine: --network namespaces")),
+        [] => Err(Error::new(format!(
+            "this machine has no {family} address, and the cluster's first ranges are of {family}"
+        ))
+        .hint(
+            "put ranges of the machine's family first, or keep the cluster within the machine: --network namespaces",
+        )),
         _ => Err(Error::new("this machine has several addresses and no default route: by which do others reach it?")
             .hint(offer(&fitting, family))),
     }
@@ -221,14 +234,19 @@ mod tests {
         for (addresses, expected) in table {
             let found: Vec<_> =
                 addresses.iter().map(|text| ("eth".to_owned(), text.parse().expect("an address"))).collect();
-            let said = without_a_route(&found, Family::V4).map_or_else(|error| error.to_string(), |address| address.to_string());
+            let said = without_a_route(&found, Family::V4)
+                .map_or_else(|error| error.to_string(), |address| address.to_string());
             assert!(said.starts_with(expected), "{said}");
         }
     }
 
     #[test]
     fn flags_take_only_what_can_work() {
-        assert!(["0.0.0.0", "::", "fe80::1", "::ffff:192.0.2.1", "224.0.0.1", "blue"].iter().all(|text| single(text).is_err()));
+        assert!(
+            ["0.0.0.0", "::", "fe80::1", "::ffff:192.0.2.1", "224.0.0.1", "blue"]
+                .iter()
+                .all(|text| single(text).is_err())
+        );
         assert!(["API.example", "*.example", "2001:db8::1"].iter().all(|text| subject_name(text).is_ok()));
         assert!(["", "https://a", "a:6443"].iter().all(|text| subject_name(text).is_err()));
     }

@@ -21,7 +21,9 @@ pub fn routes() -> Result<Vec<Route>> {
             let (connection, handle, _) = rtnetlink::new_connection()?;
             tokio::spawn(connection);
             let mut all = Vec::new();
-            for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
+            for family in
+                [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()]
+            {
                 let listed = handle.route().get(family).execute().try_collect::<Vec<_>>().await;
                 all.extend(listed.map_err(std::io::Error::other)?);
             }

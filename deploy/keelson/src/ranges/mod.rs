@@ -41,7 +41,8 @@ const FOR_SERVICES: [IpNet; 7] = [
 ];
 /// Where the nodes in namespaces have their addresses.
 const NODES: [IpNet; 2] = [four(172, 29), six(0x172, 0x29, 48)];
-const RESERVED: [&str; 7] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8"];
+const RESERVED: [&str; 7] =
+    ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3", "::/8", "fe80::/10", "ff00::/8"];
 const NODE_MASK: u8 = 24;
 const NODE_MASK_IPV6: u8 = 64;
 /// The smallest ranges, by the bits that their addresses differ in.
@@ -143,7 +144,13 @@ fn nth(range: IpNet, offset: u8) -> IpAddr {
 impl Options {
     /// For a new cluster: what was given, and free ranges for the rest. If none is free, [`Ranges::refuse_overlap`] says so.
     /// `usual` are the cluster's families if no option names any.
-    pub fn choose(&self, routes: &[Route], usual: PerFamily<Family>, nodes: u8, has_namespaces: bool) -> Result<Ranges> {
+    pub fn choose(
+        &self,
+        routes: &[Route],
+        usual: PerFamily<Family>,
+        nodes: u8,
+        has_namespaces: bool,
+    ) -> Result<Ranges> {
         let of_dns = self.cluster_dns.map(OfFamily::family).filter(|family| *family != usual.first);
         let families = self.families()?.or(of_dns.map(PerFamily::one)).unwrap_or(usual);
         let ranges = self.complete(families, None, routes);
@@ -180,10 +187,11 @@ impl Options {
     /// Those of the longer list. The other one may lack the second.
     fn families(&self) -> Result<Option<PerFamily<Family>>> {
         match [self.cluster_cidr, self.service_cidr].map(|list| list.map(Cidrs::families)) {
-            [Some(pods), Some(services)] if pods.first != services.first => {
-                Err(Error::new(format!("--cluster-cidr begins with {}, and --service-cidr with {}", pods.first, services.first))
-                    .hint("give both the same families in the same order"))
-            }
+            [Some(pods), Some(services)] if pods.first != services.first => Err(Error::new(format!(
+                "--cluster-cidr begins with {}, and --service-cidr with {}",
+                pods.first, services.first
+            ))
+            .hint("give both the same families in the same order")),
             lists => Ok(lists.into_iter().flatten().max_by_key(|list| list.second.is_some())),
         }
     }
@@ -297,7 +305,8 @@ impl Ranges {
     pub fn has_room_for(&self, nodes: u8) -> Result<()> {
         for range in self.pods.iter() {
             let mask = self.mask(range.family()).unwrap_or(NODE_MASK_IPV6);
-            if !mask.checked_sub(range.prefix_len()).is_some_and(|bits| bits <= 16 && 1_u32 << bits >= u32::from(nodes)) {
+            if !mask.checked_sub(range.prefix_len()).is_some_and(|bits| bits <= 16 && 1_u32 << bits >= u32::from(nodes))
+            {
                 let ending = if range.family() == Family::V6 { "-ipv6" } else { "" };
                 return Err(Error::new(format!("{range} cannot be divided into parts of /{mask} for {nodes} node(s)")).hint(format!(
                     "choose --cluster-cidr and --node-cidr-mask-size{ending} so that there is a part for each node, and 65536 at most"

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteIp6Tunnel, RouteIp6TunnelFlags, RouteIpTunnel, RouteLwEnCapType, RouteLwTunnelEncap, RouteMessage,
-    RouteProtocol, RouteScope,
+    RouteAddress, RouteAttribute, RouteIp6Tunnel, RouteIp6TunnelFlags, RouteIpTunnel, RouteLwEnCapType,
+    RouteLwTunnelEncap, RouteMessage, RouteProtocol, RouteScope,
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
 
@@ -74,11 +74,16 @@ impl Kernel {
         while let Some(route) = routes.try_next().await.map_err(failed("read the routes".to_owned()))? {
             let length = route.header.destination_prefix_length;
             let is_around = |attribute: &RouteAttribute| match attribute {
-                RouteAttribute::Destination(start) => ip(start).is_some_and(|start| IpNet::new(start, length).is_ok_and(|it| it.contains(&own))),
+                RouteAttribute::Destination(start) => {
+                    ip(start).is_some_and(|start| IpNet::new(start, length).is_ok_and(|it| it.contains(&own)))
+                }
                 _ => false,
             };
             let has_gateway = route.attributes.iter().any(|attribute| matches!(attribute, RouteAttribute::Gateway(_)));
-            if route.attributes.contains(&RouteAttribute::Oif(index)) && !has_gateway && route.attributes.iter().any(is_around) {
+            if route.attributes.contains(&RouteAttribute::Oif(index))
+                && !has_gateway
+                && route.attributes.iter().any(is_around)
+            {
                 shortest = shortest.min(length);
             }
         }

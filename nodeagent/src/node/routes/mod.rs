@@ -162,8 +162,11 @@ mod tests {
 
     #[test]
     fn the_second_family_takes_the_link_where_both_nodes_have_it_and_else_the_tunnel_of_the_first() {
-        let uplinks = ["192.0.2.1/24", "2001:db8::1/64"]
-            .map(|network| Uplink { index: 2, network: network.parse().expect("a network"), mtu: 1500 });
+        let uplinks = ["192.0.2.1/24", "2001:db8::1/64"].map(|network| Uplink {
+            index: 2,
+            network: network.parse().expect("a network"),
+            mtu: 1500,
+        });
         for (uplinks, second_ip, expected) in [
             (&uplinks[..], "2001:db8::2", "Link(2001:db8::2)"),
             (&uplinks[..], "2001:db8:1::2", "Tunnel(192.0.2.2)"),
@@ -171,7 +174,8 @@ mod tests {
             (&uplinks[..1], "2001:db8::2", "Tunnel(192.0.2.2)"),
         ] {
             let addresses = ["192.0.2.2", second_ip].map(|ip| json!({"type": "InternalIP", "address": ip}));
-            let node = json!({"spec": {"podCIDRs": ["10.244.1.0/24", "fd00:1::/64"]}, "status": {"addresses": addresses}});
+            let node =
+                json!({"spec": {"podCIDRs": ["10.244.1.0/24", "fd00:1::/64"]}, "status": {"addresses": addresses}});
             let node: Node = serde_json::from_value(node).expect("a node");
             let ways: Vec<Way> = ways_by("a", &[], uplinks, [&node].into_iter()).into_values().collect();
             assert_eq!(format!("{ways:?}"), format!("[Link(192.0.2.2), {expected}]"));

@@ -8,8 +8,8 @@ use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::{InfoVxlan, LinkAttribute, LinkFlags, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
 
-use super::error::{Error, failed, is_missing};
 use super::Uplink;
+use super::error::{Error, failed, is_missing};
 
 pub const NAME: &str = "keelson-vxlan";
 /// Of VXLAN-GPE by IANA; other network plugins use other forms, on other ports.
