@@ -117,6 +117,8 @@ impl Addresses {
                 .hint("leave --node-ip and --advertise-address out"));
         }
         let primary = cluster.ranges.primary();
+        // The flag replaces both addresses.
+        cluster.second_address_is_given &= self.node_ip.is_none();
         for address in self.given()?.into_iter().flat_map(PerFamily::iter) {
             match address.family() {
                 family if family == primary => (cluster.address, cluster.address_is_given) = (Some(address), true),
