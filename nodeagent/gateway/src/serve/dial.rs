@@ -54,7 +54,7 @@ impl Dialer {
 }
 
 /// Encrypts without checking the backend's certificate, as ingress-nginx does: an Ingress names no CA.
-pub async fn encrypt(stream: TcpStream, http2: bool) -> io::Result<Box<dyn Stream>> {
+pub async fn encrypt(stream: impl Stream + 'static, peer: IpAddr, http2: bool) -> io::Result<Box<dyn Stream>> {
     static CONNECTORS: LazyLock<[TlsConnector; 2]> = LazyLock::new(|| {
         ["http/1.1", "h2"].map(|protocol| {
             let verifier = Arc::new(AnyCertificate(aws_lc_rs::default_provider().signature_verification_algorithms));
@@ -64,7 +64,7 @@ pub async fn encrypt(stream: TcpStream, http2: bool) -> io::Result<Box<dyn Strea
             TlsConnector::from(Arc::new(configuration))
         })
     });
-    let name = ServerName::from(stream.peer_addr()?.ip());
+    let name = ServerName::from(peer);
     Ok(Box::new(CONNECTORS[usize::from(http2)].connect(name, stream).await?))
 }
 

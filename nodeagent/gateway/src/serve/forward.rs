@@ -1,6 +1,8 @@
 //! Sends a request to an endpoint, and to another one if that is safe.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{self, HeaderValue};
 use http::request::Parts;
@@ -10,15 +12,18 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use keelson_routing::rule::{Protocol, Settings, Timeouts};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::backend::{Backend, Endpoint};
 use super::body::{Content, Progress, Stage, Streamed, Upload};
 use super::headers::{self, Client};
 use super::peer::{Peer, Record};
 use super::pool::Lease;
+use super::socket::Handle;
 
 pub const ATTEMPTS: usize = 4;
+/// A response that comes sooner costs no system call for the timeout.
+const LATE: Duration = Duration::from_secs(1);
 pub const TOO_LARGE: Failure =
     Failure(StatusCode::PAYLOAD_TOO_LARGE, "the request's body is larger than the Ingress allows");
 const BROKEN: Failure = Failure(StatusCode::BAD_GATEWAY, "the backend closed the connection or sent no valid response");
@@ -130,15 +135,36 @@ async fn attempts(
             continue;
         };
         let copy = (is_replayable && lease.is_reused).then(|| without_body(&request));
-        let mut error = match lease.send(request).await {
+        let (socket, mut is_late) = (lease.socket.clone(), false);
+        let sent = tokio::select! {
+            biased;
+            sent = lease.send(request) => sent,
+            never = expect_acknowledgement(&socket, timeouts.connect, &mut is_late), if copy.is_some() => match never {},
+        };
+        let mut error = match sent {
             Ok(response) => return Ok((response, lease, endpoint)),
             Err(error) => error,
         };
         tracing::debug!(endpoint = %endpoint.address, error = ?error.error(), "a request failed");
+        if is_late {
+            endpoint.avoid();
+            endpoint.pool.retire();
+        }
         request = error.take_message().or(copy.filter(|_| !error.error().is_parse())).ok_or(BROKEN)?;
         failure = BROKEN;
     }
     Err(failure)
+}
+
+/// Makes a connection from the pool fail about as soon as a new one would, if the endpoint's machine is gone.
+async fn expect_acknowledgement(socket: &Handle, within: Duration, is_late: &mut bool) -> Infallible {
+    sleep(LATE).await;
+    *is_late = true;
+    // Not for longer, or one lost keepalive probe would end a long poll.
+    let shortened = socket.shorten_timeout(within);
+    sleep(within.saturating_mul(2)).await;
+    drop(shortened);
+    std::future::pending().await
 }
 
 fn without_body(request: &Request<Upload>) -> Request<Upload> {

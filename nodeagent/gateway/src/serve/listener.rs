@@ -14,7 +14,7 @@ use super::{Server, connection};
 
 const BACKLOG: i32 = 4096;
 /// After this long the kernel gives up a peer that acknowledges nothing or reads nothing.
-const DEAD_PEER: Duration = Duration::from_secs(120);
+pub(super) const DEAD_PEER: Duration = Duration::from_secs(120);
 
 /// The port closes when this is dropped. Connections that it has accepted go on.
 pub struct Listener {

@@ -13,6 +13,7 @@ mod peer;
 mod pool;
 mod request;
 mod slots;
+mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;

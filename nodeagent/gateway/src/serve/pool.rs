@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::body::Upload;
 use super::dial::{self, Dialer, MOST_HEADER_BYTES, Stream};
+use super::socket::{Handle, Socket};
 
 const MOST_IDLE: usize = 256;
 /// A connection takes no request after this. NetworkPolicies are checked only when one is opened.
@@ -40,6 +41,7 @@ struct State {
 
 struct Idle {
     sender: Sender,
+    socket: Handle,
     opened: Instant,
     /// It has been used since the last sweep.
     is_fresh: bool,
@@ -53,6 +55,7 @@ enum Sender {
 /// A connection for one request. It is to be kept until the response has been read, and then goes back to its pool.
 pub struct Lease {
     sender: Option<Sender>,
+    pub socket: Handle,
     opened: Instant,
     pool: Weak<Pool>,
     pub is_reused: bool,
@@ -71,16 +74,23 @@ impl Pool {
 
     pub fn reuse(self: &Arc<Self>) -> Option<Lease> {
         let mut state = self.state.lock();
-        while let Some(Idle { sender, opened, .. }) = state.idle.pop() {
+        while let Some(Idle { sender, socket, opened, .. }) = state.idle.pop() {
             let is_open = match &sender {
                 Sender::Http1(sender) => sender.is_ready(),
                 Sender::Http2(sender) => !sender.is_closed(),
             };
             if is_open && opened.elapsed() < LONGEST_USE {
                 if let Sender::Http2(shared) = &sender {
-                    state.idle.push(Idle { sender: Sender::Http2(shared.clone()), opened, is_fresh: true });
+                    let (sender, socket) = (Sender::Http2(shared.clone()), socket.clone());
+                    state.idle.push(Idle { sender, socket, opened, is_fresh: true });
                 }
-                return Some(Lease { sender: Some(sender), opened, pool: Arc::downgrade(self), is_reused: true });
+                return Some(Lease {
+                    sender: Some(sender),
+                    socket,
+                    opened,
+                    pool: Arc::downgrade(self),
+                    is_reused: true,
+                });
             }
         }
         None
@@ -88,7 +98,7 @@ impl Pool {
 
     pub async fn open(self: &Arc<Self>, dialer: &Dialer) -> io::Result<Lease> {
         let opened = Instant::now();
-        let sender = if self.protocol.http2 {
+        let (sender, socket) = if self.protocol.http2 {
             let _alone = self.opening.lock().await;
             if let Some(lease) = self.reuse() {
                 return Ok(lease);
@@ -97,33 +107,36 @@ impl Pool {
             // Many clients share the connection, and one that reads slowly must not use up its window.
             builder.initial_stream_window_size(256 << 10).initial_connection_window_size(1 << 30);
             builder.max_header_list_size(MOST_HEADER_BYTES).max_send_buf_size(64 << 10);
-            let (sender, connection) = builder.handshake(self.stream(dialer).await?).await.map_err(io::Error::other)?;
+            let (stream, socket) = self.stream(dialer).await?;
+            let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection);
-            self.put(Sender::Http2(sender.clone()), opened);
-            Sender::Http2(sender)
+            self.put(Sender::Http2(sender.clone()), socket.clone(), opened);
+            (Sender::Http2(sender), socket)
         } else {
             let mut builder = http1::Builder::new();
             builder.max_buf_size(MOST_HEADER_BYTES as usize);
-            let (sender, connection) = builder.handshake(self.stream(dialer).await?).await.map_err(io::Error::other)?;
+            let (stream, socket) = self.stream(dialer).await?;
+            let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection.with_upgrades());
-            Sender::Http1(sender)
+            (Sender::Http1(sender), socket)
         };
-        Ok(Lease { sender: Some(sender), opened, pool: Arc::downgrade(self), is_reused: false })
+        Ok(Lease { sender: Some(sender), socket, opened, pool: Arc::downgrade(self), is_reused: false })
     }
 
-    async fn stream(&self, dialer: &Dialer) -> io::Result<TokioIo<Box<dyn Stream>>> {
-        let stream = dialer.connect(self.address).await?;
-        Ok(TokioIo::new(if self.protocol.tls {
-            dial::encrypt(stream, self.protocol.http2).await?
+    async fn stream(&self, dialer: &Dialer) -> io::Result<(TokioIo<Box<dyn Stream>>, Handle)> {
+        let (stream, handle) = Socket::new(dialer.connect(self.address).await?);
+        let stream = if self.protocol.tls {
+            dial::encrypt(stream, self.address.ip(), self.protocol.http2).await?
         } else {
             Box::new(stream)
-        }))
+        };
+        Ok((TokioIo::new(stream), handle))
     }
 
-    fn put(self: &Arc<Self>, sender: Sender, opened: Instant) {
+    fn put(self: &Arc<Self>, sender: Sender, socket: Handle, opened: Instant) {
         let mut state = self.state.lock();
         if state.idle.len() < MOST_IDLE && state.retired_at.is_none_or(|retired| opened > retired) {
-            state.idle.push(Idle { sender, opened, is_fresh: true });
+            state.idle.push(Idle { sender, socket, opened, is_fresh: true });
             if !std::mem::replace(&mut state.is_swept, true) {
                 tokio::spawn(sweep(Arc::downgrade(self)));
             }
@@ -161,14 +174,14 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let (Some(Sender::Http1(mut sender)), Some(pool)) = (self.sender.take(), self.pool.upgrade()) else { return };
-        let opened = self.opened;
+        let (socket, opened) = (self.socket.clone(), self.opened);
         if sender.is_ready() {
-            pool.put(Sender::Http1(sender), opened);
+            pool.put(Sender::Http1(sender), socket, opened);
         } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {
             // Its task has not yet seen that the exchange has ended, or will close it because the exchange was cut short.
             runtime.spawn(async move {
                 if let Ok(Ok(())) = tokio::time::timeout(IDLE, sender.ready()).await {
-                    pool.put(Sender::Http1(sender), opened);
+                    pool.put(Sender::Http1(sender), socket, opened);
                 }
             });
         }

@@ -188,6 +188,26 @@ async fn only_a_replayable_request_is_sent_again_when_an_idle_connection_fails()
 }
 
 #[tokio::test]
+async fn a_request_on_an_idle_connection_to_a_lost_machine_goes_to_another_endpoint() {
+    let (listener, lost) = bind().await;
+    let gateway = Gateway::new(&[("proxy-connect-timeout", "1"), ("proxy-read-timeout", "30")], &[lost]);
+    let respond_once = async {
+        let (mut stream, _) = listener.accept().await.expect("a connection");
+        head(&mut stream).await;
+        stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("written");
+        stream
+    };
+    let (response, stream) = tokio::join!(gateway.ask("GET /", ""), respond_once);
+    assert_eq!(status(&response), "204");
+    // BPF's "return 0": the socket takes no more packets, and so acknowledges none.
+    socket2::SockRef::from(&stream).attach_filter(&[socket2::SockFilter::new(6, 0, 0, 0)]).expect("a filter");
+    gateway.backend.set(Default::default(), [lost, echo().await], "uid");
+    for _ in 0..2 {
+        assert_eq!(status(&gateway.ask("GET /", "").await), "200");
+    }
+}
+
+#[tokio::test]
 async fn annotations_redirect_rewrite_and_limit() {
     let endpoints = [echo().await];
     for (annotation, request, expected) in [

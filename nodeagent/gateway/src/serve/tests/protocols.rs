@@ -25,7 +25,8 @@ async fn http2_over_tls_reaches_backends_of_each_protocol_and_grpc_gets_its_trai
     let (plain, secure) = (echo().await, secure_echo().await);
     for (protocol, endpoint) in [("HTTP", plain), ("HTTPS", secure), ("GRPC", plain), ("GRPCS", secure)] {
         let gateway = Gateway::at(443, "/", &[("backend-protocol", protocol)], &[endpoint]);
-        let stream = TokioIo::new(dial::encrypt(gateway.connect().await, true).await.expect("a handshake"));
+        let stream =
+            TokioIo::new(dial::encrypt(gateway.connect().await, LOOPBACK.into(), true).await.expect("a handshake"));
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
         tokio::spawn(connection);
         for _ in 0..2 {
