@@ -65,7 +65,6 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(operator::SCENARIOS);
     on_the_cluster.extend(bad_input::SCENARIOS);
     on_the_cluster.extend(sharing::scenarios());
-    on_the_cluster.extend(tutorial::SCENARIOS);
     on_the_cluster.extend(faults::SCENARIOS);
     on_the_cluster.extend(workloads::scenarios());
     on_the_cluster.push(Scenario::alone("down-and-up-again", life_cycle::down_and_up_again));
@@ -86,6 +85,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(explain::SCENARIOS);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
+    scenarios.push(tutorial::SCENARIO);
     scenarios
 }
 

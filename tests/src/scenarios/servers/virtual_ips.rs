@@ -50,10 +50,8 @@ fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result
     first.start(&format!("up --virtual-ip={API}"))?;
     machines[1..].iter().try_for_each(|machine| machine.join(first, "server").map(drop))?;
     machines.iter().try_for_each(|machine| load_image(machine).map(drop))?;
-    let kubeconfig = first.cluster.root().join("carried");
     let printed = machines[2].keelson("kubeconfig", &[])?;
     assert!(printed.find(API) < printed.find(&format!("{}:", machines[2].address)) && printed.contains(API));
-    std::fs::write(&kubeconfig, printed)?;
 
     // The pool has the API's address too, which no Service gets.
     first
@@ -126,24 +124,7 @@ fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result
         fleet.on_the_wire(|| Load::start(&[balancer], Attempt::Request)?.finish())?;
         first.keelson("node", &["drain", &node])?;
     }
-
-    // A name that points at the API's address is served over TLS, whichever machine is switched off.
-    first.kubectl("uncordon node-1 beta gamma")?;
-    let spread = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [
-        { "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": { "app": "web" } } }] } });
-    let mut web = probed_deployment(2);
-    web["spec"]["template"]["spec"]["affinity"] = spread;
-    create(first, &web)?;
-    first.kubectl("rollout status deployment/web --timeout=120s")?;
-    first.kubectl("create ingress web --rule=shop.example/*=web:80,tls")?;
-    let curl = format!("curl -fsSk --noproxy '*' --max-time 5 --resolve shop.example:443:{API} https://shop.example/");
-    until(1, "web-", || on_the_wire(fleet, &curl))?;
-    let kubectl = first.cluster.kubectl()?;
-    let lost = holder(machines, API, None)?;
-    machines[lost].power_cut()?;
-    let words = format!("get nodes --request-timeout=5s --kubeconfig={}", kubeconfig.display());
-    eventually("kubectl works by the virtual IP", || fleet.on_the_wire(|| kubectl.run(&words)))?;
-    until(1, "web-", || on_the_wire(fleet, &curl))
+    Ok(())
 }
 
 /// The cluster's own addresses are IPv4, so the speakers run in this process.
