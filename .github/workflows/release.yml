@@ -12,6 +12,12 @@ jobs:
     # The package needs at least the C library that it was built with, so this is the oldest runner.
     runs-on: ubuntu-22.04
     timeout-minutes: 300
+    strategy:
+      matrix:
+        include:
+          - {architecture: amd64, arguments: ""}
+          # It is cross-compiled, and so cannot be trained.
+          - {architecture: arm64, arguments: "--arch=arm64 dist"}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -27,11 +33,11 @@ jobs:
           llvm=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
           sudo ln -sf "$(rustc --print target-libdir)/../bin/llvm-profdata" "/usr/local/bin/llvm-profdata-$llvm"
       - name: Build the packages
-        run: sudo env "HOME=$HOME" "PATH=$PATH" deploy/package
+        run: sudo env "HOME=$HOME" "PATH=$PATH" deploy/package ${{ matrix.arguments }}
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
-          path: target/package/
+          name: packages-${{ matrix.architecture }}
+          path: target/package/keelson*
           if-no-files-found: error
 
   publish:
@@ -43,7 +49,10 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: packages
+          pattern: packages-*
+          merge-multiple: true
+      - name: Write the checksums
+        run: sha256sum ./keelson* >SHA256SUMS
       - name: Create a draft release
         env:
           GH_TOKEN: ${{ github.token }}
