@@ -51,7 +51,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     progress.step("Stopping the processes", supervisor::stop(layout, &cluster, &facts)).await?;
     if !purge {
-        say!("\nThe cluster is stopped. `keelson up` takes it up again; `keelson down --purge` removes it.");
+        say!("\nThe cluster is stopped. `keelson up` starts it again; `keelson down --purge` removes it.");
         return Ok(());
     }
     progress.step("Removing network, mounts and cgroups", remove_kernel_state(layout, &cluster)).await?;

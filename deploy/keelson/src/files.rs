@@ -78,7 +78,7 @@ pub fn entries(directory: &Path) -> Vec<PathBuf> {
 
 /// Whether a file in a directory of YAML files counts. Editors leave hidden files and copies there.
 pub fn is_yaml(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     !name.starts_with('.') && [".yaml", ".yml", ".json"].iter().any(|ending| name.ends_with(ending))
 }
 

@@ -123,7 +123,7 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     let taken_up =
         async { Ok((crate::files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
     // Held to the end: of two that make one cluster, the second takes up what the first has made.
-    let (_alone, cluster) = progress.step("Taking up the cluster's configuration", taken_up).await?;
+    let (_alone, cluster) = progress.step("Loading the cluster's configuration", taken_up).await?;
     certs::check(layout, &cluster)?;
     replace_programs(layout, &cluster, &facts).await?;
     if !cluster.is_server() {
@@ -141,7 +141,8 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
             networking::CNI_CONFIGURATIONS
         );
     }
-    say!("\nThe cluster is up: {} node(s), {} store member(s). Next:\n", cluster.nodes, cluster.members);
+    let (nodes, members) = (cluster.nodes, cluster.members);
+    say!("\nThe cluster is up: {nodes} node(s), {members} store member(s) on this machine. Next:\n");
     next_commands(layout, &cluster)
 }
 

@@ -63,7 +63,8 @@ impl Schedule {
         Ok(names.into_iter().filter(|name| number(name).is_some()).collect())
     }
 
-    async fn take(&self, layout: &Layout) -> Result<()> {
+    /// Returns the new backup's name.
+    async fn take(&self, layout: &Layout) -> Result<String> {
         let now = Timestamp::now();
         let backup = archive::take(layout, self.passphrase.as_deref()).await?;
         let before = self.taken(layout).await?;
@@ -74,7 +75,7 @@ impl Schedule {
         for old in before.iter().rev().skip(usize::from(self.keep).saturating_sub(1)) {
             self.shelf.remove(old).await?;
         }
-        Ok(())
+        Ok(name)
     }
 
     /// For how long the next one has been due. If the last one lies in the future, the clock has jumped.
@@ -87,7 +88,9 @@ impl Schedule {
 const NONE: &str = "No automatic backups are taken. To begin: keelson backup DIRECTORY --every 6h";
 
 pub async fn take_next(layout: &Layout) -> Result<()> {
-    Schedule::load(layout)?.ok_or_else(|| Error::new(NONE))?.take(layout).await
+    let schedule = Schedule::load(layout)?.ok_or_else(|| Error::new(NONE))?;
+    let name = schedule.take(layout).await?;
+    output::show(&format!("Saved {name} in {}.\n", schedule.shelf))
 }
 
 /// Fails if backups have stopped coming, so that monitoring can call it.

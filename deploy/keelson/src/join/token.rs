@@ -136,7 +136,7 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
                 return Err(Error::new(format!("there is no token {id}")).hint("see `keelson token list`"));
             }
             crate::files::remove(&directory(layout).join(&id))?;
-            output::show(&format!("Token {id} is worth nothing any more.\n"))
+            output::show(&format!("Token {id} is revoked.\n"))
         }
     }
 }

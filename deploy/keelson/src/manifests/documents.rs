@@ -48,10 +48,7 @@ pub fn parse(path: &Path, text: &str) -> Result<Vec<(String, Value)>, String> {
     let mut objects = Vec::new();
     for (line, document) in documents {
         let origin = format!("{}:{line}", path.display());
-        let found = match parse_yaml(document.as_bytes(), &Limits::default())
-            .map_err(|error| format!("{origin}: {error}"))?
-            .value
-        {
+        let found = match parse_at(line, &document).map_err(|error| format!("{origin}: {error}"))? {
             Value::Null => continue,
             list if list["kind"] == "List" => list["items"].as_array().cloned().unwrap_or_default(),
             object => vec![object],
@@ -67,6 +64,13 @@ pub fn parse(path: &Path, text: &str) -> Result<Vec<(String, Value)>, String> {
         }
     }
     Ok(objects)
+}
+
+/// An error counts lines from the top of the file, in which the document begins at `line`.
+fn parse_at(line: usize, document: &str) -> Result<Value, String> {
+    let parse = |text: &str| parse_yaml(text.as_bytes(), &Limits::default());
+    let parsed = parse(document).or_else(|_| parse(&("\n".repeat(line - 1) + document)));
+    parsed.map(|parsed| parsed.value).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -89,5 +93,8 @@ mod tests {
         for broken in ["---\nkind: ConfigMap", "---\n[", "---\njust text"] {
             assert!(parse(Path::new("f"), broken).is_err_and(|error| error.starts_with("f:2: ")), "{broken}");
         }
+        let error = parse(Path::new("f"), &format!("{}\n---\na:\n\tb: c", object("a"))).expect_err("a tab");
+        assert!(error.contains("line 4:"), "{error}");
+        assert!(files::is_yaml(Path::new("SHOP.YAML")) && !files::is_yaml(Path::new("shop.yaml~")));
     }
 }
