@@ -33,7 +33,7 @@ fn at(range: IpNet, offset: u128) -> IpAddr {
 }
 
 /// The address of the `kubernetes` Service.
-pub(crate) fn first(range: IpNet) -> IpAddr {
+pub fn first(range: IpNet) -> IpAddr {
     at(range, 0)
 }
 
