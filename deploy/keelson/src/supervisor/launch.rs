@@ -19,6 +19,8 @@ const PACKAGED: &str = "/usr/lib/keelson";
 /// Set for what the unit runs.
 const IN_UNIT: &str = "KEELSON_IN_UNIT";
 const PATIENCE: Duration = Duration::from_secs(15);
+/// As long as systemd waits for a unit. The start is slow on a machine that is busy with its own boot.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) fn lock(layout: &Layout) -> Result<Option<Flock<File>>> {
@@ -60,7 +62,7 @@ pub fn start(layout: &Layout) -> Result<()> {
     // Again and again: systemd may not have seen yet that the last supervisor has ended.
     let start = || {
         let _ = Command::new("systemctl").args(["start", "--no-block", "keelson.service"]).output();
-        std::thread::sleep(PAUSE * 10);
+        std::thread::sleep(PAUSE * 50);
     };
     appeared(layout, start).map(drop).map_err(|error| error.hint("see `systemctl status keelson`"))
 }
@@ -85,7 +87,7 @@ fn appeared(layout: &Layout, meanwhile: impl Fn()) -> Result<Record> {
     loop {
         match Record::of_running(layout, NAME) {
             Some(record) => return Ok(record),
-            None if started.elapsed() > PATIENCE => return Err(Error::new("the supervisor did not start")),
+            None if started.elapsed() > START_TIMEOUT => return Err(Error::new("the supervisor did not start")),
             None => meanwhile(),
         }
     }
