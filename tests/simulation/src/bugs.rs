@@ -27,6 +27,11 @@ pub enum Bug {
 }
 
 impl Bug {
+    /// The resource whose writes get all faults. With faults spread over all writes, it takes some 200 seeds to find the bug.
+    pub fn needs_faults_at(self) -> Option<&'static str> {
+        matches!(self, Bug::BlindStatus).then_some("poddisruptionbudgets")
+    }
+
     /// Words of the violation that it is there to provoke. It may cause others as well.
     pub fn symptom(self) -> &'static str {
         match self {

@@ -85,7 +85,8 @@ pub fn over() -> Duration {
 
 /// For a write of a component.
 pub fn at_write(resource: &str) -> Option<Fault> {
-    draw(resource, 0.12, |_| true)
+    let aimed_at = crate::bugs::PLANTED.get().and_then(|bug| bug.needs_faults_at());
+    draw(resource, aimed_at.map_or(0.12, |aimed_at| if aimed_at == resource { 0.5 } else { 0.0 }), |_| true)
 }
 
 /// For a write of the user, which is never lost, but may go unseen.

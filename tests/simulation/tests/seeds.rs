@@ -27,7 +27,7 @@ fn planted_bugs_are_found() {
         ("stale-list", "addresses", "crash-before", "given twice"),
         ("no-fencing", "rollout", "two-leaders", "a leader that was replaced"),
     ] {
-        let (_, output) = simulate(&format!("--bug {bug} --scenario {scenario} --fault {fault} --seeds 100"));
+        let (_, output) = simulate(&format!("--bug {bug} --scenario {scenario} --fault {fault} --seeds 300"));
         assert!(output.contains(violation), "{bug}: {output}");
     }
 }
