@@ -61,7 +61,7 @@ fn refusals(server: &Machine, machine: &Machine) -> Result<()> {
         (of_another_cluster(&join), "not the cluster that the token is for"),
         (format!("{join} --name node-1"), "has a node node-1 already"),
         (format!("{join} --name api.example"), "a name of the API server"),
-        (join.replace(&server.address, "'[::1]'"), "no IPv4 address"),
+        (join.replace(&server.address, "'[::1]'"), "[::1]:6445 is closed"),
     ];
     for (words, why) in table {
         refused(machine.start(&words), why);
