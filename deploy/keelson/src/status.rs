@@ -192,7 +192,7 @@ impl Status {
         lines.extend(store::advice(self.store_members.iter().filter(|member| member.role != "learner").count()));
         lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
         lines.extend(self.api_servers.iter().map(|ApiServer { url, error }| match error {
-            None => format!("{url:<32} ready"),
+            None => format!("{url:<32} answers"),
             Some(error) => format!("{url:<32} unreachable: {error}"),
         }));
         lines.extend([
