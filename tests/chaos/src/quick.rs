@@ -19,7 +19,7 @@ const RUNS: [(&str, &str); 7] = [
     ),
     (
         "planted: acknowledged before it is written",
-        "--seed 3 --seconds 90 --round 10 --plant ack-before-sync --fault kill-all --expect lost-write,unexplained",
+        "--seed 3 --seconds 90 --round 10 --plant ack-before-sync --fault kill-all --expect lost-write,unexplained,raft-assertion",
     ),
     ("planted: a watch skips", "--seed 3 --seconds 50 --round 5 --plant watch-skips --fault move --expect watch-gap"),
     (

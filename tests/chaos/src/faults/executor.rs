@@ -377,6 +377,13 @@ impl Executor {
             if outcome.is_ok() || is_long {
                 self.read_logs();
             }
+            if is_long
+                && outcome.is_err()
+                && let Some(violation) = self.failed_raft_assertion()
+            {
+                self.violations.push(violation);
+                return Err(Error::new("the store is broken"));
+            }
             match outcome {
                 Ok(()) => return Ok(took),
                 Err(_) if is_long && !self.monitor.violations().is_empty() => {
@@ -390,6 +397,17 @@ impl Executor {
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
+    }
+
+    /// A member of a debug build does not come back if its leader lacks an entry that it has committed: openraft asserts that.
+    fn failed_raft_assertion(&self) -> Option<Violation> {
+        self.cluster.members.iter().find_map(|member| {
+            let log = std::fs::read(member.log_file()).ok()?;
+            let log = String::from_utf8_lossy(&log);
+            let mut lines =
+                log.lines().skip_while(|line| !(line.contains("panicked at") && line.contains("/openraft-")));
+            Some(Violation::new(Kind::RaftAssertion, format!("{}: {}", member.name, lines.nth(1)?)))
+        })
     }
 
     /// Who led is in the members' logs, also where nobody could be asked.

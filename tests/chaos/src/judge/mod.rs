@@ -96,6 +96,8 @@ pub enum Kind {
     Diverged,
     /// A member ended by itself, and its disk was not full.
     Died,
+    /// A member found one of Raft's invariants broken, and did not come back.
+    RaftAssertion,
     /// With all faults gone, the store did not come back.
     NotHealed,
 }
