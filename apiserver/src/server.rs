@@ -1,4 +1,4 @@
-//! Start-up and end: store, cache, doors, first objects, in this order, and back.
+//! Start-up and end: store, cache, listeners, first objects, in this order, and back.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -155,18 +155,19 @@ pub(crate) async fn serve(
         workers => workers,
     };
     let address = SocketAddr::new(options.bind_address, options.secure_port);
-    let (rest, handle) = listeners::rest::serve_through(address, tls, gate.clone(), process.clone(), workers)
+    let mut rest = listeners::rest::Listener::bind(address, tls, gate.clone(), process.clone(), workers)
         .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
     let grpc = listeners::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
     monitoring::stored::register(&process.metrics, &pipeline);
     let monitoring = Monitoring::open(pipeline.clone(), security.relays, (options.bind_address, &files)).await?;
-    tracing::info!(%rest, %grpc, "serving");
-    listening(Addresses { rest, grpc });
+    tracing::info!(rest = %rest.address, %grpc, "serving");
+    listening(Addresses { rest: rest.address, grpc });
     let virtual_ip = crate::virtual_ip::VirtualIp::start(security.virtual_ip);
 
     // Each loop is an actor of its own: one that panics is started anew, and the server goes on. One more is one more line.
     let actors: Vec<LocalBoxFuture<'_, ()>> = vec![
+        Box::pin(rest.keep()),
         Box::pin(supervised!("custom-resources", custom.keep())),
         Box::pin(gate.keep(|| fairness_check.set_ok())),
         Box::pin(pipeline.authenticator.keep(&cluster)),
@@ -188,7 +189,7 @@ pub(crate) async fn serve(
         () = process.shutdown.begun() => {}
     }
     tokio::join!(virtual_ip.hand_over(), crate::fellows::leave(&pipeline));
-    handle.stop(true).await;
+    rest.stop().await;
     gate.finish().await;
     crate::history::finish(history.as_ref(), &cluster).await;
     Ok(())

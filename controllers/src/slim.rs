@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
 use keelson_client::resource_claims::Reference;
+use keelson_objects::meta::TRACEPARENT;
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -153,6 +154,8 @@ impl Pod {
     /// Makes it fit for the cache. A list that was read has room for four.
     pub fn trim(&mut self) {
         fit(&mut self.metadata.owner_references);
+        // No controller continues the trace of a pod, and most pods have no other annotation.
+        self.metadata.annotations.take_if(|all| all.remove(TRACEPARENT).is_some() && all.is_empty());
         if let Some(spec) = &mut self.spec {
             if let Some(volumes) = &mut spec.volumes {
                 volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());

@@ -54,9 +54,9 @@ static USER_NAMESPACED_ERRORS: Counters = Counters::new(
 );
 pub static EVICTIONS: Counters = Counters::new("kubelet_evictions", "Pods that were evicted", &["eviction_signal"]);
 static CLIENT_TTL: Gauges =
-    Gauges::new("kubelet_certificate_manager_client_ttl_seconds", "Until the client certificate expires", &[]);
+    Gauges::new("kubelet_certificate_manager_client_ttl_seconds", "Seconds until the client certificate expires", &[]);
 static SERVER_TTL: Gauges =
-    Gauges::new("kubelet_certificate_manager_server_ttl_seconds", "Until the serving certificate expires", &[]);
+    Gauges::new("kubelet_certificate_manager_server_ttl_seconds", "Seconds until the serving certificate expires", &[]);
 
 /// An operation has ended that the kubelet would have asked of its runtime by this name.
 pub fn runtime_operation(name: &str, succeeded: bool, began: Instant) {

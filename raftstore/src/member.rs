@@ -170,10 +170,8 @@ fn start_roles(
     for (inbox, turn) in [(keeper, LEASE_TURN), (housekeeper, HOUSEKEEPING_TURN)] {
         let shutdown = process.shutdown.clone();
         tokio::spawn(async move {
-            let mut ticks = tokio::time::interval(turn);
-            ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             keelson_process::supervised!("timer", async {
-                while shutdown.token().run_until_cancelled(ticks.tick()).await.is_some() {
+                while shutdown.token().run_until_cancelled(keelson_process::next_poll(turn)).await.is_some() {
                     // A turn that is still under way makes the next one needless.
                     let _ = inbox.try_send(());
                 }

@@ -40,9 +40,10 @@ pub static PEER_ROUND_TRIP: Histograms = Histograms::new(
     &["To"],
     Buckets::Exponential(0.0001, 2.0, 16),
 );
-static CLIENT_SENT: Counters = Counters::new("etcd_network_client_grpc_sent_bytes_total", "Sent to clients", &[]);
+static CLIENT_SENT: Counters =
+    Counters::new("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients", &[]);
 static CLIENT_RECEIVED: Counters =
-    Counters::new("etcd_network_client_grpc_received_bytes_total", "Received from clients", &[]);
+    Counters::new("etcd_network_client_grpc_received_bytes_total", "Bytes received from gRPC clients", &[]);
 
 const OF_METHOD: &[&str] = &["grpc_service", "grpc_method", "grpc_type"];
 static STARTED: Counters = Counters::new("grpc_server_started_total", "Calls that began", OF_METHOD);

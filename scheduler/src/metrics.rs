@@ -46,11 +46,10 @@ static STEP_SECONDS: Histograms = Histograms::new(
     &["extension_point", "profile", "status"],
     Buckets::Exponential(0.0001, 2.0, 12),
 );
-static PREEMPTIONS: Counters =
-    Counters::new("scheduler_preemption_attempts_total", "Attempts to make room for a pod", &[]);
+static PREEMPTIONS: Counters = Counters::new("scheduler_preemption_attempts_total", "Preemption attempts", &[]);
 static VICTIMS: Histograms = Histograms::new(
     "scheduler_preemption_victims",
-    "Pods that were chosen to make room for one",
+    "Number of victims of a preemption",
     &[],
     Buckets::Exponential(1.0, 2.0, 7),
 );

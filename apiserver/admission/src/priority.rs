@@ -109,8 +109,9 @@ async fn class_of(cluster: &Cluster, name: &str) -> Result<Option<Class>, Status
 fn default_class(cluster: &Cluster) -> Option<Class> {
     let classes = cluster.snapshot(GROUP, CLASSES)?;
     // every pod asks, and hardly a class is it: most need not be parsed
-    let is_marked =
-        |entry: &&Arc<Entry>| str::from_utf8(entry.json()).is_ok_and(|json| json.contains(r#""globalDefault":true"#));
+    let is_marked = |entry: &&Arc<Entry>| {
+        str::from_utf8(&entry.to_json()).is_ok_and(|json| json.contains(r#""globalDefault":true"#))
+    };
     let is_default = |entry: &&Arc<Entry>| entry.value().is_ok_and(|class| class.flag("globalDefault") == Some(true));
     classes.iter().filter(is_marked).filter(is_default).filter_map(Class::read).min_by_key(|class| class.priority)
 }

@@ -35,7 +35,11 @@ impl Adviser {
             "system:kube-controller-manager" => Ok(Adviser::Controllers),
             _ => {
                 let resource = GroupResource::new(RESOURCE[0], RESOURCE[2]);
-                Err(StatusError::forbidden(&resource, "", "only the scheduler and the controllers take questions"))
+                Err(StatusError::forbidden(
+                    &resource,
+                    "",
+                    "only the scheduler and the controllers may serve these queries",
+                ))
             }
         }
     }

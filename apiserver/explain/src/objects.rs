@@ -105,7 +105,7 @@ pub fn claims_of(pod: &Value) -> Vec<String> {
 
 /// Whether the text is anywhere in the object's JSON. It spares parsing most of a large cluster's objects.
 pub fn mentions(entry: &Entry, text: &str) -> bool {
-    memchr::memmem::find(entry.json(), text.as_bytes()).is_some()
+    memchr::memmem::find(&entry.to_json(), text.as_bytes()).is_some()
 }
 
 /// Seconds since a time of the API; zero for none, and negative for one that is to come.

@@ -156,7 +156,7 @@ impl View {
     pub fn may_look(&self, resource: Resource, namespace: &str) -> bool {
         let may = self.may_list(resource, namespace);
         if !may {
-            self.note(format!("You may not list {}, so they were not looked at.", resource.1));
+            self.note(format!("You may not list {}, so they were not checked.", resource.1));
         }
         may
     }

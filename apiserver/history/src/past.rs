@@ -109,7 +109,7 @@ impl Past {
             cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind");
         let key = kind.storage_key("", name);
         let (definitions, _) = self.entries(kind, key, 0, None).await?;
-        let kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(entry.json()));
+        let kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(&entry.to_json()));
         Ok(kinds.map(Arc::new).collect())
     }
 

@@ -53,9 +53,9 @@ impl Exchange for Look {
         let selection = Selection::parse(kind, "", &options.label_selector, &options.field_selector)?;
         let answers = matches!(tokio::time::timeout(PATIENCE, cluster.caught_up()).await, Ok(Ok(())));
         let components = [
-            ("controller-manager", is_led(cluster, "kube-controller-manager"), "nobody renews its Lease"),
+            ("controller-manager", is_led(cluster, "kube-controller-manager"), "its Lease is not being renewed"),
             ("etcd-0", answers, "the store does not respond"),
-            ("scheduler", is_led(cluster, "kube-scheduler"), "nobody renews its Lease"),
+            ("scheduler", is_led(cluster, "kube-scheduler"), "its Lease is not being renewed"),
         ];
         let (revision, mut entries) = (cluster.cache().revision(), Vec::new());
         for (name, is_well, otherwise) in components {
@@ -66,7 +66,7 @@ impl Exchange for Look {
             let status = json!({ "metadata": { "name": name }, "conditions": [condition] }).to_string();
             let entry = decode(kind, name, status.as_bytes(), revision).map_err(StatusError::internal)?;
             if request.name == name {
-                return Ok(Answer::bytes(200, entry.json().clone()));
+                return Ok(Answer::bytes(200, entry.to_json()));
             }
             entries.extend(selection.matches(&entry).then(|| Arc::new(entry)));
         }

@@ -82,7 +82,7 @@ pub(super) fn list_chunks(listing: Listing) -> impl Stream<Item = Bytes> {
                 chunk.put_u8(b',');
             }
             chunk.put_u8(b'{');
-            chunk.put_slice(listing.item(entry));
+            chunk.put_slice(&listing.to_item(entry));
             next += 1;
             if chunk.len() >= CHUNK {
                 return Some(chunk.freeze());

@@ -75,7 +75,7 @@ impl Service {
 /// `None` if the slice does not list the pod, or if it is not the EndpointSlice controller's and so may never change.
 fn is_terminating_in(slice: &Entry, pod_uid: &str) -> Option<bool> {
     // Most slices do not mention the pod, and need not be parsed.
-    std::str::from_utf8(slice.json()).ok().filter(|json| json.contains(pod_uid))?;
+    std::str::from_utf8(&slice.to_json()).ok().filter(|json| json.contains(pod_uid))?;
     let slice: Value = slice.value().ok()?;
     let manager = slice.at(&["metadata", "labels"]).text("endpointslice.kubernetes.io/managed-by");
     let endpoint = slice.items("endpoints").iter().find(|endpoint| endpoint.sub("targetRef").text("uid") == pod_uid)?;

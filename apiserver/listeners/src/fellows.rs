@@ -52,7 +52,7 @@ pub async fn keep(pipeline: &Arc<Pipeline>, virtual_ip: Option<IpAddr>) {
             seen.clear();
         }
         // Soon at first: a new cluster is just getting its namespaces.
-        tokio::time::sleep(pause).await;
+        keelson_process::next_poll(pause).await;
         pause = (pause * 2).min(LOOK_EVERY);
     }
 }

@@ -270,7 +270,7 @@ impl Gate {
         let page = usize::try_from(page).ok().filter(|page| *page > 0).unwrap_or(usize::MAX);
         let mut bytes = 0;
         for entry in snapshot.in_namespace(info.namespace).take(page) {
-            bytes += entry.json().len();
+            bytes += entry.json_length();
             if bytes >= MOST_SEATS * BYTES_PER_SEAT {
                 break;
             }

@@ -3,19 +3,20 @@
 mod accepted;
 pub(super) mod received;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, task::Poll, time::Duration};
 
 use futures::{Stream, StreamExt, future::BoxFuture};
 use keelson_process::{
     Shutdown,
     identity::{self, ClientAuth, TlsFiles},
+    supervised,
 };
-use keelson_wire::api::api_server::ApiServer;
-use tokio::net::TcpListener;
+use keelson_wire::{api::api_server::ApiServer, endpoints::endpoints_server::EndpointsServer};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-use tonic::transport::{Server, server::TcpIncoming};
+use tonic::transport::Server;
 
-use super::{calls::Door, gate::Gate};
+use super::{calls::Door, endpoints, gate::Gate};
 use crate::pipeline::{BODY_LIMIT, Pipeline};
 use accepted::Accepted;
 
@@ -65,12 +66,28 @@ async fn bind_and_spawn(
     config.alpn_protocols = vec![b"h2".to_vec()];
     let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
     let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
-    let incoming = secured(listener, config, gate.pipeline.clone());
+    let (listener, config) = (Arc::new(listener), Arc::new(config));
+    let endpoints = endpoints::Service::server(gate.pipeline.clone(), shutdown.clone());
+    tokio::spawn(async move {
+        let incoming = || secured(listener.clone(), config.clone(), gate.pipeline.clone());
+        let serving = || serve_connections(incoming(), gate.clone(), endpoints.clone(), &shutdown);
+        if let Err(error) = supervised!("grpc-listener", serving()).await {
+            shutdown.fail(format!("the gRPC listener failed: {error}"));
+        }
+    });
+    Ok(bound)
+}
+
+async fn serve_connections(
+    incoming: impl Stream<Item = std::io::Result<Accepted>>,
+    gate: Arc<Gate>,
+    endpoints: EndpointsServer<endpoints::Service>,
+    shutdown: &Shutdown,
+) -> Result<(), tonic::transport::Error> {
     let service = ApiServer::new(Door::new(gate.clone()))
         .max_decoding_message_size(2 * BODY_LIMIT)
         .max_encoding_message_size(ANSWER_LIMIT);
-    let endpoints = super::endpoints::Service::server(gate.pipeline.clone(), shutdown.clone());
-    let server = Server::builder()
+    Server::builder()
         .max_concurrent_streams(STREAMS)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
@@ -78,30 +95,26 @@ async fn bind_and_spawn(
         .layer(tower::util::MapRequestLayer::new(accepted::with_addresses))
         .layer(tower::util::MapRequestLayer::new(move |request| received::counted(&gate, request)))
         .add_service(endpoints)
-        .add_service(service);
-    tokio::spawn(async move {
-        let serving = server.serve_with_incoming_shutdown(incoming, shutdown.begun_owned());
-        let ended = keelson_process::supervision::caught("grpc-listener", serving).await;
-        if let Err(error) = ended.and_then(|ended| ended.map_err(|error| error.to_string())) {
-            tracing::error!(%error, "the gRPC listener failed");
-            shutdown.fail(format!("the gRPC listener failed: {error}"));
-        }
-    });
-    Ok(bound)
+        .add_service(service)
+        .serve_with_incoming_shutdown(incoming, shutdown.begun_owned())
+        .await
 }
 
 /// Their events and answers go out at once. What the server's builder says of that does not hold for a listener of our own.
-fn connections(listener: TcpListener) -> TcpIncoming {
-    TcpIncoming::from(listener).with_nodelay(Some(true))
+fn connections(listener: Arc<TcpListener>) -> impl Stream<Item = std::io::Result<TcpStream>> {
+    futures::stream::poll_fn(move |context| {
+        let accepted = std::task::ready!(listener.poll_accept(context));
+        Poll::Ready(Some(accepted.and_then(|(connection, _)| connection.set_nodelay(true).map(|()| connection))))
+    })
 }
 
 /// Those whose handshake succeeds. The TLS that tonic brings would not follow a renewed certificate.
 fn secured(
-    listener: TcpListener,
-    config: rustls::ServerConfig,
+    listener: Arc<TcpListener>,
+    config: Arc<rustls::ServerConfig>,
     pipeline: Arc<Pipeline>,
 ) -> impl Stream<Item = std::io::Result<Accepted>> {
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let acceptor = TlsAcceptor::from(config);
     let handshakes = connections(listener).map(move |connection| {
         let (acceptor, pipeline) = (acceptor.clone(), pipeline.clone());
         let accepted = async move { Accepted::new(acceptor.accept(connection?).await?, pipeline).await };
@@ -117,15 +130,13 @@ fn secured(
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpStream;
-
     use super::*;
 
     #[tokio::test]
     async fn connections_do_not_wait_for_more_to_send() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
-        let accepted = connections(listener).next().await.expect("a connection").expect("accepted");
+        let accepted = connections(listener.into()).next().await.expect("a connection").expect("accepted");
         assert!(accepted.nodelay().expect("an option"));
         drop(client);
     }

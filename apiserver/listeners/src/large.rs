@@ -50,5 +50,5 @@ impl Gate {
 fn size(pipeline: &Arc<Pipeline>, request: &Request) -> usize {
     let is_change = matches!(request.verb, Verb::Update | Verb::Patch);
     let stored = is_change.then(|| pipeline.cache.get(&request.kind, &request.namespace, &request.name)).flatten();
-    request.body.bytes.len() + stored.map_or(0, |stored| stored.json().len())
+    request.body.bytes.len() + stored.map_or(0, |stored| stored.json_length())
 }

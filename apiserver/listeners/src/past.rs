@@ -73,7 +73,7 @@ pub(super) async fn respond(
     }
     let content = match form.accepted.view {
         View::Table(version) => return table(listing, version, past.seconds(), form, &warnings).await,
-        _ if verb == "get" => Content::Object(listing.entries[0].json().clone()),
+        _ if verb == "get" => Content::Object(listing.entries[0].to_json()),
         _ => Content::List(listing),
     };
     Ok(respond::answer(&kind, Answer { code: 200, content, warnings }, form, http, None).await)

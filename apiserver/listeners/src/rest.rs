@@ -15,8 +15,9 @@ use actix_web::{
     dev::{AppConfig, Extensions},
     web,
 };
-use keelson_process::Process;
+use keelson_process::{Process, Shutdown, supervised};
 use socket2::{SockRef, TcpKeepalive};
+use tokio::task::JoinHandle;
 
 use super::{
     connection::{Connection, TlsStream},
@@ -50,28 +51,84 @@ pub fn serve(
     process: Process,
     workers: usize,
 ) -> std::io::Result<(SocketAddr, ServerHandle)> {
-    serve_through(address, tls, Gate::plain(pipeline), process, workers)
+    let listener = Listener::bind(address, tls, Gate::plain(pipeline), process, workers)?;
+    let (handle, _) = listener.start()?;
+    Ok((listener.address, handle))
 }
 
-pub fn serve_through(
-    address: SocketAddr,
-    mut tls: rustls::ServerConfig,
-    gate: Arc<Gate>,
-    process: Process,
+/// The socket, which stays open while the HTTP server behind it is replaced.
+pub struct Listener {
+    pub address: SocketAddr,
+    socket: TcpListener,
+    acceptor: Acceptor,
+    door: web::Data<Door>,
+    pipeline: Arc<Pipeline>,
+    shutdown: Shutdown,
     workers: usize,
-) -> std::io::Result<(SocketAddr, ServerHandle)> {
-    tls.alpn_protocols = vec![HTTP_2.to_vec(), b"http/1.1".to_vec()];
-    let (pipeline, shutdown) = (gate.pipeline.clone(), process.shutdown.clone());
-    let door = web::Data::new(Door::new(gate, process));
+    running: Option<Running>,
+}
+
+type Running = (ServerHandle, JoinHandle<std::io::Result<()>>);
+
+impl Listener {
+    /// Connections wait until [`keep`](Self::keep) runs.
+    pub fn bind(
+        address: SocketAddr,
+        mut tls: rustls::ServerConfig,
+        gate: Arc<Gate>,
+        process: Process,
+        workers: usize,
+    ) -> std::io::Result<Listener> {
+        tls.alpn_protocols = vec![HTTP_2.to_vec(), b"http/1.1".to_vec()];
+        let mut acceptor = Acceptor::new(tls);
+        acceptor.set_handshake_timeout(HANDSHAKE_TIMEOUT);
+        let socket = TcpListener::bind(address)?;
+        // Adjusts what bind has begun (listen(2)).
+        SockRef::from(&socket).listen(BACKLOG)?;
+        let (address, pipeline, shutdown) = (socket.local_addr()?, gate.pipeline.clone(), process.shutdown.clone());
+        let door = web::Data::new(Door::new(gate, process));
+        Ok(Listener { address, socket, acceptor, door, pipeline, shutdown, workers, running: None })
+    }
+
+    /// Starts the HTTP server, and another one if that panics. The server goes on when this is dropped.
+    pub async fn keep(&mut self) {
+        if let Err(error) = supervised!("rest-listener", self.until_ended()).await {
+            self.shutdown.fail(format!("the REST listener failed: {error}"));
+        }
+    }
+
+    /// Lets the requests finish that are under way.
+    pub async fn stop(self) {
+        drop(self.socket);
+        if let Some((handle, _)) = self.running {
+            handle.stop(true).await;
+        }
+    }
+
+    async fn until_ended(&mut self) -> std::io::Result<()> {
+        let running = self.running.take().map_or_else(|| self.start(), Ok)?;
+        let ended = (&mut self.running.insert(running).1).await;
+        self.running = None;
+        ended.unwrap_or_else(|error| error.try_into_panic().map_or(Ok(()), |panic| std::panic::resume_unwind(panic)))
+    }
+
+    fn start(&self) -> std::io::Result<Running> {
+        let (acceptor, door, pipeline) = (self.acceptor.clone(), self.door.clone(), self.pipeline.clone());
+        let server = http_server(self.socket.try_clone()?, acceptor, door, pipeline, self.workers)?;
+        Ok((server.handle(), tokio::spawn(server)))
+    }
+}
+
+fn http_server(
+    listener: TcpListener,
+    acceptor: Acceptor,
+    door: web::Data<Door>,
+    pipeline: Arc<Pipeline>,
+    workers: usize,
+) -> std::io::Result<Server> {
     let mut builder =
         Server::build().workers(workers).max_concurrent_connections(CONNECTIONS).disable_signals().shutdown_timeout(2);
     let stopping = builder.graceful_shutdown_signal();
-    let mut acceptor = Acceptor::new(tls);
-    acceptor.set_handshake_timeout(HANDSHAKE_TIMEOUT);
-    let listener = TcpListener::bind(address)?;
-    // Adjusts what bind has begun (listen(2)).
-    SockRef::from(&listener).listen(BACKLOG)?;
-    let bound = listener.local_addr()?;
     builder = builder.listen("rest", listener, move || {
         let app = App::new().app_data(door.clone()).default_service(web::to(handle));
         let app = app.wrap_fn(|mut request, service| {
@@ -98,15 +155,7 @@ pub fn serve_through(
         let accepted = acceptor.clone().map_init_err(|_| ()).map_err(TlsError::into_service_error);
         accepted.and_then(|stream| async { Ok(connected(stream)) }).and_then(http.map_err(TlsError::Service))
     })?;
-    let running = builder.run();
-    let handle = running.handle();
-    tokio::spawn(async move {
-        let ended = keelson_process::supervision::caught("rest-listener", running).await;
-        if let Err(error) = ended.and_then(|ended| ended.map_err(|error| error.to_string())) {
-            shutdown.fail(format!("the REST listener failed: {error}"));
-        }
-    });
-    Ok((bound, handle))
+    Ok(builder.run())
 }
 
 /// A connection whose handshake is done, as the HTTP server takes it.

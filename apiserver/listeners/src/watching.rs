@@ -105,7 +105,7 @@ fn joined<Item>(items: &[Item], bytes: impl Fn(&Item) -> Bytes) -> Bytes {
 fn pieces(items: &[WatchItem]) -> impl Iterator<Item = Bytes> + use<> {
     let pieces = match items {
         [WatchItem::Initial(entry)] => {
-            [Bytes::from_static(br#"{"type":"ADDED","object":"#), entry.json().clone(), Bytes::from_static(b"}\n")]
+            [Bytes::from_static(br#"{"type":"ADDED","object":"#), entry.to_json(), Bytes::from_static(b"}\n")]
         }
         _ => [joined(items, WatchItem::frame), Bytes::new(), Bytes::new()],
     };

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
+use keelson_formats::host::without_brackets;
 use keelson_process::{FileStream, choice::Choice};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::service_fn;
@@ -137,7 +138,7 @@ fn target(url: &str, tls: &StoreTls) -> Result<Endpoint, ConfigurationError> {
 
 /// tonic would take the brackets around an IPv6 address for a part of the server's name.
 pub fn with_tls(endpoint: Endpoint, tls: ClientTlsConfig) -> Result<Endpoint, tonic::transport::Error> {
-    let name = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+    let name = without_brackets(endpoint.uri().host().unwrap_or_default()).to_owned();
     endpoint.tls_config(tls.domain_name(name))
 }
 

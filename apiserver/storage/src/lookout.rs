@@ -16,7 +16,7 @@ use super::endpoints::Endpoints;
 
 const AMONG_SEVERAL: Duration = Duration::from_millis(250);
 /// A store of one member is only asked whether it has grown.
-const ALONE: Duration = Duration::from_secs(1);
+const ALONE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct Lookout {
@@ -39,7 +39,7 @@ async fn follow_members(endpoints: &Weak<Endpoints>) {
         endpoints.learn(members.into_iter().filter(|member| !member.is_learner).flat_map(|member| member.client_ur_ls));
         let all = endpoints.choice().all();
         lookout.channels.lock().retain(|url, _| all.contains(url));
-        tokio::time::sleep(pause).await;
+        keelson_process::next_poll(pause).await;
     }
 }
 

@@ -36,6 +36,15 @@ pub fn of_pod(spec: &Value, list: &str) -> Amounts {
     all
 }
 
+/// The same with the runtime's overhead.
+pub fn effective(spec: &Value, list: &str) -> Amounts {
+    let (peak, whole) = (of_containers(spec, list), read(spec.sub("resources").sub(list)));
+    match list {
+        "limits" => pod::effective_limits(peak, whole, read(spec.sub("overhead"))),
+        _ => pod::effective_requests(peak, whole, &read(spec.sub("overhead"))),
+    }
+}
+
 /// At the pod's greediest moment: all containers and sidecars together, or an init container beside the sidecars before it
 /// (KEP-753).
 pub fn of_containers(spec: &Value, list: &str) -> Amounts {

@@ -127,7 +127,7 @@ impl Collector {
             let known = self.known.lock();
             (known.graph.everything_to_examine(), known.graph.len())
         };
-        tracing::debug!(objects, to_examine = work.len(), "looking at the whole graph of owners");
+        tracing::debug!(objects, to_examine = work.len(), "checking the whole dependency graph");
         self.add(work);
     }
 

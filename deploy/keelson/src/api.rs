@@ -69,7 +69,7 @@ pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> 
         return Ok(());
     }
     Err(Error::new(format!("the API server does not respond after {} s: {last}", limit.as_secs()))
-        .hint(format!("look into {logs}")))
+        .hint(format!("check {logs}")))
 }
 
 /// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an earlier agent reported
@@ -111,7 +111,7 @@ pub async fn wait_until_ready(
         return Ok(());
     }
     Err(Error::new(format!("not Ready after {} s: {}", limit.as_secs(), waiting.join(", ")))
-        .hint(format!("look into {logs}")))
+        .hint(format!("check {logs}")))
 }
 
 fn is(node: &Node, name: &str) -> bool {

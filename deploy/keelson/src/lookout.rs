@@ -37,7 +37,7 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
     }
     let client = match api::client_of_any_server(layout, cluster) {
         Ok(client) => client,
-        Err(error) => return tracing::error!(%error, "this machine will not hear of other servers"),
+        Err(error) => return tracing::error!(%error, "this machine will not discover other servers"),
     };
     let mut next_attempt = Instant::now();
     loop {

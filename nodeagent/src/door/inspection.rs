@@ -29,7 +29,7 @@ impl Inspection for NodeService {
             it.pod.uid == uid && it.ready && !it.host_network && Handler::of_record(&it.runtime).shim == RUNC
         });
         let sandbox =
-            sandbox.ok_or_else(|| Status::failed_precondition("the pod has no network namespace to look into"))?;
+            sandbox.ok_or_else(|| Status::failed_precondition("the pod has no network namespace to inspect"))?;
         let permit = self.quota.take(&sandbox.pod.namespace, Kind::Log)?;
         let reading = tokio::task::spawn_blocking(move || (read(sandbox.pid), permit).0);
         let listeners = reading.await.map_err(|error| Status::internal(error.to_string()))??;

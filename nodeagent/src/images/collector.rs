@@ -111,7 +111,7 @@ async fn look(
         tracing::info!(
             image = image.reference,
             bytes = image.size,
-            "removed: the disk is filling up and nobody used it"
+            "removed: the disk is filling up and the image was unused"
         );
         known.remove(&image.config_digest);
         freed += image.size;

@@ -10,6 +10,7 @@ use http::{Method, Request};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::HTTPGetAction;
+use keelson_formats::host::without_brackets;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
@@ -109,7 +110,7 @@ async fn follow(
         let query = next.query().map(|query| format!("?{query}")).unwrap_or_default();
         target = Target {
             scheme: next.scheme().to_owned(),
-            host: next.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned(),
+            host: without_brackets(next.host_str().unwrap_or_default()).to_owned(),
             port: next.port_or_known_default().unwrap_or(80),
             path: format!("{}{query}", next.path()),
             named_host: target.named_host.filter(|_| relative),

@@ -82,7 +82,7 @@ impl Directories {
     /// Removes the directory and all in it; false while a pod still has it.
     pub fn remove(&self, volume: &PersistentVolume) -> Result<bool, Failure> {
         let Some(path) = self.path(volume) else { return Ok(true) };
-        let used = links(&self.root).map_err(Failure::at("look through", &self.root))?;
+        let used = links(&self.root).map_err(Failure::at("list", &self.root))?;
         if used.contains(&path) {
             return Ok(false);
         }

@@ -137,7 +137,7 @@ pub fn set_up(pod_directory: &Path, pod: &Pod, volume: &Volume, files: Option<pa
 /// Makes a directory for a mount; true where something is mounted there already. Blocks.
 pub fn make_mount_point(path: &Path) -> Result<bool, Failure> {
     std::fs::create_dir_all(path).map_err(Failure::at("make", path))?;
-    tmpfs::is_mount_point(path).map_err(Failure::at("look at", path))
+    tmpfs::is_mount_point(path).map_err(Failure::at("stat", path))
 }
 
 /// Sets up a volume that has a claim behind it, and by that this one. Blocks.

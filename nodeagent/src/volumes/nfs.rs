@@ -8,7 +8,7 @@ use super::{Failure, Problem, tmpfs};
 /// Mounts `server:export` at `path` unless something is mounted there already. Blocks.
 pub fn ensure(path: &Path, server: &str, export: &str, read_only: bool, options: &[String]) -> Result<(), Problem> {
     std::fs::create_dir_all(path).map_err(Failure::at("make", path))?;
-    if tmpfs::is_mount_point(path).map_err(Failure::at("look at", path))? {
+    if tmpfs::is_mount_point(path).map_err(Failure::at("stat", path))? {
         return Ok(());
     }
     let arguments = arguments(path, server, export, read_only, options);

@@ -31,7 +31,7 @@ pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
 
 /// Gives all of `path` to the group, or nothing if only the root counts and that has it already.
 fn give(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {
-    let root = Handle::open(path).map_err(Failure::at("look at", path))?;
+    let root = Handle::open(path).map_err(Failure::at("stat", path))?;
     let needed = needed(root.metadata());
     if root_is_enough && root.metadata().gid() == group && root.metadata().mode() & needed == needed {
         return Ok(());

@@ -34,7 +34,7 @@ pub fn ensure(path: &Path, options: Options) -> Result<(), Failure> {
 
 pub(super) fn ensure_mount(path: &Path, kind: &str, options: &str) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(Failure::at("make", path))?;
-    if is_mount_point(path).map_err(Failure::at("look at", path))? {
+    if is_mount_point(path).map_err(Failure::at("stat", path))? {
         return Ok(());
     }
     mount(Some(kind), path, Some(kind), MsFlags::empty(), Some(options))

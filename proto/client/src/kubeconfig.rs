@@ -78,21 +78,38 @@ struct Context {
 /// The current context of a kubeconfig, its files read.
 #[derive(Clone, Debug, Default)]
 pub struct Kubeconfig {
-    /// Several servers, separated by commas in `server`, are equal doors of one cluster.
+    /// Several servers, separated by commas in `server`, are equal API servers of one cluster.
     pub servers: Vec<String>,
     pub ca: Option<Vec<u8>>,
     pub certificate: Option<Vec<u8>>,
     pub key: Option<Vec<u8>>,
 }
 
+/// Reads a kubeconfig again and again, and parses it only when it has changed.
+#[derive(Default)]
+pub(crate) struct Reader {
+    last: Option<(Vec<u8>, File)>,
+}
+
+impl Reader {
+    pub(crate) fn read(&mut self, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+        let text = read_file(path)?;
+        let file = match self.last.take() {
+            Some((known, file)) if known == text => file,
+            _ => keelson_formats::yaml::from_slice(&text, &Default::default())
+                .map_err(|error| KubeconfigError::Form { path: path.to_owned(), message: error.to_string() })?,
+        };
+        Kubeconfig::of(path, &self.last.insert((text, file)).1)
+    }
+}
+
 impl Kubeconfig {
     /// Reads the file and the files that it names, relative to its own place.
     pub fn read(path: impl AsRef<Path>) -> Result<Kubeconfig, KubeconfigError> {
-        let path = path.as_ref();
-        let text = read_file(path)?;
-        let form = |message: String| KubeconfigError::Form { path: path.to_owned(), message };
-        let file: File =
-            keelson_formats::yaml::from_slice(&text, &Default::default()).map_err(|error| form(error.to_string()))?;
+        Reader::default().read(path.as_ref())
+    }
+
+    fn of(path: &Path, file: &File) -> Result<Kubeconfig, KubeconfigError> {
         let missing = |what: &'static str, name: &str| KubeconfigError::Missing {
             path: path.to_owned(),
             what,

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use keelson_wire::api::{CallRequest, Target, Verb};
 
+use crate::Error;
+use crate::kubeconfig::Reader;
 use crate::transport::Transport;
-use crate::{Error, Kubeconfig};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -18,11 +19,12 @@ pub(crate) async fn run(transport: Weak<Transport>, kubeconfig: Option<PathBuf>,
 }
 
 async fn follow(transport: &Weak<Transport>, kubeconfig: Option<&Path>, user_agent: &str) {
+    let mut reader = Reader::default();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        keelson_process::next_poll(LOOK_EVERY).await;
         let Some(transport) = transport.upgrade() else { return };
         if let Some(path) = kubeconfig {
-            let read = Kubeconfig::read(path).map_err(|error| Error::Configuration(error.to_string()));
+            let read = reader.read(path).map_err(|error| Error::Configuration(error.to_string()));
             // A key may be new, and its certificate not yet.
             if let Err(error) = read.and_then(|read| transport.renew(read.into_options(user_agent))) {
                 tracing::debug!(%error, "going on with the kubeconfig as it was");

@@ -34,7 +34,7 @@ pub fn serve<State, Question>(
 {
     let replier: Replier<State> = Arc::new(move |state, question| match serde_json::from_str(question.get()) {
         Ok(question) => reply(state, question),
-        Err(error) => Err(format!("it cannot read the question, and may be of another release: {error}")),
+        Err(error) => Err(format!("it cannot decode the query, and may be of another release: {error}")),
     });
     let [group, version, resource] = RESOURCE;
     let (api, shutdown) = (client.resource(&Resource::new(group, version, resource), ""), shutdown.clone());
@@ -45,7 +45,7 @@ pub fn serve<State, Question>(
                 ended = keelson_process::supervised!("questions", attend(&api, &replier)) => ended,
                 () = shutdown.begun() => return,
             };
-            tracing::debug!(?ended, "the stream of the API server's questions has ended");
+            tracing::debug!(?ended, "the API server's stream of queries has ended");
             pause = match ended {
                 Ok(()) => FIRST_PAUSE,
                 Err(Error::Api(_)) => PAUSE_AFTER_ERROR,

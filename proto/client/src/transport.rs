@@ -9,6 +9,7 @@ use std::error::Error as _;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use keelson_formats::host::without_brackets;
 use keelson_process::choice::Choice;
 use keelson_wire::api::api_client::ApiClient;
 use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
@@ -169,7 +170,7 @@ fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
         .initial_connection_window_size(CONNECTION_WINDOW);
     if name.starts_with("https://") {
         // tonic would take the brackets around an IPv6 address for a part of the name.
-        let server_name = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
+        let server_name = without_brackets(endpoint.uri().host().unwrap_or_default());
         let mut tls = ClientTlsConfig::new().domain_name(server_name).timeout(CONNECT_TIMEOUT);
         if let Some(ca) = &options.ca {
             tls = tls.ca_certificate(Certificate::from_pem(ca));

@@ -3,6 +3,7 @@
 //! Each has its one reader here, so that a file or a flag means the same to every component. Nothing here knows a kind.
 
 pub mod durations;
+pub mod host;
 pub mod json;
 pub mod path;
 pub mod quantity;

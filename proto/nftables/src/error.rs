@@ -10,7 +10,7 @@ pub enum Error {
     #[error("cannot {action}: {source}{}", detail(.explanation))]
     Refused { action: String, source: io::Error, explanation: String },
     /// Somebody else changed nftables since the generation that the batch was made for.
-    #[error("nftables were changed by somebody else meanwhile")]
+    #[error("another process changed nftables meanwhile")]
     Overtaken,
     /// The tables changed under every attempt to read them.
     #[error("nftables change too quickly to be read")]

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::quantity::Quantity;
 
+type ByName<A> = BTreeMap<String, A>;
+
 /// An amount of one resource, or of several.
 pub trait Amount: Clone + Default {
     fn increase(&mut self, by: &Self);
@@ -69,6 +71,24 @@ pub fn peak<'a, A: Amount>(
     containers.into_iter().for_each(|amount| running.increase(&amount));
     running.raise_to(&starting);
     running
+}
+
+/// What a pod requests, from the [`peak`] of its containers. Requests of the pod as a whole count instead of theirs (KEP-2837), and the
+/// runtime's overhead comes on top (KEP-688).
+pub fn effective_requests<A: Amount>(mut peak: ByName<A>, whole: ByName<A>, overhead: &ByName<A>) -> ByName<A> {
+    peak.extend(whole);
+    peak.increase(overhead);
+    peak
+}
+
+/// The same for limits. The overhead makes no limit where there is none.
+pub fn effective_limits(
+    peak: ByName<Quantity>,
+    whole: ByName<Quantity>,
+    mut overhead: ByName<Quantity>,
+) -> ByName<Quantity> {
+    overhead.retain(|name, _| whole.get(name).or(peak.get(name)).is_some_and(|limit| !limit.is_zero()));
+    effective_requests(peak, whole, &overhead)
 }
 
 /// A pod's quality of service.

@@ -13,6 +13,7 @@ mod file_stream;
 pub mod health;
 pub mod identity;
 pub mod metrics;
+mod polling;
 mod process;
 pub mod scraping;
 mod shutdown;
@@ -24,6 +25,7 @@ pub mod terminal;
 
 pub use eager::Eagerness;
 pub use file_stream::FileStream;
+pub use polling::next_poll;
 pub use process::{Process, main};
 pub use shutdown::Shutdown;
 pub use socket_store::SocketStore;

@@ -569,12 +569,11 @@ impl Consensus {
     /// Resolves with the cause when openraft can go on no longer: its disk failed. Looked at now and then: openraft's
     /// metrics change with every write, and following them would wake a thread each time.
     pub async fn failed(&self) -> String {
-        let mut looks = tokio::time::interval(FAILURE_LOOK);
         loop {
-            looks.tick().await;
             if let Some(cause) = self.failure() {
                 return cause;
             }
+            keelson_process::next_poll(FAILURE_LOOK).await;
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use hyper_util::rt::TokioIo;
+use keelson_formats::host::without_brackets;
 use keelson_wire::raft as wire;
 use keelson_wire::raft::append_response::Result as Appended;
 use keelson_wire::raft::raft_client::RaftClient;
@@ -141,7 +142,7 @@ impl Network {
         let connect = tower::service_fn(move |uri: Uri| {
             let connector = connector.clone();
             async move {
-                let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+                let host = without_brackets(uri.host().unwrap_or_default()).to_owned();
                 let name = ServerName::try_from(host.clone()).map_err(std::io::Error::other)?;
                 let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(2380))).await?;
                 stream.set_nodelay(true)?;

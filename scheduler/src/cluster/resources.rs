@@ -26,6 +26,9 @@ pub struct Resources {
 
 type Amounts = BTreeMap<String, WireQuantity>;
 
+/// The resources of pods that have a field of their own.
+const FIELDS: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+
 impl Resources {
     pub fn amount(&self, name: &str) -> i64 {
         match name {
@@ -112,30 +115,24 @@ fn container(resources: Option<&ResourceRequirements>, floor: bool) -> Resources
 pub fn pod_requests(spec: &PodSpec, floor: bool) -> Resources {
     let of = |item: &Container| container(item.resources.as_ref(), floor);
     let init = spec.init_containers.iter().flatten().map(|item| (of(item), item.restart_policy.as_deref()));
-    let mut running = pod::peak(init, spec.containers.iter().map(of));
+    let peak = pod::peak(init, spec.containers.iter().map(of));
     let whole = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-    for (name, amount) in Resources::of(whole)
-        .named()
-        .into_iter()
-        .filter(|(name, _)| whole.is_some_and(|whole| whole.contains_key(*name)))
-    {
-        match name {
-            "cpu" => running.milli_cpu = amount,
-            "memory" => running.memory = amount,
-            other => {
-                running.scalars.insert(other.to_owned(), amount);
-            }
-        }
+    if whole.is_none() && spec.overhead.is_none() {
+        return peak;
     }
-    running.add(&Resources::of(spec.overhead.as_ref()));
-    running
+    let mut stated = Resources::of(whole).by_name();
+    stated.retain(|name, _| whole.is_some_and(|whole| whole.contains_key(name)));
+    let overhead = Resources::of(spec.overhead.as_ref()).by_name();
+    let mut scalars = pod::effective_requests(peak.by_name(), stated, &overhead);
+    let [milli_cpu, memory, ephemeral_storage] = FIELDS.map(|name| scalars.remove(name).unwrap_or(0));
+    Resources { milli_cpu, memory, ephemeral_storage, pods: 0, scalars }
 }
 
 impl Resources {
-    fn named(&self) -> Vec<(&str, i64)> {
-        let mut named = vec![("cpu", self.milli_cpu), ("memory", self.memory)];
-        named.extend(self.scalars.iter().map(|(name, amount)| (name.as_str(), *amount)));
-        named
+    fn by_name(self) -> BTreeMap<String, i64> {
+        let mut all = self.scalars;
+        all.extend(FIELDS.map(str::to_owned).into_iter().zip([self.milli_cpu, self.memory, self.ephemeral_storage]));
+        all
     }
 }
 

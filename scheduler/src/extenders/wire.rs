@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
+use keelson_formats::host::without_brackets;
 use keelson_process::BoxError;
 use keelson_process::identity::{TlsMaterial, Trust};
 use rustls::pki_types::ServerName;
@@ -58,7 +59,7 @@ impl Tls {
 /// The code and the body of the answer. As upstream has it, `enable_https` without a CA takes whoever answers.
 pub(super) async fn post(url: &str, tls: &Tls, enable_https: bool, body: &Value) -> Result<(u16, Bytes), BoxError> {
     let uri: Uri = url.parse()?;
-    let host = uri.host().ok_or("the URL has no host")?.trim_matches(['[', ']']);
+    let host = without_brackets(uri.host().ok_or("the URL has no host")?);
     let is_secure = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
     let request = Request::post(uri.path())

@@ -1,10 +1,14 @@
 //! A cluster under test: made by the `keelson` command in a directory of its own, purged at the end.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::{Kubectl, Output, Result, program, run};
+use super::{Kubectl, Output, Result, eventually, eventually_within, program, run};
 
 /// How the nodes of a cluster under test stand in the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +125,20 @@ impl Cluster {
         let record: Value = serde_json::from_slice(&std::fs::read(record)?)?;
         let pid = record["pid"].as_i64().ok_or("a process record has a pid")?;
         Ok(i32::try_from(pid)?)
+    }
+
+    /// Returns when each actor of the process has panicked and been restarted.
+    pub fn panic_every_actor(&self, process: &str) -> Result<()> {
+        // A loop may be dropped by its panicking owner before it meets the signal, and then needs another one.
+        eventually(&format!("every actor of {process} has panicked"), || {
+            kill(Pid::from_raw(self.pid_of(process)?), Signal::SIGUSR2)?;
+            eventually_within(Duration::from_secs(8), "after one signal", || {
+                let file = self.root.join(format!("run/keelson/processes/{process}.actors"));
+                let actors: BTreeMap<String, Value> = serde_json::from_slice(&std::fs::read(file)?)?;
+                let spared: Vec<_> = actors.iter().filter(|(_, actor)| actor["restarts"] == 0).collect();
+                if spared.is_empty() { Ok(()) } else { Err(format!("not {spared:?}").into()) }
+            })
+        })
     }
 
     /// The names of all supervised processes.

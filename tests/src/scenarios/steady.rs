@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::servers::means::{self, until};
 use super::{World, names};
@@ -75,26 +75,23 @@ fn assert_undisturbed(world: &World, kubectl: &Kubectl, before: &BTreeMap<String
 fn panics_and_stalls(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("steady")?;
     deploy_probed(world, &kubectl)?;
-    kubectl.run("expose deployment before --port=80")?;
-    kubectl.run("create ingress before --rule=/*=before:80")?;
+    // These give work to the loops that an idle cluster does not have. nginx keeps the gateway's connections open.
+    deploy(world, &kubectl, "web", 1)?;
+    kubectl.run("expose deployment web --port=80")?;
+    world.cluster.keelson("token", &["create".to_owned()])?;
+    hold_up_a_crd_deletion(&kubectl)?;
+    kubectl.run("create ingress before --rule=/*=web:80")?;
     let port_80 = [SocketAddr::from(([127, 0, 0, 1], 80))];
     let load = Load::start(&port_80, Attempt::Request)?;
     let before = pids(world)?;
 
     for process in CONTROL_PLANE.into_iter().chain(NODE) {
-        // A loop may be dropped by its panicking owner before it meets the signal, and then needs another one.
-        eventually(&format!("every actor of {process} has panicked"), || {
-            signal(world, process, Signal::SIGUSR2)?;
-            eventually_within(Duration::from_secs(8), "after one signal", || {
-                let file = world.cluster.root().join(format!("run/keelson/processes/{process}.actors"));
-                let actors: BTreeMap<String, Value> = serde_json::from_slice(&std::fs::read(file)?)?;
-                let spared: Vec<_> = actors.iter().filter(|(_, actor)| actor["restarts"] == 0).collect();
-                if spared.is_empty() { Ok(()) } else { Err(format!("not {spared:?}").into()) }
-            })
-        })?;
+        world.cluster.panic_every_actor(process)?;
     }
     assert_eq!(load.finish()?.failures, Vec::<String>::new());
     deploy(world, &kubectl, "after-panics", 1)?;
+    kubectl.run(r#"patch gadget held --type=merge --patch={"metadata":{"finalizers":null}}"#)?;
+    eventually("the CRD is deleted", || kubectl.refused("get crd gadgets.keelson.test", None))?;
     for (command, replicas) in [("rm", "0/1"), ("touch", "1/1")] {
         kubectl.run(&format!("exec deployment/before -- {command} /tmp/ready"))?;
         until(1, replicas, || kubectl.run("get deployment before"))?;
@@ -104,6 +101,9 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
         "raftstore-member-1/proposer",
         "apiserver/watch-cache",
         "apiserver/audit-log",
+        "apiserver/rest-listener",
+        "apiserver/grpc-listener",
+        "apiserver/custom-resource-cleanup",
         "controllers/deployment-controller",
         "controllers/routing-changes",
         "scheduler/scheduler",
@@ -114,7 +114,9 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
         "nodeproxy-node-1/dns-udp",
         "gateway-node-1/listener",
         "gateway-node-1/endpoint-acknowledgements",
+        "gateway-node-1/idle-connections",
         "supervisor/backups",
+        "supervisor/join-listener",
         "supervisor/gateway-node-1",
     ] {
         assert!(status.contains(actor), "status shows {actor}:\n{status}");
@@ -130,7 +132,7 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
     signal(world, "raftstore-member-1", Signal::SIGCONT)?;
     have_stopped?;
     deploy(world, &kubectl, "after-the-stall", 1)?;
-    assert_undisturbed(world, &kubectl, &before, 3)?;
+    assert_undisturbed(world, &kubectl, &before, 4)?;
     let audited = world.cluster.root().join("var/log/keelson/audit.log");
     eventually("the audit log goes on", || match std::fs::read_to_string(&audited)?.contains("after-the-stall") {
         true => Ok(()),
@@ -139,6 +141,20 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
     ports_stay_open(world, &kubectl, port_80[0])?;
     // Services and their names, through the proxy whose actors were restarted.
     names::services(world)
+}
+
+/// The deletion of the CRD `gadgets.keelson.test` waits for the finalizer of the gadget `held`.
+fn hold_up_a_crd_deletion(kubectl: &Kubectl) -> Result<()> {
+    let version =
+        json!({ "name": "v1", "served": true, "storage": true, "schema": { "openAPIV3Schema": { "type": "object" } } });
+    let definition = json!({ "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": { "name": "gadgets.keelson.test" },
+        "spec": { "group": "keelson.test", "scope": "Namespaced", "names": { "kind": "Gadget", "plural": "gadgets" }, "versions": [version] } });
+    kubectl.feed("apply --filename=-", &definition.to_string())?;
+    let gadget = json!({ "apiVersion": "keelson.test/v1", "kind": "Gadget",
+        "metadata": { "name": "held", "finalizers": ["keelson.test/hold"] } });
+    eventually("gadgets are served", || kubectl.feed("apply --filename=-", &gadget.to_string()))?;
+    kubectl.run("delete crd gadgets.keelson.test --wait=false").map(drop)
 }
 
 /// The Deployment `before`, whose pod is ready while it has the file /tmp/ready.

@@ -91,12 +91,7 @@ fn is_over(pod: &Value, now: Timestamp) -> bool {
 }
 
 fn of_pod(spec: &Value, used: &mut Amounts) {
-    let mut requests = amounts::of_pod(spec, "requests");
-    let mut limits = amounts::of_pod(spec, "limits");
-    let mut overhead = amounts::read(spec.sub("overhead"));
-    amounts::add(&mut requests, &overhead);
-    overhead.retain(|name, _| limits.contains_key(name));
-    amounts::add(&mut limits, &overhead);
+    let [requests, limits] = ["requests", "limits"].map(|list| amounts::effective(spec, list));
     used.extend(named(&requests, &limits));
 }
 

@@ -53,7 +53,7 @@ impl Audit {
 
     pub fn register_metrics(&self, registry: &mut Registry) {
         let Backends { events, lost, rejected_requests, .. } = &*self.backends;
-        registry.register("apiserver_audit_event", "Audit events that were made", events.clone());
+        registry.register("apiserver_audit_event", "Audit events that were generated", events.clone());
         let help = "Requests that were rejected because a strict audit backend failed";
         registry.register("apiserver_audit_requests_rejected", help, rejected_requests.clone());
         registry.register("apiserver_audit_error", "Audit events that a backend lost", lost.clone());

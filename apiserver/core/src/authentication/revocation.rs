@@ -44,7 +44,7 @@ impl Revocations {
                 tracing::warn!(%error, "cannot read the list of revoked certificates");
             }
             has_failed = outcome.is_err();
-            tokio::time::sleep(POLL_EVERY).await;
+            keelson_process::next_poll(POLL_EVERY).await;
         }
     }
 

@@ -230,7 +230,7 @@ impl Source {
 pub(super) async fn follow(source: &mut Source, chain: &Weak<ArcSwap<Vec<Mode>>>) {
     let mut reported = String::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        keelson_process::next_poll(POLL_INTERVAL).await;
         let in_force = source.clone();
         let Ok(reloaded) = tokio::task::spawn_blocking(move || in_force.reload()).await else { continue };
         let Some(chain) = chain.upgrade() else { return };

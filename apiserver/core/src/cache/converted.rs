@@ -51,7 +51,7 @@ async fn convert(kind: &Kind, converter: &dyn Converter, mut rest: &[Arc<Entry>]
             let Some(foreign) = entry.foreign.as_ref().filter(|_| entry.converted().is_none()) else { continue };
             let mut object = entry.value()?;
             object["apiVersion"] = foreign.api_version.as_str().into();
-            bytes += entry.json().len();
+            bytes += entry.json_length();
             objects.push(object);
             asked.push((entry, foreign));
         }

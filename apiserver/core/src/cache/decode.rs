@@ -129,7 +129,7 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
     Ok(Entry {
         key: key.into(),
         revision,
-        json,
+        json: json.into(),
         version_at,
         trace,
         labels: metadata.labels.iter().flat_map(|(key, value)| [key, value]).collect(),

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use keelson_objects::{selector::label::Labels, status::StatusError};
 use serde_json::Value;
 
-use super::texts::Texts;
+use super::{compressed::Json, texts::Texts};
 use crate::registry::Kind;
 
 /// Immutable; shared by the cache, lists, watchers and writers.
@@ -17,7 +17,7 @@ pub struct Entry {
     pub(super) key: Box<str>,
     pub(super) revision: i64,
     /// The object with its resourceVersion.
-    pub(super) json: Bytes,
+    pub(super) json: Json,
     /// Where the digits of the resourceVersion lie in `json`.
     pub(super) version_at: (u32, u32),
     pub(super) trace: Option<Box<Cut>>,
@@ -64,8 +64,17 @@ impl Entry {
     }
 
     /// The encoded object with its resourceVersion.
+    pub fn to_json(&self) -> Bytes {
+        self.json.bytes()
+    }
+
+    /// The same as a reference. The object then stays uncompressed in memory, so the server itself calls [`to_json`](Self::to_json).
     pub fn json(&self) -> &Bytes {
-        &self.json
+        self.json.lend()
+    }
+
+    pub fn json_length(&self) -> usize {
+        self.json.length()
     }
 
     /// The value of a field that selectors of its kind may name, without a look at the object.
@@ -76,17 +85,18 @@ impl Entry {
 
     /// The object, parsed anew.
     pub fn value(&self) -> Result<Value, StatusError> {
-        serde_json::from_slice(&self.json)
+        serde_json::from_slice(&self.to_json())
             .map_err(|error| StatusError::internal(format!("stored object {} cannot be read: {error}", self.key)))
     }
 
     /// The same bytes under another resourceVersion: what a DELETED event shows.
     pub(super) fn json_at(&self, revision: i64) -> Bytes {
         let (from, to) = (self.version_at.0 as usize, self.version_at.1 as usize);
-        let mut json = BytesMut::with_capacity(self.json.len() + 4);
-        json.put_slice(&self.json[..from]);
+        let present = self.to_json();
+        let mut json = BytesMut::with_capacity(present.len() + 4);
+        json.put_slice(&present[..from]);
         json.put_slice(revision.to_string().as_bytes());
-        json.put_slice(&self.json[to..]);
+        json.put_slice(&present[to..]);
         json.freeze()
     }
 
@@ -96,7 +106,7 @@ impl Entry {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.json.len() + self.key.len() + 128
+        self.json_length() + self.key.len() + 128
     }
 }
 

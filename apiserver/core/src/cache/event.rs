@@ -75,7 +75,7 @@ impl Event {
     /// The object in JSON as `change` shows it.
     pub fn object(&self, change: Change) -> Bytes {
         match (change, &self.current, &self.previous) {
-            (Change::Added | Change::Modified, Some(current), _) => current.json().clone(),
+            (Change::Added | Change::Modified, Some(current), _) => current.to_json(),
             (_, _, Some(previous)) => self.deleted.get_or_init(|| previous.json_at(self.revision)).clone(),
             // Only a delete of something that was never seen has neither, and the feed makes no such event.
             _ => Bytes::from_static(b"{}"),

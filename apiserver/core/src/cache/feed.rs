@@ -58,7 +58,7 @@ async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mu
                     () = undecryptable::until_one_recovers(cache, store) => "an object can be decrypted again",
                 };
                 cache.feed.lock().is_filled = false;
-                tracing::warn!(reason, "the watch cache lists anew");
+                tracing::warn!(reason, "the watch cache relists");
             }
             Err(error) => {
                 check.set_failed(error.to_string());

@@ -15,7 +15,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch as channel;
 
 use super::{
-    Event, Snapshot,
+    Entry, Event, Snapshot,
+    compressed::Compressor,
     head::Heads,
     listeners::{Listener, Listening},
 };
@@ -33,6 +34,7 @@ pub(super) struct KindCache {
     pub kind: Arc<Kind>,
     current: ArcSwap<Snapshot>,
     ring: RwLock<Ring>,
+    compressor: Mutex<Compressor>,
     heads: Heads,
     kept: Mutex<VecDeque<Kept>>,
     filling: Mutex<Filling>,
@@ -96,6 +98,7 @@ impl KindCache {
             kind,
             current: ArcSwap::default(),
             ring: RwLock::new(ring),
+            compressor: Mutex::default(),
             heads: Heads::default(),
             kept: Mutex::default(),
             filling: Mutex::new(filling),
@@ -167,19 +170,35 @@ impl KindCache {
             ring.bytes += event.cost();
             ring.events.push_back(Arc::new(event));
         }
+        let mut aged = Vec::new();
         while ring.events.len() > RING_EVENTS || (ring.bytes > RING_BYTES && ring.events.len() > 1) {
             let Some(oldest) = ring.events.pop_front() else { break };
             ring.bytes -= oldest.cost();
             ring.base += 1;
             ring.floor = oldest.revision;
+            aged.extend(oldest.current.clone());
         }
-        ring.base + ring.events.len() as u64
+        let head = ring.base + ring.events.len() as u64;
+        drop(ring);
+        let snapshot = self.current.load();
+        let is_current =
+            |entry: &&Arc<Entry>| snapshot.get(entry.key()).is_some_and(|now| now.revision == entry.revision);
+        self.compress(aged.iter().filter(is_current));
+        head
+    }
+
+    fn compress<'e>(&self, entries: impl Iterator<Item = &'e Arc<Entry>>) {
+        let mut compressor = self.compressor.lock();
+        entries.for_each(|entry| compressor.compress(&entry.json));
     }
 
     /// Begins anew from a full list, by who holds [`Cache::feed`](super::Cache). Watchers that stand before it get [`TooOld`]. The
     /// answer is what came while it was not filled.
     pub fn reset(&self, snapshot: Snapshot, floor: i64) -> Vec<Missed> {
         let before = std::mem::replace(&mut *self.filling.lock(), Filling::Done(floor));
+        if snapshot.slots.len() > RING_EVENTS {
+            self.compress(snapshot.slots.iter().map(|slot| &slot.0));
+        }
         self.current.store(Arc::new(snapshot));
         let head = {
             let mut ring = self.ring.write();
@@ -253,6 +272,25 @@ mod tests {
     fn event(kind: &Kind, revision: i64) -> Event {
         let entry = decode(kind, &format!("ns/{revision}"), br#"{"metadata":{}}"#, revision).unwrap();
         Event::new(revision, Some(Arc::new(entry)), None)
+    }
+
+    #[test]
+    fn an_object_is_compressed_when_its_event_leaves_the_ring() {
+        let kind = Arc::new(Kind::new("", "v1", "ConfigMap", "configmaps"));
+        let cache = KindCache::new(kind.clone());
+        let data: String = (0..400).map(|number| (number * 7919).to_string()).collect();
+        let stored = format!(r#"{{"metadata":{{}},"data":{{"a":"{data}"}}}}"#);
+        let entries =
+            [1, 2].map(|at| Arc::new(decode(&kind, &format!("ns/large-{at}"), stored.as_bytes(), at).unwrap()));
+        let before = entries[1].to_json();
+        let mut snapshot = Snapshot::default();
+        snapshot.slots.extend(entries.iter().cloned().map(crate::cache::entry::Slot));
+        let created = entries.iter().map(|entry| Event::new(entry.revision, Some(entry.clone()), None));
+        cache.publish(snapshot.clone(), created.collect());
+        assert!(!entries[1].json.is_compressed());
+        cache.publish(snapshot, (3..3 + RING_EVENTS as i64).map(|revision| event(&kind, revision)).collect());
+        assert!(entries[1].json.is_compressed());
+        assert_eq!(entries[1].to_json(), before);
     }
 
     #[test]

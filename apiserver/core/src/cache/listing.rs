@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use keelson_objects::status::StatusError;
 
 use super::{Cache, Entry, Selection, Snapshot, converted, entry::Slot, pages, token, token::Token};
@@ -44,14 +44,24 @@ impl Listing {
 
     /// An item of the list in JSON, behind the brace that opens it: the list tells what it is of.
     pub fn item<'a>(&self, entry: &'a Entry) -> &'a [u8] {
-        // Upstream's custom objects say it themselves too, and clients rely on that.
-        let known = if self.kind.form.is_some() { 1 } else { self.kind.opening.len() };
-        &entry.json()[known..]
+        &entry.json()[self.left_out()..]
+    }
+
+    /// The same, and the object can stay compressed in the cache.
+    pub fn to_item(&self, entry: &Entry) -> Bytes {
+        let mut json = entry.to_json();
+        json.advance(self.left_out());
+        json
+    }
+
+    fn left_out(&self) -> usize {
+        // Upstream's custom objects say what they are of themselves too, and clients rely on that.
+        if self.kind.form.is_some() { 1 } else { self.kind.opening.len() }
     }
 
     pub fn json_length(&self) -> usize {
         let (head, tail) = self.envelope();
-        let items: usize = self.entries.iter().map(|entry| self.item(entry).len() + 2).sum();
+        let items: usize = self.entries.iter().map(|entry| entry.json_length() - self.left_out() + 2).sum();
         head.len() + items.saturating_sub(usize::from(!self.entries.is_empty())) + tail.len()
     }
 
@@ -65,7 +75,7 @@ impl Listing {
                 whole.put_u8(b',');
             }
             whole.put_u8(b'{');
-            whole.put_slice(self.item(entry));
+            whole.put_slice(&self.to_item(entry));
         }
         whole.put_slice(tail.as_bytes());
         whole.freeze()

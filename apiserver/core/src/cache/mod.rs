@@ -3,6 +3,7 @@
 //! One watch on `/registry/` feeds all kinds, so the cache has one revision: it holds all that was committed up to it.
 //! (A lone write of this process does not wait for that watch: `own_write.rs`.)
 //! - A kind's objects are a persistent ordered set of shared [`Entry`]s: a reader takes a snapshot and walks it without a lock.
+//!   Those that have not changed for long are compressed (`compressed.rs`).
 //! - A kind's recent events are a bounded ring. A watcher is a cursor into it and has no queue of its own; one that
 //!   falls behind the ring's end is told so (410), never cut off silently.
 //! - A consistent read asks the store how far it is (one question for all readers of a moment) and waits
@@ -11,6 +12,7 @@
 
 mod canonical;
 mod changes;
+mod compressed;
 pub mod converted;
 mod decode;
 mod derived;

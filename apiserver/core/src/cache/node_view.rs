@@ -51,7 +51,8 @@ fn runs_on(pods: &Kind, pod: &Entry, node: &str) -> bool {
 }
 
 fn reduced(pods: &Kind, pod: &Entry) -> Result<Arc<Entry>, StatusError> {
-    let kept: Pod<'_> = serde_json::from_slice(pod.json()).map_err(StatusError::internal)?;
+    let whole = pod.to_json();
+    let kept: Pod<'_> = serde_json::from_slice(&whole).map_err(StatusError::internal)?;
     let json = serde_json::to_vec(&kept).map_err(StatusError::internal)?;
     decode(pods, pod.key(), &json, pod.revision()).map(Arc::new).map_err(StatusError::internal)
 }

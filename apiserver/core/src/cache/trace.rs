@@ -47,8 +47,9 @@ impl Entry {
 
     /// The object with its trace context.
     pub fn traced_json(&self) -> Bytes {
-        let Some(cut) = &self.trace else { return self.json.clone() };
-        [&self.json[..cut.at], cut.text.as_bytes(), &self.json[cut.at..]].concat().into()
+        let json = self.to_json();
+        let Some(cut) = &self.trace else { return json };
+        [&json[..cut.at], cut.text.as_bytes(), &json[cut.at..]].concat().into()
     }
 
     /// The same as an entry, for a list whose items have been selected.
@@ -56,7 +57,7 @@ impl Entry {
         match self.trace {
             Some(_) => Arc::new(Entry {
                 key: self.key.clone(),
-                json: self.traced_json(),
+                json: self.traced_json().into(),
                 trace: None,
                 labels: Default::default(),
                 fields: Default::default(),

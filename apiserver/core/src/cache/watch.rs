@@ -60,7 +60,7 @@ impl WatchItem {
 
     pub fn object(&self) -> Bytes {
         match self {
-            WatchItem::Initial(entry) => entry.json().clone(),
+            WatchItem::Initial(entry) => entry.to_json(),
             WatchItem::Change(event, change) => event.object(*change),
             WatchItem::Bookmark(object) | WatchItem::Error(object) => object.clone(),
         }
@@ -359,7 +359,7 @@ impl WatchStream {
         let (mut items, mut bytes) = (Vec::new(), 0);
         let remaining = initial.snapshot.range(&self.selection.namespace, initial.at.as_deref());
         for entry in remaining.filter(|entry| self.selection.matches(entry)) {
-            bytes += entry.json().len();
+            bytes += entry.json_length();
             if items.len() == BATCH || (bytes > BATCH_BYTES && !items.is_empty()) {
                 initial.at = Some(entry.key().to_owned());
                 return Some(items);
@@ -389,7 +389,7 @@ impl WatchStream {
                 let change = is_new.then(|| event.seen_by(|entry| self.selection.covers(entry))).flatten();
                 if let Some(change) = change {
                     let shown = if change == Change::Deleted { &event.previous } else { &event.current };
-                    bytes += shown.as_ref().map_or(0, |entry| entry.json().len());
+                    bytes += shown.as_ref().map_or(0, |entry| entry.json_length());
                     if bytes > BATCH_BYTES && !items.is_empty() {
                         break;
                     }

@@ -9,6 +9,7 @@ use std::sync::{
 use keelson_objects::status::StatusError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::batching::Batches;
 use crate::registry::Verb;
 
 /// Requests that wait for a place, of each class.
@@ -24,6 +25,7 @@ pub struct Limits {
     reading: Class,
     mutating: Class,
     seats: u32,
+    pub(super) heartbeats: Batches,
 }
 
 impl Limits {
@@ -31,7 +33,7 @@ impl Limits {
         let class =
             |places: usize| Class { places: Arc::new(Semaphore::new(places.max(1))), waiting: AtomicUsize::new(0) };
         let seats = u32::try_from(reading.saturating_add(mutating)).unwrap_or(u32::MAX).clamp(1, 1 << 20);
-        Limits { reading: class(reading), mutating: class(mutating), seats }
+        Limits { reading: class(reading), mutating: class(mutating), seats, heartbeats: Batches::default() }
     }
 
     /// What API Priority and Fairness divides, where it takes the place of these limits.

@@ -7,6 +7,7 @@ pub mod admission;
 mod apply;
 mod author;
 mod authorize;
+mod batching;
 mod codec;
 mod collection;
 mod create;
@@ -152,6 +153,13 @@ impl Pipeline {
         }
         match request.verb {
             _ if !request.subresource.is_empty() => Box::pin(self.dispatch_subresource(request)),
+            _ if batching::is_node_heartbeat(request) => Box::pin(async {
+                self.limits.heartbeats.join().await;
+                match request.verb {
+                    Verb::Update => self.update(request).await,
+                    _ => self.patch(request).await,
+                }
+            }),
             Verb::Create => Box::pin(self.create(request)),
             Verb::Update => Box::pin(self.update(request)),
             Verb::Patch => Box::pin(self.patch(request)),

@@ -29,7 +29,7 @@ impl Pipeline {
             Some(entry) if request.kind.traced && request.options.with_trace => {
                 Ok(Answer::bytes(200, entry.traced_json()))
             }
-            Some(entry) => Ok(Answer::bytes(200, converted::one(&request.kind, entry).await?.json().clone())),
+            Some(entry) => Ok(Answer::bytes(200, converted::one(&request.kind, entry).await?.to_json())),
             None => Err(StatusError::not_found(&request.kind.as_group_resource(), &request.name)),
         }
     }

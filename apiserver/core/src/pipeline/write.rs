@@ -152,7 +152,7 @@ impl Current {
         Ok(Current {
             value: entry.value()?,
             revision: entry.revision(),
-            json: entry.json().clone(),
+            json: entry.to_json(),
             trace: entry.traceparent().map(str::to_owned),
             exact: false,
             is_outdated: false,

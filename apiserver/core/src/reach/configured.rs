@@ -7,6 +7,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
 use http_body_util::{BodyExt, Limited};
+use keelson_formats::host::without_brackets;
 use keelson_process::identity::{TlsMaterial, Trust};
 use serde_json::Value;
 use url::{Position, Url};
@@ -53,7 +54,7 @@ impl ConfiguredWebhook {
         else {
             return Err(format!("the server {server:?} must begin with https:// or http://"));
         };
-        let host = host.trim_matches(['[', ']']).to_owned();
+        let host = without_brackets(host).to_owned();
         let server_name = match (url.scheme(), cluster.text("tls-server-name")) {
             ("http", _) => "",
             (_, "") => &host,

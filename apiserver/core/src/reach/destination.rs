@@ -1,6 +1,7 @@
 //! Where a connection goes: to a pod, or to a host.
 
 use http::Uri;
+use keelson_formats::host::without_brackets;
 use keelson_objects::{
     selector::label::Labels,
     status::{GroupResource, StatusError},
@@ -82,7 +83,7 @@ impl Destination {
     pub(super) fn of_uri(uri: &Uri) -> Option<Destination> {
         let (host, port) = (uri.host()?, uri.port_u16()?);
         if uri.scheme_str()? != POD {
-            return Some(Destination::Host { host: host.trim_matches(['[', ']']).to_owned(), port });
+            return Some(Destination::Host { host: without_brackets(host).to_owned(), port });
         }
         // A pod's name may have dots, a namespace's has none.
         let (name, namespace) = host.rsplit_once('.')?;

@@ -6,6 +6,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::{BodyExt, Limited};
+use keelson_formats::host::without_brackets;
 use keelson_objects::status::StatusError;
 use keelson_process::identity::Trust;
 use serde_json::Value;
@@ -101,7 +102,7 @@ impl Place {
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let given = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = given.unwrap_or((authority, HTTPS));
-        let host = host.trim_matches(['[', ']']).to_owned();
+        let host = without_brackets(host).to_owned();
         Place { service: None, host, port, authority: authority.to_owned(), path: slashed(path) }
     }
 

@@ -98,8 +98,9 @@ fn collected(view: &View, namespace: &str, deleted: &[Value]) -> Result<Vec<Valu
     let (mut known, mut candidates): (HashSet<String>, Vec<Value>) = (HashSet::from_iter(uids(deleted)), Vec::new());
     loop {
         let names_known = |entry: &mut Arc<Entry>| {
-            let values = memchr::memmem::find_iter(entry.json(), UID)
-                .filter_map(|at| entry.json()[at + UID.len()..].split(|byte| *byte == b'"').next());
+            let json = entry.to_json();
+            let values = memchr::memmem::find_iter(&json, UID)
+                .filter_map(|at| json[at + UID.len()..].split(|byte| *byte == b'"').next());
             values.filter_map(|uid| std::str::from_utf8(uid).ok()).any(|uid| known.contains(uid))
         };
         let found: Vec<_> = others.extract_if(.., names_known).collect();

@@ -51,7 +51,7 @@ fields!(Spec: node_name, affinity, taints);
 fields!(Status: phase, conditions, start_time);
 
 fn outline(entry: &Entry) -> Option<Value> {
-    serde_json::to_value(serde_json::from_slice::<Outline>(entry.json()).ok()?).ok()
+    serde_json::to_value(serde_json::from_slice::<Outline>(&entry.to_json()).ok()?).ok()
 }
 
 pub fn is_workload(object: &Value) -> bool {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::finding::{Cause, Finding, Link};
 use crate::cache::Entry;
-use crate::objects::{Ref, mentions};
+use crate::objects::Ref;
 use crate::view::{View, parsed};
 
 const LONGEST_CHAIN: usize = 12;
@@ -43,7 +43,7 @@ impl<'a> Inquiry<'a> {
     pub fn follow(&self, object: &Value) -> Finding {
         let uid = meta::uid(object).to_owned();
         if self.time_left().is_zero() {
-            self.note("The time was over before everything had been looked at.");
+            self.note("The request timed out before everything had been checked.");
             return Finding::default();
         }
         if self.path.borrow().len() >= LONGEST_CHAIN || self.path.borrow().contains(&uid) {
@@ -74,7 +74,7 @@ impl<'a> Inquiry<'a> {
     pub fn may_inspect(&self) -> bool {
         let before = self.inspections.replace(self.inspections.get() + 1);
         if before == MOST_INSPECTIONS {
-            self.note(format!("What pods listen on was looked at for {MOST_INSPECTIONS} Services only."));
+            self.note(format!("The listening ports of pods were checked for {MOST_INSPECTIONS} Services only."));
         }
         before < MOST_INSPECTIONS
     }
@@ -82,9 +82,9 @@ impl<'a> Inquiry<'a> {
 
 /// False only for a pod that runs, has all its conditions, and has never lost a container; or that has succeeded and stays.
 pub fn is_suspect(pod: &Entry) -> bool {
-    let json = &pod.json()[..];
-    let status = &json[memchr::memmem::rfind(json, br#""status":{"#).unwrap_or(0)..];
+    let json = pod.to_json();
+    let status = &json[memchr::memmem::rfind(&json, br#""status":{"#).unwrap_or(0)..];
     let has = |text: &str| memchr::memmem::find(status, text.as_bytes()).is_some();
     let is_well = || has(r#""phase":"Running""#) && !has(r#""status":"False""#) && !has(r#""lastState":{"terminated""#);
-    !(is_well() || has(r#""phase":"Succeeded""#)) || mentions(pod, r#""deletionTimestamp""#)
+    !(is_well() || has(r#""phase":"Succeeded""#)) || memchr::memmem::find(&json, br#""deletionTimestamp""#).is_some()
 }

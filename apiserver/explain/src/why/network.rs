@@ -77,7 +77,7 @@ fn without_selector(inquiry: &Inquiry, this: Ref) -> Finding {
         || !inquiry.may_list(SLICES, &this.namespace)
         || parsed(&slices).any(|slice| !slice.items("endpoints").is_empty())
     {
-        return Finding::fine("has no selector: its endpoints are set by somebody else");
+        return Finding::fine("has no selector: its EndpointSlices are managed by hand or by another controller");
     }
     let message = format!("{this} has neither a selector nor an EndpointSlice");
     Finding::new(

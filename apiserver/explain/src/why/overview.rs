@@ -85,13 +85,15 @@ struct Condition<'a> {
 }
 
 fn node_is_suspect(entry: &Entry) -> bool {
-    let Ok(Outline { spec, status }) = serde_json::from_slice(entry.json()) else { return true };
+    let json = entry.to_json();
+    let Ok(Outline { spec, status }) = serde_json::from_slice(&json) else { return true };
     let is_well = |it: &Condition| (it.r#type == "Ready") == (it.status == "True");
     spec.unschedulable.is_some() || status.conditions.is_empty() || !status.conditions.iter().all(is_well)
 }
 
 fn lacks_pods(entry: &Entry) -> bool {
-    let Ok(Outline { spec, status }) = serde_json::from_slice(entry.json()) else { return true };
+    let json = entry.to_json();
+    let Ok(Outline { spec, status }) = serde_json::from_slice(&json) else { return true };
     let wanted = spec.replicas.unwrap_or(status.desired_number_scheduled);
     let counts = [status.replicas, status.ready_replicas, status.updated_replicas.unwrap_or(wanted)];
     let is_held = mentions(entry, r#""paused":true"#) || mentions(entry, "ReplicaFailure");
@@ -139,7 +141,7 @@ fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
         .cloned()
         .collect();
     if pods.len() > MOST_PODS {
-        inquiry.note(format!("Only {MOST_PODS} of the pods that are not ready were looked at."));
+        inquiry.note(format!("Only {MOST_PODS} of the pods that are not ready were checked."));
     }
     for pod in parsed(&pods).take(MOST_PODS) {
         let is_history = match meta::controller(&pod).map(|owner| owner.text("kind")) {

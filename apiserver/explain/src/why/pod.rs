@@ -108,7 +108,7 @@ fn unscheduled(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {
             "default-scheduler" => (SILENCE, "see whether the scheduler runs: keelson status"),
             _ => (2, "start that scheduler, or leave schedulerName out"),
         };
-        let message = format!("no scheduler named {name} has looked at {this} in {}", duration(age));
+        let message = format!("no scheduler named {name} has tried to schedule {this} in {}", duration(age));
         return Vec::from_iter((age >= patience).then(|| Cause::new("NoScheduler", this, message, next).keyed(name)));
     };
     let recorded = scheduled.text("message");

@@ -37,7 +37,7 @@ fn state(workload: &Value) -> String {
 fn of_itself(inquiry: &Inquiry, workload: &Value) -> Option<Cause> {
     let (this, age) = (Ref::of(workload), inquiry.age(meta::creation_timestamp(workload)));
     if count(workload, "observedGeneration") == 0 {
-        let message = format!("the controllers have not looked at {this} in {}", duration(age));
+        let message = format!("the controllers have not reconciled {this} in {}", duration(age));
         return (age >= SILENCE)
             .then(|| Cause::new("NoController", this, message, "see whether they run: keelson status").keyed(""));
     }
@@ -89,7 +89,7 @@ pub fn deployment(inquiry: &Inquiry, deployment: &Value) -> Finding {
         causes = match stalled.text("reason") {
             "ReplicaSetCreateError" => rejection::causes(inquiry, deployment, stalled.text("message")),
             _ => {
-                let next = format!("look at its pods, or go back: kubectl rollout undo {}", this.arguments());
+                let next = format!("check its pods, or roll back: kubectl rollout undo {}", this.arguments());
                 vec![Cause::new(
                     "RolloutStalled",
                     this.clone(),

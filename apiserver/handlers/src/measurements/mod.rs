@@ -85,7 +85,7 @@ impl Exchange for Measure {
                 let shown = if namespace.is_empty() { name.clone() } else { format!("{namespace}/{name}") };
                 StatusError::not_found(&kind.as_group_resource(), &shown)
             };
-            return entries.pop().map(|entry| Answer::bytes(200, entry.json().clone())).ok_or_else(missing);
+            return entries.pop().map(|entry| Answer::bytes(200, entry.to_json())).ok_or_else(missing);
         }
         let revision = cluster.cache().revision();
         let listing = Listing { kind: kind.clone(), entries, revision, continue_token: String::new(), remaining: None };

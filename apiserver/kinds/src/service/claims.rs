@@ -175,7 +175,7 @@ fn is_port_taken(context: &Context<'_>, service: &Value, port: i64) -> bool {
     let Some(services) = context.cluster.snapshot("", "services") else { return false };
     services.iter().any(|entry| {
         let is_this = entry.namespace() == context.namespace && entry.name() == name;
-        !is_this && mentions(entry.json(), needle.as_bytes())
+        !is_this && mentions(&entry.to_json(), needle.as_bytes())
     })
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::ArgAction;
 use http::{StatusCode, Uri};
 use http_body_util::{BodyExt as _, Limited};
+use keelson_formats::host::without_brackets;
 use keelson_objects::names;
 use keelson_process::identity::Trust;
 use keelson_process::scraping::{self, Refusal, Target};
@@ -58,8 +59,7 @@ impl FromStr for Relay {
             let (target, url) = text.split_once('=')?;
             let ((service, port), url) = (target.split_once(':')?, url.parse::<Uri>().ok()?);
             let is_tls = ["http", "https"].iter().position(|scheme| url.scheme_str() == Some(scheme))? == 1;
-            let (port, source) =
-                (port.parse().ok()?, (url.host()?.trim_matches(['[', ']']).to_owned(), url.port_u16()?));
+            let (port, source) = (port.parse().ok()?, (without_brackets(url.host()?).to_owned(), url.port_u16()?));
             let is_valid = port != 0 && names::dns1035_label(service).is_empty();
             is_valid.then(|| Relay { service: service.to_owned(), port, is_tls, source })
         };

@@ -53,11 +53,9 @@ fn write(pods: impl Iterator<Item = Value>) -> String {
     texts.concat()
 }
 
-/// The runtime's overhead counts, but makes no limit where there is none. Zeros are left out.
+/// Zeros are left out.
 fn total(spec: &Value, list: &str) -> Amounts {
-    let (mut total, mut overhead) = (amounts::of_pod(spec, list), amounts::read(spec.sub("overhead")));
-    overhead.retain(|name, _| list == "requests" || total.get(name).is_some_and(|limit| !limit.is_zero()));
-    amounts::add(&mut total, &overhead);
+    let mut total = amounts::effective(spec, list);
     total.retain(|_, amount| !amount.is_zero());
     total
 }

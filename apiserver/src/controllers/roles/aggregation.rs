@@ -56,7 +56,7 @@ fn relevant(roles: &Snapshot) -> Vec<Value> {
     const MARK: &[u8] = b"\"aggregationRule\"";
     let is_marked = |json: &[u8]| json.windows(MARK.len()).any(|window| window == MARK);
     let wholes: Vec<Value> =
-        roles.iter().filter(|role| is_marked(role.json())).filter_map(|role| role.value().ok()).collect();
+        roles.iter().filter(|role| is_marked(&role.to_json())).filter_map(|role| role.value().ok()).collect();
     let selectors: Vec<Selector> = wholes.iter().flat_map(selectors).collect();
     let is_part = |name: &str| !wholes.iter().any(|whole| meta::name(whole) == name);
     let parts = roles.iter().filter(|role| selectors.iter().any(|selector| selector.matches(role.as_ref())));

@@ -132,6 +132,12 @@ impl Configuration {
         Configuration::parse(&config_file::read_text(path)?).map_err(|problem| Error::in_file(path, problem))
     }
 
+    /// None if the file still has this hash.
+    pub(super) fn read_if_changed(path: &Path, hash: &str) -> Result<Option<Configuration>, Error> {
+        let is_unchanged = hash_of(&config_file::read_text(path)?) == hash;
+        (!is_unchanged).then(|| Configuration::read(path)).transpose()
+    }
+
     pub fn parse(text: &str) -> Result<Configuration, String> {
         let file: File = config_file::from_yaml(text)?;
         if file.api_version != API_VERSION || !matches!(&*file.kind, "EncryptionConfiguration" | "EncryptionConfig") {
@@ -153,8 +159,12 @@ impl Configuration {
             }
             sections.push(Section { resources, providers });
         }
-        Ok(Configuration { sections, hash: format!("sha256:{}", hex::encode(Sha256::digest(text))) })
+        Ok(Configuration { sections, hash: hash_of(text) })
     }
+}
+
+fn hash_of(text: &str) -> String {
+    format!("sha256:{}", hex::encode(Sha256::digest(text)))
 }
 
 fn patterns(names: &[String], earlier: &[Section], field: &str) -> Result<Vec<Pattern>, String> {

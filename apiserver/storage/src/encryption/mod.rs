@@ -73,7 +73,7 @@ impl Controller {
     async fn run(&self, hash: &mut String, reloads: bool) {
         let mut logged = None;
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            keelson_process::next_poll(POLL_INTERVAL).await;
             self.report_health();
             if !reloads {
                 continue;
@@ -87,10 +87,8 @@ impl Controller {
     }
 
     async fn reload(&self, hash: &mut String) -> Result<(), String> {
-        let configuration = Configuration::read(&self.path).map_err(|error| error.to_string())?;
-        if configuration.hash == *hash {
-            return Ok(());
-        }
+        let changed = Configuration::read_if_changed(&self.path, hash).map_err(|error| error.to_string())?;
+        let Some(configuration) = changed else { return Ok(()) };
         let rules = Arc::new(Rules::new(&configuration, &self.resources));
         rules.start_plugins().await;
         rules.health()?;

@@ -116,7 +116,7 @@ impl Job {
             before.clone().unwrap_or(Secret { type_: Some("kubernetes.io/tls".into()), ..named(&self.secret.name) });
         let annotations = secret.metadata.annotations.get_or_insert_default();
         if annotations.insert(ORDERED.to_owned(), self.settings.describe(&self.order)).is_none() && before.is_some() {
-            return Err("somebody else has made the Secret meanwhile".into());
+            return Err("another client has created the Secret meanwhile".into());
         }
         let pair =
             [("tls.crt", chain), ("tls.key", key)].map(|(name, pem)| (name.to_owned(), ByteString(pem.into_bytes())));

@@ -79,7 +79,7 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
     files::remove(&draft.configuration().join("servers.json"))?;
     copy_tree(&draft.configuration(), &layout.configuration())?;
     cluster.save(layout)?;
-    say!("Restored {}. Other servers have to join anew.\n", options.target);
+    say!("Restored {}. Other servers have to join again.\n", options.target);
     files::remove(&workplace(layout))
 }
 

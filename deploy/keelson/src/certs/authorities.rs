@@ -81,7 +81,7 @@ pub async fn agreed(layout: &Layout) -> Result<(Authorities, i64)> {
 pub async fn agree(layout: &Layout, authorities: &Authorities, revision: i64) -> Result<()> {
     match RECORD.write(layout, &sealing_secret(layout)?, authorities, revision).await? {
         Some(_) => Ok(()),
-        None => Err(Error::new("somebody else changes the CA just now").hint("see `keelson certs`")),
+        None => Err(Error::new("another command is changing the CA").hint("see `keelson certs`")),
     }
 }
 

@@ -77,7 +77,7 @@ pub async fn remove(layout: &Layout, name: &str, key_sha256: Option<&str>) -> Re
 }
 
 fn busy() -> Error {
-    Error::new("the store is slow, or somebody else is changing the list of revoked certificates")
+    Error::new("the store is slow, or another command is changing the list of revoked certificates")
         .hint("type the command again")
 }
 

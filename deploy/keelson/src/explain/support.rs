@@ -61,7 +61,7 @@ pub async fn support(options: &remote::Options, file: Option<PathBuf>) -> Result
         );
     }
     let written = format!(
-        "Wrote {} with {} files, without Secrets or keys. It has names and addresses: look through it before you publish it.",
+        "Wrote {} with {} files, without Secrets or keys. It has names and addresses: review it before you publish it.",
         file.display(),
         entries.len()
     );

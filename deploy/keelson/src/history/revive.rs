@@ -50,7 +50,7 @@ pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
         ("", "pods") => {
             // A pod that its author had pinned to a node looks the same as one that was scheduled.
             remove(object, "/spec", &["nodeName", "ephemeralContainers"]);
-            "it is scheduled and started anew; its logs and the data of its emptyDir volumes do not come back"
+            "it is scheduled and started again; its logs and the data of its emptyDir volumes do not come back"
         }
         ("", "persistentvolumes") => {
             remove(object, "/spec/claimRef", &["uid", "resourceVersion"]);

@@ -178,7 +178,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     };
     if tokio::time::timeout(super::PATIENCE.min(ttl.unsigned_abs()), open).await.is_err() {
         let log = layout.log(supervisor::NAME);
-        output::warn(format_args!("Port {} is not open yet: look into {}", address.port(), log.display()));
+        output::warn(format_args!("Port {} is not open yet: check {}", address.port(), log.display()));
     }
     let secrecy = match role {
         Role::Worker => "",

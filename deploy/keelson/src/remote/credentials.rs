@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keelson_formats::host::without_brackets;
 use keelson_process::identity::{TlsMaterial, Trust};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Client, Method, Proxy, RequestBuilder, Url};
@@ -50,7 +51,7 @@ impl Session {
         let unusable =
             |error: &dyn std::fmt::Display| Error::tried(format!("use the server {:?}", context.server()), error);
         let mut url = Url::parse(context.server()).map_err(|error| unusable(&error))?;
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let host = without_brackets(url.host_str().unwrap_or_default()).to_owned();
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
         builder = match text(cluster, "proxy-url") {

@@ -108,7 +108,7 @@ pub async fn decode<Reply: DeserializeOwned>(path: &str, response: Response) -> 
             "the API server does not serve {route}"
         ))
         .hint(
-            "this command needs a Keelson cluster as new as this program: check the context, or run `keelson upgrade`",
+            "this command needs a Keelson cluster as new as this binary: check the context, or run `keelson upgrade`",
         ),
         None => Error::new(format!("{route}: {status}")),
     })

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use keelson_formats::host::without_brackets;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{Member, MemberListRequest, StatusRequest, StatusResponse};
@@ -107,7 +108,7 @@ impl Access {
         let endpoint = match &self.tls {
             Some(tls) if url.starts_with("https://") => {
                 // tonic would take the brackets of an IPv6 address for a part of the name.
-                let name = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+                let name = without_brackets(endpoint.uri().host().unwrap_or_default()).to_owned();
                 endpoint.tls_config(tls.config().domain_name(name)).map_err(|error| failed(&error))?
             }
             _ => endpoint,

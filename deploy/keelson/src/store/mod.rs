@@ -50,7 +50,7 @@ pub enum Action {
         #[command(subcommand)]
         action: members::Action,
     },
-    /// Backups: take one, look at one, restore one into a new cluster
+    /// Backups: save a snapshot, show its status, or restore it into a new cluster
     Snapshot {
         #[command(subcommand)]
         action: files::Snapshot,

@@ -83,7 +83,7 @@ pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Resu
                 }
                 Ok(Err(error)) => error,
                 Ok(Ok(_)) | Err(_) => Error::new(format!("the store's member {name} does not take part"))
-                    .hint(format!("look into {}", layout.log(&format!("raftstore-{name}")).display())),
+                    .hint(format!("check {}", layout.log(&format!("raftstore-{name}")).display())),
             };
             if started.elapsed() >= limit {
                 return Err(why);

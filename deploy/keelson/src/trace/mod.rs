@@ -40,7 +40,7 @@ pub async fn trace(options: &remote::Options, object: &str) -> Result<()> {
     if trace.spans.is_empty() {
         return Err(Error::new(format!("no process remembers the trace {} of {object}", trace.trace))
             .listing(trace.notes)
-            .hint("processes keep their newest spans only; act on the object and look again"));
+            .hint("processes keep their newest spans only; change the object and run the command again"));
     }
     match options.output {
         Format::Json => output::json(&trace),

@@ -66,7 +66,7 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
         if is_hopeless || started.elapsed() > LIMIT {
             let log = layout.log(&process.name);
             return Err(Error::new(format!("the new {} does not come up: {why}", process.name)).hint(format!(
-                "look into {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
+                "check {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
                 log.display()
             )));
         }

@@ -42,7 +42,7 @@ fn bind_one(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket = socket(family, SockType::Datagram, flags, None)?;
     setsockopt(&socket, sockopt::ReusePort, &true)?;
     if let Err(error) = setsockopt(&socket, sockopt::RcvBufForce, &BUFFER) {
-        tracing::debug!(%error, "the buffer for questions keeps its size");
+        tracing::debug!(%error, "cannot enlarge the receive buffer for DNS queries");
     }
     nix::sys::socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
     Ok(socket.into())
@@ -86,7 +86,7 @@ async fn serve_one(server: Arc<Server>, socket: Arc<UdpSocket>) {
             Ok(()) => tokio::task::yield_now().await,
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
             Err(error) => {
-                tracing::warn!(%error, "questions cannot be received");
+                tracing::warn!(%error, "cannot receive DNS queries");
                 tokio::time::sleep(AFTER_ERROR).await;
             }
         }

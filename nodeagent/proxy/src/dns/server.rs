@@ -63,9 +63,9 @@ impl Server {
     pub fn new(zone: Zone, index: Index, others: Arc<Others>, metrics: &Metrics) -> Server {
         let count = |name, help| metrics.register(name, help, Counter::default());
         let counts = Counts {
-            cluster: count("dns_cluster_answers", "Questions about names of the cluster"),
+            cluster: count("dns_cluster_answers", "DNS queries for names in the cluster domain"),
             kept: count("dns_kept_answers", "DNS queries for external names that were served from the cache"),
-            asked: count("dns_asked_answers", "Questions about other names that had to be asked of others"),
+            asked: count("dns_asked_answers", "DNS queries that were forwarded to upstream name servers"),
             refused: count("dns_refusals", "DNS packets that hold no valid query"),
         };
         Server { zone, index: RwLock::new(index), others, turn: AtomicUsize::new(0), counts }

@@ -46,7 +46,7 @@ async fn accept(server: &Arc<Server>, listener: &TcpListener, shutdown: &Shutdow
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "connections for questions cannot be accepted");
+                tracing::warn!(%error, "cannot accept DNS connections over TCP");
                 tokio::time::sleep(AFTER_ERROR).await;
             }
         }

@@ -199,7 +199,7 @@ impl Enforcer {
     fn is_intact(&mut self) -> bool {
         let is_intact = self.kernels.iter().all(|kernel| block_in_place(|| kernel.is_intact()).unwrap_or(true));
         if !is_intact {
-            tracing::warn!("somebody has removed the rules of network policies; they are written anew");
+            tracing::warn!("another process removed the NetworkPolicy rules, restoring them");
             self.kernels.iter_mut().for_each(Kernel::forget);
         }
         is_intact

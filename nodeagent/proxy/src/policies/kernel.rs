@@ -53,7 +53,7 @@ impl Kernel {
                     self.written = Some(Written { ruleset, ..written });
                     return Ok(());
                 }
-                Err(error) => tracing::warn!(%error, "the rules of network policies are written anew"),
+                Err(error) => tracing::warn!(%error, "rewriting all NetworkPolicy rules"),
             }
         }
         let tables = self.write_whole(&ruleset)?;

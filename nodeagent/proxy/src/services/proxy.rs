@@ -177,7 +177,7 @@ impl Proxy {
                 () = self.exposure.due() => self.exposure.read_kernel().await,
                 () = until(self.retry) => self.write_all().await?,
                 changed = self.others_wrote() => if changed? && self.retry.is_none() {
-                    tracing::info!("somebody else changed the tables of Services, restoring them");
+                    tracing::info!("another process changed the nftables tables of Services, restoring them");
                     self.write_all().await?;
                 },
             }

@@ -99,7 +99,7 @@ impl Tables {
                     && kernel.is_lost(&frontend, &flow.server)
             })?;
             if forgotten > 0 {
-                tracing::debug!(forgotten, "clients are sent anew");
+                tracing::debug!(forgotten, "deleted stale conntrack entries");
             }
         }
         Ok(())

@@ -5,33 +5,41 @@ use super::look::{Counted, Look, Traffic};
 use crate::runtime::Count;
 
 const OF_CONTAINERS: [Row<Counted, Option<f64>>; 10] = [
-    ("container_cpu_usage_seconds_total", "Processor time.", |one| Some(seconds(one.usage.cpu_nanoseconds))),
-    ("container_cpu_cfs_throttled_seconds_total", "Time for which its limit held it back.", |one| {
+    ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed, in seconds.", |one| {
+        Some(seconds(one.usage.cpu_nanoseconds))
+    }),
+    ("container_cpu_cfs_throttled_seconds_total", "Seconds for which the container was throttled.", |one| {
         one.counts.get(Count::ThrottledTime).map(seconds)
     }),
-    ("container_memory_usage_bytes", "All memory.", |one| Some(one.usage.memory_bytes as f64)),
-    ("container_memory_working_set_bytes", "Memory without the idle part of the page cache.", |one| {
+    ("container_memory_usage_bytes", "Memory usage in bytes, including the page cache.", |one| {
+        Some(one.usage.memory_bytes as f64)
+    }),
+    ("container_memory_working_set_bytes", "Memory usage in bytes, without the inactive page cache.", |one| {
         Some(one.usage.memory_working_set_bytes as f64)
     }),
-    ("container_processes", "Processes and their threads.", |one| Some(one.usage.pids as f64)),
-    ("container_start_time_seconds", "When it started.", |one| Some(one.started_at.as_second() as f64)),
-    ("container_spec_cpu_shares", "Its weight.", |one| Some(one.given.cpu_shares? as f64)),
-    ("container_spec_cpu_quota", "Microseconds that it may run in a period.", |one| Some(one.given.cpu_quota? as f64)),
-    ("container_spec_cpu_period", "Microseconds of a period.", |one| Some(one.given.cpu_period? as f64)),
-    (
-        "container_spec_memory_limit_bytes",
-        "Its limit, or zero.",
-        |one| Some(one.given.memory_limit.unwrap_or(0) as f64),
-    ),
+    ("container_processes", "Number of processes and threads.", |one| Some(one.usage.pids as f64)),
+    ("container_start_time_seconds", "Start time of the container since the Unix epoch.", |one| {
+        Some(one.started_at.as_second() as f64)
+    }),
+    ("container_spec_cpu_shares", "CPU shares of the container.", |one| Some(one.given.cpu_shares? as f64)),
+    ("container_spec_cpu_quota", "CFS quota of the container in microseconds.", |one| {
+        Some(one.given.cpu_quota? as f64)
+    }),
+    ("container_spec_cpu_period", "CFS period of the container in microseconds.", |one| {
+        Some(one.given.cpu_period? as f64)
+    }),
+    ("container_spec_memory_limit_bytes", "Memory limit of the container, or zero.", |one| {
+        Some(one.given.memory_limit.unwrap_or(0) as f64)
+    }),
 ];
 
 const COUNTS: [(&str, &str, Count); 6] = [
-    ("container_cpu_cfs_periods_total", "Periods in which it ran under a limit.", Count::Periods),
-    ("container_cpu_cfs_throttled_periods_total", "Periods in which it reached it.", Count::ThrottledPeriods),
+    ("container_cpu_cfs_periods_total", "Number of elapsed CFS periods.", Count::Periods),
+    ("container_cpu_cfs_throttled_periods_total", "Number of throttled CFS periods.", Count::ThrottledPeriods),
     ("container_memory_rss", "Bytes of anonymous memory.", Count::Resident),
     ("container_memory_cache", "Bytes of page cache.", Count::Cache),
     ("container_memory_swap", "Bytes in swap.", Count::Swap),
-    ("container_oom_events_total", "Processes that were killed for memory.", Count::KilledForMemory),
+    ("container_oom_events_total", "Number of OOM kills in the container.", Count::KilledForMemory),
 ];
 
 const OF_DISKS: [(&str, &str, Count); 4] = [
@@ -62,10 +70,14 @@ pub fn of(look: &Look) -> String {
         };
         by_device(&mut text, look, (name, help), &of_disks);
     }
-    containers(&mut text, look, ("container_last_seen", "When it last ran."), &|_| Some(look.at.as_second() as f64));
+    containers(&mut text, look, ("container_last_seen", "Last time that the container was seen running."), &|_| {
+        Some(look.at.as_second() as f64)
+    });
     networks(&mut text, look);
-    Family::begin(&mut text, "machine_cpu_cores", "Logical processors.", None).line(&[], look.machine.cpus as f64);
-    Family::begin(&mut text, "machine_memory_bytes", "All memory.", None).line(&[], look.machine.memory_bytes as f64);
+    Family::begin(&mut text, "machine_cpu_cores", "Number of logical CPU cores.", None)
+        .line(&[], look.machine.cpus as f64);
+    Family::begin(&mut text, "machine_memory_bytes", "Memory of the machine in bytes.", None)
+        .line(&[], look.machine.memory_bytes as f64);
     text
 }
 

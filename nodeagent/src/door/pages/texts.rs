@@ -59,17 +59,17 @@ pub fn resource(look: &Look) -> String {
 /// Of `/metrics`: what dashboards and alerts about nodes and full volumes ask for.
 pub fn kubelet(look: &Look, disks: &Disks) -> String {
     const OF_CLAIMS: [Row<FileSystem, u64>; 6] = [
-        ("kubelet_volume_stats_capacity_bytes", "Size of the volume.", |disk| disk.capacity.bytes),
-        ("kubelet_volume_stats_available_bytes", "What can still be written to it.", |disk| disk.available.bytes),
-        ("kubelet_volume_stats_used_bytes", "What is taken of it.", |disk| disk.used.bytes),
+        ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes.", |disk| disk.capacity.bytes),
+        ("kubelet_volume_stats_available_bytes", "Available bytes in the volume.", |disk| disk.available.bytes),
+        ("kubelet_volume_stats_used_bytes", "Used bytes in the volume.", |disk| disk.used.bytes),
         ("kubelet_volume_stats_inodes", "Inodes of the volume.", |disk| disk.capacity.inodes),
-        ("kubelet_volume_stats_inodes_free", "Inodes that are free.", |disk| disk.available.inodes),
-        ("kubelet_volume_stats_inodes_used", "Inodes that are taken.", |disk| disk.used.inodes),
+        ("kubelet_volume_stats_inodes_free", "Free inodes in the volume.", |disk| disk.available.inodes),
+        ("kubelet_volume_stats_inodes_used", "Used inodes in the volume.", |disk| disk.used.inodes),
     ];
     let mut text = String::new();
     Family::begin(&mut text, "kubelet_node_name", "The node's name.", None).line(&[("node", &look.node)], 1.0);
-    Family::begin(&mut text, "kubelet_running_pods", "Pods that run.", None).line(&[], look.pods.len() as f64);
-    let mut family = Family::begin(&mut text, "kubelet_running_containers", "Containers that run.", None);
+    Family::begin(&mut text, "kubelet_running_pods", "Number of running pods.", None).line(&[], look.pods.len() as f64);
+    let mut family = Family::begin(&mut text, "kubelet_running_containers", "Number of running containers.", None);
     family.line(&[("container_state", "running")], look.containers().count() as f64);
     // Several pods may have one claim.
     let claims: BTreeMap<_, _> = disks

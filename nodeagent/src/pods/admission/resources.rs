@@ -100,10 +100,8 @@ pub fn requests(pod: &PodSpec) -> Amounts {
     let of = |container: &Container| amounts(container.resources.as_ref().and_then(|asked| asked.requests.as_ref()));
     let init =
         pod.init_containers.iter().flatten().map(|container| (of(container), container.restart_policy.as_deref()));
-    let mut running = pod::peak(init, pod.containers.iter().map(of));
-    running.extend(amounts(pod.resources.as_ref().and_then(|whole| whole.requests.as_ref())));
-    running.increase(&amounts(pod.overhead.as_ref()));
-    running
+    let whole = amounts(pod.resources.as_ref().and_then(|whole| whole.requests.as_ref()));
+    pod::effective_requests(pod::peak(init, pod.containers.iter().map(of)), whole, &amounts(pod.overhead.as_ref()))
 }
 
 /// What a pod asks for of one resource.

@@ -33,6 +33,7 @@ impl Batches {
         let processor = Arc::new(processor);
         let (has_spans, signals) = sync_channel(1);
         let flushed = processor.clone();
+        // It runs none of our code, and without it the SDK's period still exports every span.
         std::thread::spawn(move || {
             for () in signals {
                 std::thread::sleep(DELAY);

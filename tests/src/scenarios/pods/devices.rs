@@ -48,7 +48,9 @@ fn plugins(world: &mut World) -> Result<()> {
     create(&kubectl, "third", third)?;
     event(&kubectl, "third", "UnexpectedAdmissionError", "Requested: 1, Available: 0")?;
 
-    shell(&kubectl, "driver", "touch /broken")?;
+    // The agent follows the plugin after a panic too.
+    world.cluster.panic_every_actor("nodeagent-node-1")?;
+    eventually("a device breaks", || shell(&kubectl, "driver", "touch /broken"))?;
     gadgets(&kubectl, "3", "2")?;
     let health = "/status/containerStatuses/0/allocatedResourcesStatus/0/resources/1";
     shows(&kubectl, "first", health, &json!({ "resourceID": "g2", "health": "Unhealthy" }))?;

@@ -10,6 +10,7 @@ use arc_swap::ArcSwapOption;
 use http::{Request, Response, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use keelson_formats::host::without_brackets;
 use keelson_process::identity::Trust;
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -144,7 +145,7 @@ impl Provider {
         let ("https", Some(host), Some(port)) = (url.scheme(), url.host_str(), url.port_or_known_default()) else {
             return Err("URL scheme must be https".to_owned());
         };
-        let host = host.trim_matches(['[', ']']).to_owned();
+        let host = without_brackets(host).to_owned();
         let trust = Trust { ca: self.issuer.certificate_authority.clone().into_bytes(), anybody: false };
         let client = Client::direct(&Access { server_name: host.clone(), trust }, None)?;
         let uri = Destination::Host { host, port }.uri(&url[Position::BeforePath..Position::AfterQuery]);

@@ -54,7 +54,8 @@ impl BoundObject {
         let is_good = match &self.requirement {
             Requirement::HoldsToken => entry.value().is_ok_and(|secret| legacy::is_held(token, &secret)),
             Requirement::Uid { uid, grace } => {
-                let Ok(Object { metadata }) = serde_json::from_slice(entry.json()) else { return false };
+                let json = entry.to_json();
+                let Ok(Object { metadata }) = serde_json::from_slice(&json) else { return false };
                 if let Some(deleted) = &metadata.deletion_timestamp {
                     return metadata.uid == *uid && grace.is_some_and(|grace| is_within(deleted, grace, now));
                 }

@@ -133,7 +133,7 @@ fn is_read(verb: &str) -> bool {
 
 fn is_used_by(pod: &Entry, used: Use, name: &str) -> bool {
     // Most pods do not even mention it, and need not be parsed.
-    let mentions = || pod.json().windows(name.len()).any(|window| window == name.as_bytes());
+    let mentions = || pod.to_json().windows(name.len()).any(|window| window == name.as_bytes());
     let by_name = |pod: serde_json::Value| {
         // An agent makes mirror pods itself, so they give it no rights.
         !is_mirror(&pod) && used.is_by(&pod, name)

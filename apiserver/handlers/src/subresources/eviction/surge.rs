@@ -49,7 +49,7 @@ pub fn decide(cluster: &Cluster, pod: &Value, is_requested: bool) -> Surge {
     }
     let (pods, uid) = (cluster.snapshot("", "pods"), meta::uid(&set));
     let pods = pods.iter().flat_map(|pods| pods.in_namespace(namespace));
-    let mentioning = pods.filter(|pod| std::str::from_utf8(pod.json()).is_ok_and(|json| json.contains(uid)));
+    let mentioning = pods.filter(|pod| std::str::from_utf8(&pod.to_json()).is_ok_and(|json| json.contains(uid)));
     let mut siblings: Vec<Value> = mentioning.filter_map(|pod| pod.value().ok()).collect();
     siblings.retain(|other| controller_of(other).is_some_and(|owner| owner.text("uid") == uid));
     replacement(meta::name(pod), &set, &siblings, time::now())

@@ -179,7 +179,7 @@ fn is_loopback(address: &str) -> bool {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => address,
     };
-    let name = name.trim_start_matches('[').trim_end_matches(']');
+    let name = keelson_formats::host::without_brackets(name);
     name == "localhost" || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
