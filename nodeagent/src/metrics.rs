@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
 use keelson_client::Kubeconfig;
 use keelson_process::metrics::{Buckets, Counters, Gauges, Histograms, Metrics};
 
@@ -52,6 +53,11 @@ static USER_NAMESPACED_ERRORS: Counters = Counters::new(
     "Sandboxes and containers with a user namespace that could not be started",
     &[],
 );
+static TERMINATED: Counters = Counters::new(
+    "kubelet_terminated_containers_total",
+    "Container terminations",
+    &["container_type", "exit_code", "reason"],
+);
 pub static EVICTIONS: Counters = Counters::new("kubelet_evictions", "Pods that were evicted", &["eviction_signal"]);
 static CLIENT_TTL: Gauges =
     Gauges::new("kubelet_certificate_manager_client_ttl_seconds", "Seconds until the client certificate expires", &[]);
@@ -69,6 +75,23 @@ pub fn runtime_operation(name: &str, succeeded: bool, began: Instant) {
 pub(crate) fn user_namespaced_start(is_sandbox: bool, succeeded: bool) {
     USER_NAMESPACED.add(&[], is_sandbox.into());
     USER_NAMESPACED_ERRORS.add(&[], (!succeeded).into());
+}
+
+/// Counts the containers that the newer status of a pod is the first to show as terminated.
+pub(crate) fn terminations(older: &PodStatus, newer: &PodStatus) {
+    let is_terminated = |status: &&ContainerStatus| status.state.as_ref().is_some_and(|it| it.terminated.is_some());
+    for (kind, older, newer) in [
+        ("init_container", &older.init_container_statuses, &newer.init_container_statuses),
+        ("container", &older.container_statuses, &newer.container_statuses),
+        ("ephemeral_container", &older.ephemeral_container_statuses, &newer.ephemeral_container_statuses),
+    ] {
+        for status in newer.iter().flatten() {
+            let Some(end) = status.state.as_ref().and_then(|state| state.terminated.as_ref()) else { continue };
+            if !older.iter().flatten().filter(is_terminated).any(|known| known.name == status.name) {
+                TERMINATED.inc(&[kind, &end.exit_code.to_string(), end.reason.as_deref().unwrap_or_default()]);
+            }
+        }
+    }
 }
 
 pub fn volumes_mounted(succeeded: bool, began: Instant) {

@@ -151,7 +151,7 @@ impl Housekeeper {
     async fn propose(&self, change: Change) {
         if let Err(refusal) = self.consensus.propose(wire::Command { change: Some(change) }).await {
             // The next turn tries again.
-            tracing::debug!(%refusal, "housekeeping could not propose");
+            tracing::debug!(error = %refusal, "housekeeping could not propose");
         }
     }
 }

@@ -214,7 +214,7 @@ impl Role for Keeper {
         for outcome in futures::future::join_all(revoked).await {
             if let Err(refusal) = outcome {
                 // It is tried again at the next turn, here or by the next leader.
-                tracing::debug!(%refusal, "cannot revoke an expired lease");
+                tracing::debug!(error = %refusal, "cannot revoke an expired lease");
             }
         }
         Ok(())

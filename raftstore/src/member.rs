@@ -147,7 +147,7 @@ impl Running {
 async fn recover(consensus: &Consensus) -> Result<(), Error> {
     consensus.recovered().await?;
     while let Err(refusal) = crate::raft::skip_revisions(consensus).await {
-        tracing::warn!(%refusal, "cannot skip the revisions that a crash may have lost, trying again");
+        tracing::warn!(error = %refusal, "cannot skip the revisions that a crash may have lost, trying again");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(())
@@ -211,7 +211,7 @@ async fn introduce(consensus: &Arc<Consensus>, attributes: &wire::MemberAttribut
         }
         let command = wire::Command { change: Some(Change::Member(attributes.clone())) };
         if let Err(refusal) = consensus.propose(command).await {
-            tracing::debug!(%refusal, "cannot publish this member's name and client URLs yet");
+            tracing::debug!(error = %refusal, "cannot publish this member's name and client URLs yet");
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }

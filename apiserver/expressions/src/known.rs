@@ -1,12 +1,18 @@
-//! What is known of the objects of built-in kinds.
+//! What is known of the objects of a kind.
 
 use keelson_cel::{Schema, Shape as Read};
 use keelson_objects::schema::{SchemaRef, Shape, builtin};
 
 use crate::registry::Kind;
+use crate::rules::declare;
 
 /// None: objects of this kind can look anyhow.
 pub fn schema_of(kind: &Kind) -> Option<Schema> {
+    if let Some(form) = &kind.form {
+        let (_, metadata) = builtin().kind("", "v1", "Pod")?.properties().find(|(name, _)| *name == "metadata")?;
+        let schema = Some(form.schema()).filter(|schema| !schema.preserves_unknown)?;
+        return Some(declare::object(schema, Some(read(metadata, &mut Vec::new()))).schema);
+    }
     builtin().kind(&kind.group, &kind.version, &kind.kind).map(|schema| read(schema, &mut Vec::new()))
 }
 

@@ -45,6 +45,12 @@ pub(super) fn parse(text: &str) -> Query {
     query
 }
 
+/// The timeout is the one parameter that this server reads on every path.
+pub(super) fn timeout_problem(text: &str) -> Option<StatusError> {
+    let (_, value) = pairs(text).find(|(name, _)| name == "timeout").filter(|(_, value)| !value.is_empty())?;
+    timeout(&value).err()
+}
+
 impl Query {
     fn set(&mut self, name: &str, value: Cow<'_, str>) -> Result<(), StatusError> {
         let options = &mut self.options;

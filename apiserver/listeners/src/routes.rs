@@ -148,7 +148,10 @@ impl<'a> Route<'a> {
             Some(path) if path.subresource == PROXY => Query::default(),
             Some(_) if remote.is_none() => query::parse(http.query_string()),
             // The options are for somebody else to read, who may read a selector differently: it gives no rights here.
-            _ => Query { options: Options::default(), problem: None, ..query::parse(http.query_string()) },
+            _ => {
+                let problem = query::timeout_problem(http.query_string());
+                Query { options: Options::default(), problem, ..query::parse(http.query_string()) }
+            }
         };
         let verb = match (&path, http.method()) {
             (Some(path), method) => verb_of(method, path, &query).map_or("", Verb::name).into(),
@@ -178,10 +181,10 @@ impl<'a> Route<'a> {
 
     fn form(&self) -> Result<Form, StatusError> {
         let Route { http, query, .. } = self;
+        query.problem.clone().map_or(Ok(()), Err)?;
         if self.remote.is_some() || self.path.as_ref().is_none_or(|path| path.subresource == PROXY) {
             return Ok(Form::PLAIN);
         }
-        query.problem.clone().map_or(Ok(()), Err)?;
         let accepted = accept::negotiate(header_text(http, header::ACCEPT))?;
         let include = views::include_object(&query.include_object)?;
         let agent = header_text(http, header::USER_AGENT);
@@ -219,9 +222,9 @@ async fn serve(
     exchange: &mut Exchange,
 ) -> Result<HttpResponse, StatusError> {
     let http = route.http;
+    exchange.problem.take().map_or(Ok(()), Err)?;
     let response = match (&route.remote, &route.path) {
         _ if route.moment.is_some() => {
-            exchange.problem.take().map_or(Ok(()), Err)?;
             let (path, verb, options) = (route.path.as_ref(), &*route.verb, &route.query.options);
             let read = past::Read { http, path, verb, options, form: exchange.form };
             Box::pin(past::respond(&door.gate, user, read, &mut exchange.payload)).await?
@@ -251,9 +254,6 @@ async fn resource(
     exchange: &mut Exchange,
 ) -> Result<HttpResponse, StatusError> {
     let (pipeline, http) = (&gate.pipeline, route.http);
-    if let Some(problem) = exchange.problem.take() {
-        return Err(problem);
-    }
     let Some(kind) = pipeline.find_kind(&path.group, &path.version, &path.resource).await else {
         let kinds = pipeline.registry.present();
         let mut built_in = kinds.iter().filter(|kind| kind.form.is_none());

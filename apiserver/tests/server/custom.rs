@@ -67,6 +67,22 @@ pub async fn define(client: &mut Rest, definition: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_policy_is_type_checked_against_a_custom_kind() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    define(&mut client, definition()).await;
+    let rule = json!({"apiGroups": ["example.com"], "apiVersions": ["v1"], "resources": ["widgets"], "operations": ["CREATE"]});
+    let validations = ["object.spec.color == object.metadata.labels.color", "object.spec.weight > 1"];
+    let validations = validations.map(|expression| json!({"expression": expression}));
+    let policy = json!({"metadata": {"name": "p"}, "spec": {"matchConstraints": {"resourceRules": [rule]}, "validations": validations}});
+    let path = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
+    let (_, policy) = client.json(Method::POST, path, policy).await;
+    let warnings = policy["status"]["typeChecking"]["expressionWarnings"].as_array().cloned().unwrap_or_default();
+    assert_eq!(warnings.len(), 1, "{policy}");
+    assert!(warnings[0]["warning"].to_string().contains("undefined field 'weight'"), "{policy}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn objects_of_a_custom_kind_are_like_others() {
     let mut cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;

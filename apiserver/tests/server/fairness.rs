@@ -92,6 +92,7 @@ async fn a_level_of_ones_own_classifies_limits_and_times_out() {
     let mut nobody = cluster.rest(NOBODY).await;
     let (code, status) = nobody.json(Method::POST, &format!("{MAPS}?timeout=300ms"), slow_map()).await;
     assert_eq!((code, &status["reason"]), (504, &json!("Timeout")), "{status}");
+    assert_eq!(admin.json(Method::GET, "/version?timeout=soon", json!(null)).await.0, 400);
 
     let rule = json!({
         "subjects": [{ "kind": "User", "user": { "name": "nobody" } }],

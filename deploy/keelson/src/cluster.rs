@@ -356,6 +356,11 @@ impl Cluster {
         format!("keelson{}-{node}", self.slot)
     }
 
+    /// The inverse of [`Self::namespace`].
+    pub(crate) fn node_of_namespace(namespace: &str) -> &str {
+        namespace.split_once('-').map_or(namespace, |(_, node)| node)
+    }
+
     /// The families on the nodes' bridge. With IPv6 alone, IPv4 is there as a way out, such as to registries.
     pub fn bridge_families(&self) -> PerFamily<Family> {
         PerFamily { first: Family::V4, second: self.ranges.has(Family::V6).then_some(Family::V6) }

@@ -77,7 +77,9 @@ async fn answer(
     let kind = request.headers().get(header::CONTENT_TYPE).map(http::HeaderValue::as_bytes).unwrap_or_default();
     if !kind.starts_with(b"application/grpc") {
         let head = request.into_parts().0;
-        return pages.answer(peer.as_ref(), &head).await;
+        let response = pages.answer(peer.as_ref(), &head).await;
+        // In HTTP/2 hyper would send the body, and clients take that for a protocol error.
+        return if head.method == http::Method::HEAD { response.map(|_| Body::empty()) } else { response };
     }
     match tls::only_api_servers(peer.as_ref()) {
         Err(status) => status.into_http(),

@@ -164,7 +164,7 @@ async fn accept_all<Doorstep, Welcome>(
         lane.spawn(async move {
             match seat.take(stream) {
                 Ok(stream) => welcome(stream, seat, slot).await,
-                Err(error) => tracing::warn!(%error, door, "cannot move a connection to another thread"),
+                Err(error) => tracing::warn!(%error, listener = door, "cannot move a connection to another thread"),
             }
         });
     }
@@ -182,11 +182,11 @@ async fn handshake(
         // Somebody who only looked whether the door is there.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
         Ok(Err(error)) => {
-            tracing::info!(%error, ?peer, door, "TLS handshake failed");
+            tracing::info!(%error, ?peer, listener = door, "TLS handshake failed");
             return None;
         }
         Err(_) => {
-            tracing::info!(?peer, door, "TLS handshake took too long");
+            tracing::info!(?peer, listener = door, "TLS handshake took too long");
             return None;
         }
     };
@@ -199,7 +199,7 @@ async fn handshake(
         Some(identity) if allowed.contains(&identity.common_name) => Some(stream),
         identity => {
             let name = identity.map(|identity| identity.common_name);
-            tracing::warn!(?peer, ?name, door, "rejected a client whose certificate is not allowed");
+            tracing::warn!(?peer, ?name, listener = door, "rejected a client whose certificate is not allowed");
             None
         }
     }

@@ -203,7 +203,7 @@ impl PeerNetwork {
         let (name, member) = (self.peer.name.as_str(), format_args!("{:x}", self.target));
         match refusal {
             Some(refusal) if away.insert(self.target) => {
-                tracing::warn!(name, %member, %refusal, "a member is unreachable");
+                tracing::warn!(name, %member, error = %refusal, "a member is unreachable");
             }
             None if away.remove(&self.target) => tracing::info!(name, %member, "a member is reachable again"),
             _ => {}

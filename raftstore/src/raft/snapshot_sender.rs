@@ -51,7 +51,7 @@ pub async fn send(
         };
         let Err(refusal) = outcome else { return outcome };
         vain += 1;
-        tracing::info!(%refusal, records = reached, "a snapshot transfer was interrupted");
+        tracing::info!(error = %refusal, records = reached, "a snapshot transfer was interrupted");
         if vain >= VAIN_ATTEMPTS {
             return Err(refusal);
         }

@@ -68,7 +68,8 @@ fn in_the_nodes_network(world: &World) -> Result<()> {
     let ports = json!([{ "port": 80, "targetPort": 8098 }]);
     let made = service(&kubectl, "host", &json!({ "selector": { "app": "host" }, "ports": ports }))?;
     let target = format!("{}:80", text(&made, "/spec/clusterIP")?);
-    let answers = BTreeSet::from([kubectl.run("exec host -- cat /proc/sys/kernel/hostname")?.trim().to_owned()]);
+    // The pod has its node's hostname, also where nodes share a machine.
+    let answers = BTreeSet::from([kubectl.run("get pod host --output=jsonpath={.spec.nodeName}")?]);
     for asker in [Asker::Pod(&kubectl, "other"), Asker::Pod(&kubectl, "host"), Asker::Node(1), Asker::Node(2)] {
         world.answered_by(&asker, "tcp", &target, &answers)?;
     }

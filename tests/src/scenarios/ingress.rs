@@ -44,6 +44,8 @@ fn ingress(world: &mut World) -> Result<()> {
     )?;
     on_all("the page is served", "hello from version 1\n200", HOST)?;
     on_all("another host is not", "404", &format!("--header Host:other.test {HOST}"))?;
+    let head = format!("--head --http2-prior-knowledge --header Host:other.test --write-out exit=%{{exitcode}} {HOST}");
+    on_all("a response to HEAD has no body", "exit=0", &head)?;
     let addresses = || kubectl.run("get ingress web --output=jsonpath={.status.loadBalancer.ingress[*].ip}");
     until("the Ingress has the nodes' addresses", &nodes.join(" "), addresses)?;
     until("the unknown annotation is reported", "UnsupportedAnnotation", || kubectl.run("get events"))?;

@@ -86,6 +86,11 @@ fn scraped(world: &World) -> Result<()> {
         }
     }
 
+    let agent = "{.status.addresses[0].address}:{.status.daemonEndpoints.kubeletEndpoint.Port}";
+    let url = format!("https://{}/metrics", kubectl.run(&format!("get node node-1 --output=jsonpath={agent}"))?);
+    let head = run("curl", &["--silent", "--insecure", "--noproxy", "*", "--http2", "--head", &url], None)?;
+    assert!(head.succeeded() && head.stdout.starts_with("HTTP/2 401"), "{head:?}");
+
     // What a client makes up does not become a label.
     assert!(kubectl.api.call("GET", "/apis/made.up/v1/things", None).is_err());
     assert!(kubectl.api.call("GET", "/api/v1/namespaces/scraping/pods/a/made.up", None).is_err());

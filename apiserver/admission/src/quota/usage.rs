@@ -1,7 +1,7 @@
 //! What an object uses, by the names that quotas have for it.
 
 use jiff::{SignedDuration, Timestamp};
-use keelson_objects::{meta, quantity::Format, quantity::Quantity, time};
+use keelson_objects::{meta, pod::Amount, quantity::Format, quantity::Quantity, time};
 use serde_json::Value;
 
 use crate::amounts::{self, Amounts};
@@ -10,6 +10,9 @@ use crate::registry::{Kind, Verb};
 use crate::validation::quantities::{is_extended, is_huge_pages, is_native};
 
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+const DEVICES_OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+/// What a request for all devices counts as: the most that a ResourceClaim can be allocated.
+const ALL_DEVICES: i64 = 32;
 const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -22,6 +25,7 @@ pub enum Measure {
     Pods,
     Services,
     Claims,
+    ResourceClaims,
     /// Each counts as one.
     Number,
 }
@@ -36,6 +40,7 @@ pub fn measure(kind: &Kind) -> Option<Measure> {
         ("", "pods") => Measure::Pods,
         ("", "services") => Measure::Services,
         ("", CLAIMS) => Measure::Claims,
+        ("resource.k8s.io", "resourceclaims") => Measure::ResourceClaims,
         _ => Measure::Number,
     })
 }
@@ -57,6 +62,7 @@ pub fn is_about(name: &str, kind: &Kind, measure: Measure) -> bool {
                     || name == STORAGE
                     || name.split_once(OF_CLASS).is_some_and(|(_, rest)| rest == CLAIMS || rest == STORAGE)
             }
+            Measure::ResourceClaims => name.ends_with(DEVICES_OF_CLASS),
             Measure::Number => has_bare_name && BARE.contains(&name),
         }
 }
@@ -75,6 +81,10 @@ pub fn of(kind: &Kind, measure: Measure, object: &Value, now: Timestamp) -> Amou
         Measure::Pods => of_pod(object.sub("spec"), &mut used),
         Measure::Services => of_service(object.sub("spec"), &mut used),
         Measure::Claims => of_claim(object, &mut used),
+        Measure::ResourceClaims => {
+            object.at(&["spec", "devices"]).items("requests").iter().for_each(|request| of_devices(request, &mut used));
+            return used;
+        }
         Measure::Number if !BARE.contains(&&*kind.resource) || !kind.group.is_empty() => return used,
         Measure::Number => {}
     }
@@ -172,6 +182,17 @@ fn of_claim(claim: &Value, used: &mut Amounts) {
     }
 }
 
+/// One request of a ResourceClaim. Any of its alternatives may be allocated, so the largest of each DeviceClass counts.
+fn of_devices(request: &Value, used: &mut Amounts) {
+    let mut most = Amounts::new();
+    for asked in request.items("firstAvailable").iter().chain(request.get("exactly")) {
+        let count = if asked.text("allocationMode") == "All" { ALL_DEVICES } else { asked.int("count").unwrap_or(0) };
+        let name = format!("{}{DEVICES_OF_CLASS}", asked.text("deviceClassName"));
+        most.entry(name).or_default().raise_to(&Quantity::units(count, Format::DecimalSi));
+    }
+    amounts::add(used, &most);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,6 +250,20 @@ mod tests {
         }
         assert_eq!(shown("apps", "deployments", json!({})), "count/deployments.apps=1");
         assert!(measure(&Kind::new("", "v1", "Event", "events")).is_none());
+    }
+
+    #[test]
+    fn devices_count_by_their_class() {
+        let exactly =
+            |class: &str, count: u8| json!({"deviceClassName": class, "allocationMode": "ExactCount", "count": count});
+        let all = json!({"deviceClassName": "nic", "allocationMode": "All"});
+        let requests =
+            json!([{"exactly": exactly("gpu", 1)}, {"firstAvailable": [exactly("gpu", 4), exactly("gpu", 2), all]}]);
+        assert_eq!(
+            shown("resource.k8s.io", "resourceclaims", json!({"spec": {"devices": {"requests": requests}}})),
+            "count/resourceclaims.resource.k8s.io=1,gpu.deviceclass.resource.k8s.io/devices=5,\
+             nic.deviceclass.resource.k8s.io/devices=32"
+        );
     }
 
     #[test]

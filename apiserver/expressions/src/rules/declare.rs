@@ -36,7 +36,7 @@ pub fn declare(place: &Structural, is_whole: bool) -> Option<Declared> {
             Type::Array => array(place)?,
             Type::Object => match place.values() {
                 Some(values) => map(place, values)?,
-                None => object(place, is_whole),
+                None => object(place, is_whole.then(names_only)),
             },
         }
     };
@@ -87,7 +87,17 @@ fn map(place: &Structural, values: &Structural) -> Option<Declared> {
     Some(declared(Shape::Map(value.schema.into()), 2, most.unwrap_or((LARGEST - 2) / (value.least + 6))))
 }
 
-fn object(place: &Structural, is_whole: bool) -> Declared {
+fn text() -> Schema {
+    declared(Shape::String, 2, LARGEST - 2).schema
+}
+
+/// The metadata that validation rules see.
+fn names_only() -> Schema {
+    Schema::object("object", ["name", "generateName"].map(|name| (name.into(), text())))
+}
+
+/// `metadata`: it is an object with a kind, and with this metadata.
+pub fn object(place: &Structural, metadata: Option<Schema>) -> Declared {
     let required = |name: &str| place.rules.as_ref().is_some_and(|rules| rules.required.iter().any(|it| **it == *name));
     let mut least = 2;
     let mut fields: Vec<(Box<str>, Schema)> = Vec::new();
@@ -98,11 +108,9 @@ fn object(place: &Structural, is_whole: bool) -> Declared {
         }
         fields.push((name.into(), field.schema));
     }
-    if is_whole {
+    if let Some(metadata) = metadata {
         fields.retain(|(name, _)| !matches!(&**name, "apiVersion" | "kind" | "metadata"));
-        let text = || declared(Shape::String, 2, LARGEST - 2).schema;
-        let metadata = ["name", "generateName"].map(|name| (name.into(), text()));
-        fields.push(("metadata".into(), Schema::object("object", metadata)));
+        fields.push(("metadata".into(), metadata));
         fields.extend(["apiVersion", "kind"].map(|name| (name.into(), text())));
     }
     Declared { schema: Schema::object("object", fields), least }

@@ -3,7 +3,7 @@
 //! [`check`] judges the rules themselves when a definition is written; [`Rules::judge`] judges objects by them.
 
 mod check;
-mod declare;
+pub(crate) mod declare;
 mod field_path;
 mod judge;
 mod rule;

@@ -40,7 +40,7 @@ pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
     }
     let listener = match TcpListener::bind(place).await {
         Ok(listener) => listener,
-        Err(error) => return tracing::error!(%place, %error, "no machine can join"),
+        Err(error) => return tracing::error!(address = %place, %error, "no machine can join"),
     };
     let shared = Arc::new((layout, cluster, facts));
     let places = Arc::new(Semaphore::new(AT_ONCE));

@@ -8,16 +8,17 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use keelson_process::SocketStore;
-use nix::sched::{CloneFlags, setns};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::{Mode, umask};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Pid, setsid};
+use nix::unistd::{Pid, sethostname, setsid};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::Record;
 use super::record::start_time;
+use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::plan::ProcessSpec;
@@ -41,7 +42,8 @@ impl Child {
         let namespace = match &spec.namespace {
             Some(name) => {
                 let path = crate::network::namespace_file(name);
-                Some(std::fs::File::open(&path).map_err(|error| Error::file("open", &path, error))?)
+                let file = std::fs::File::open(&path).map_err(|error| Error::file("open", &path, error))?;
+                Some((file, Cluster::node_of_namespace(name).to_owned()))
             }
             None => None,
         };
@@ -56,15 +58,18 @@ impl Child {
             // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
             command.env(name, value).env(name.to_lowercase(), value);
         }
-        // SAFETY: between fork and exec the closure makes three system calls and touches no memory that other threads may
+        // SAFETY: between fork and exec the closure makes only system calls and touches no memory that other threads may
         // have left in an odd state.
         unsafe {
             command.pre_exec(move || {
                 setsid()?;
                 // What the components create for containers is read by any user.
                 umask(Mode::from_bits_truncate(0o022));
-                if let Some(namespace) = &namespace {
+                if let Some((namespace, node)) = &namespace {
                     setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET)?;
+                    // Pods with `hostNetwork` have their node's hostname.
+                    unshare(CloneFlags::CLONE_NEWUTS)?;
+                    sethostname(node)?;
                 }
                 Ok(())
             });

@@ -24,10 +24,15 @@ const BAD_PATH: Failure = Failure(StatusCode::BAD_REQUEST, "the path is ambiguou
 const NOT_FOUND: Failure = Failure(StatusCode::NOT_FOUND, "no route has this host and path");
 
 pub async fn respond(request: Request<Incoming>, mut record: Record) -> Response<Download> {
-    let response = handle(request, &mut record).await.unwrap_or_else(|Failure(status, why)| {
+    // In HTTP/2 hyper would send the body of a response to HEAD, and clients take that for a protocol error.
+    let omits_body = request.method() == Method::HEAD && request.version() == http::Version::HTTP_2;
+    let mut response = handle(request, &mut record).await.unwrap_or_else(|Failure(status, why)| {
         record.exchange.error = Some(why);
         text(status, format!("{status}: {why}\n"))
     });
+    if omits_body && let Content::Text(text) = response.body_mut() {
+        text.clear();
+    }
     record.exchange.status = Some(response.status());
     response.map(|content| Download::new(content, record))
 }

@@ -65,6 +65,9 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
     let external_ips = addresses(spec.external_ips.iter().flatten());
     let balancer_ips = balancer_ips(service, spec);
     plan.created = service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
+    let is_proxied =
+        |slice: &&EndpointSlice| slice.metadata.labels.as_ref().is_none_or(|all| !all.contains_key(HEADLESS));
+    let slices = slices.iter().copied().filter(is_proxied);
     let mut local_ready = BTreeMap::new();
     // A Service exists in the families of its cluster IPs, and has no node port or external address in another.
     for cluster_ip in cluster_ips {
@@ -73,7 +76,7 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
         for port in spec.ports.iter().flatten() {
             let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
             let name = port.name.as_deref().unwrap_or_default();
-            let endpoints = endpoints::collect(slices.iter().copied(), name, protocol, version, &node.place);
+            let endpoints = endpoints::collect(slices.clone(), name, protocol, version, &node.place);
             let ready = endpoints.iter().filter(|(_, state)| state.ready && state.local);
             ready_here.extend(ready.map(|(endpoint, _)| endpoint.ip()));
 

@@ -61,6 +61,7 @@ impl PodRole {
         {
             crate::metrics::POD_START.observe(&[], now.duration_since(seen).as_secs_f64());
         }
+        crate::metrics::terminations(&self.wanted, &status);
         self.wanted = status;
         let devices = &self.factory.context.devices;
         devices.show_health(spec::uid(&self.pod), &mut self.wanted);

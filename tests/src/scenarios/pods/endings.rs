@@ -54,6 +54,11 @@ fn endings(world: &World) -> Result<()> {
     shows(&kubectl, "greedy", &format!("{ENDED}/reason"), &json!("OOMKilled"))?;
     shows(&kubectl, "greedy", &format!("{ENDED}/exitCode"), &json!(137))?;
     event(&kubectl, "greedy", "OOMKilled", "was killed because it ran out of memory")?;
+    let node = kubectl.run("get pod greedy --output=jsonpath={.spec.nodeName}")?;
+    let metrics = kubectl.run(&format!("get --raw=/api/v1/nodes/{node}/proxy/metrics"))?;
+    let counted =
+        r#"kubelet_terminated_containers_total{container_type="container",exit_code="137",reason="OOMKilled"}"#;
+    assert!(metrics.contains(counted), "{metrics}");
     phase(&kubectl, "late", "Failed")?;
     shows(&kubectl, "late", "/status/reason", &json!("DeadlineExceeded"))?;
     shows(

@@ -31,7 +31,11 @@ fn planned(spec: Value, status: Value) -> Plan {
     .expect("an EndpointSlice");
     let of_ipv6 = json!({"addressType": "IPv6", "ports": [{"name": "http", "port": 8080}],
         "endpoints": [{"addresses": ["fd00:244:0:1::5"], "nodeName": "there"}]});
-    plan(&service, &[&slice, &serde_json::from_value(of_ipv6).expect("an EndpointSlice")], &node())
+    // As with kube-proxy, it counts nowhere.
+    let headless = json!({"addressType": "IPv4", "metadata": {"labels": {HEADLESS: ""}},
+        "ports": [{"name": "http", "port": 8080}], "endpoints": [{"addresses": ["10.244.0.99"], "nodeName": "here"}]});
+    let [of_ipv6, headless] = [of_ipv6, headless].map(|slice| serde_json::from_value(slice).expect("an EndpointSlice"));
+    plan(&service, &[&slice, &of_ipv6, &headless], &node())
 }
 
 /// Each route in a line: where, what for all, what for those from outside.
