@@ -76,11 +76,11 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("steady")?;
     deploy_probed(world, &kubectl)?;
     // These give work to the loops that an idle cluster does not have. nginx keeps the gateway's connections open.
-    deploy(world, &kubectl, "web", 1)?;
-    kubectl.run("expose deployment web --port=80")?;
+    deploy(world, &kubectl, "backend", 1)?;
+    kubectl.run("expose deployment backend --port=80")?;
     world.cluster.keelson("token", &["create".to_owned()])?;
     hold_up_a_crd_deletion(&kubectl)?;
-    kubectl.run("create ingress before --rule=/*=web:80")?;
+    kubectl.run("create ingress before --rule=/*=backend:80")?;
     let port_80 = [SocketAddr::from(([127, 0, 0, 1], 80))];
     let load = Load::start(&port_80, Attempt::Request)?;
     let before = pids(world)?;
