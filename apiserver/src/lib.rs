@@ -3,7 +3,7 @@
 //! This crate reads the flags, joins the parts and runs the server's own controllers. The parts are the crates in the folders
 //! beside `src`, and are re-exported here. In the order of a request:
 //!
-//! - [`listeners`]: REST on actix-web and gRPC on tonic.
+//! - [`listeners`]: REST on hyper and gRPC on tonic.
 //! - [`authentication`] and [`authorization`].
 //! - [`pipeline`]: decode, admit ([`admission`]), default and validate ([`kinds`], as the [`registry`] has them).
 //! - [`storage`]: the etcd v3 client; [`cache`]: the watch cache that serves every read.

@@ -11,11 +11,6 @@ pub fn process() -> ExitCode {
     let command_line: crate::CommandLine = keelson_process::configuration::parse();
     let mut telemetry = command_line.options.telemetry.clone();
     telemetry.log_level = crate::log_filter::with_crates(&telemetry.log_level);
-    // All that the HTTP/2 server warns of is a client that gave up an answer, which is how every watch ends.
-    if !telemetry.filter().contains("actix_http") {
-        telemetry.log_level = format!("{},actix_http::h2::dispatcher=error", telemetry.filter());
-        telemetry.verbosity = None;
-    }
     keelson_process::main("apiserver", &telemetry, |process| {
         keelson_process::descriptors::raise_limit();
         command_line.run(process, Box::new(drop))

@@ -163,7 +163,7 @@ pub(crate) async fn serve(
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
     let grpc = listeners::grpc::serve_through(address, &files, gate.clone(), process.shutdown.clone()).await?;
     monitoring::stored::register(&process.metrics, &pipeline);
-    let monitoring = Monitoring::open(pipeline.clone(), security.relays, (options.bind_address, &files)).await?;
+    let monitoring = Monitoring::open_through(gate.clone(), security.relays, (options.bind_address, &files)).await?;
     tracing::info!(rest = %rest.address, %grpc, "serving");
     listening(Addresses { rest: rest.address, grpc });
     let virtual_ip = crate::virtual_ip::VirtualIp::start(security.virtual_ip, files.clone());

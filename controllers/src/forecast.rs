@@ -1,5 +1,6 @@
 //! Replies to the API server's questions for `keelson plan`: the controllers' own planners, run on the objects of the question.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::dynamic::ResourceType;
 use crate::garbage::decide::{Decision, Owner, Policy, decide};
 use crate::garbage::{graph::Graph, identity::Observed};
 use crate::nodelifecycle::eviction::{self, Stay};
+use crate::podcontrol::NewPod;
 use crate::replicaset::plan::Change;
 use crate::replicaset::{Replicated, rank};
 use crate::slim::Pod;
@@ -45,6 +47,13 @@ fn name(pod: &Arc<Pod>) -> String {
     meta::name(&pod.metadata).to_owned()
 }
 
+/// The first of the new pods. The API server asks again for the rest.
+fn batch(pods: impl IntoIterator<Item = impl Borrow<NewPod>>) -> Vec<Value> {
+    let mut pods = pods.into_iter().peekable();
+    let burst = pods.peek().map_or(0, |first| podcontrol::burst_of(first.borrow()));
+    pods.take(burst).map(|pod| json!(pod.borrow())).collect()
+}
+
 fn step(Workload { owner, parts, pods, nodes }: Workload) -> Result<Step> {
     let (pods, later) = (typed::<Pod>(pods)?, Timestamp::now() + LATER);
     let mut step = Step::default();
@@ -69,7 +78,7 @@ fn step(Workload { owner, parts, pods, nodes }: Workload) -> Result<Step> {
             let hash = hash.map_or("", String::as_str);
             let plan = daemonset::plan::plan(&daemonset::view::View::new(spec, &pods, &nodes, hash, later));
             step.create
-                .extend(plan.create.iter().map(|node| json!(daemonset::node::pod(&set, &spec.template, hash, node))));
+                .extend(batch(plan.create.iter().map(|node| daemonset::node::pod(&set, &spec.template, hash, node))));
             step.delete.extend(plan.delete.iter().chain(plan.ended.iter().map(|(pod, _)| pod)).map(name));
         }
         _ => {}
@@ -112,7 +121,9 @@ fn replicate(
     let set = owner.as_set();
     let Some(template) = set.spec.as_ref().and_then(|spec| spec.template.as_ref()) else { return };
     match replicaset::plan::plan(&set, pods, &rank::colocated(related), now) {
-        Some(Change::Create(count)) => step.create.extend(vec![json!(podcontrol::new_pod(template, owner)); count]),
+        Some(Change::Create(count)) => {
+            step.create.extend(batch(std::iter::repeat_n(&podcontrol::new_pod(template, owner), count)))
+        }
         Some(Change::Delete(surplus)) => step.delete.extend(surplus.iter().map(name)),
         None => {}
     }
@@ -153,7 +164,7 @@ fn run(owner: &Job, pods: &[Arc<Pod>], step: &mut Step) {
         return;
     }
     match job::plan::order(&view, &facts) {
-        job::plan::Order::Create(new) => step.create.extend(new.iter().map(|pod| json!(pod))),
+        job::plan::Order::Create(new) => step.create.extend(batch(new)),
         job::plan::Order::Delete(surplus) => step.delete.extend(surplus.iter().map(name)),
         job::plan::Order::None | job::plan::Order::Wait(_) => {}
     }

@@ -17,6 +17,12 @@ use crate::{meta, ownership};
 /// More pods than this are not made or deleted in one go.
 pub const BURST: usize = 500;
 
+/// How many pods like this one are planned in one go. Each is a copy of its template, which may be a mebibyte.
+pub(crate) fn burst_of(pod: &NewPod) -> usize {
+    const BYTES: usize = 1 << 20;
+    (BYTES / serde_json::to_vec(pod).map_or(1, |json| json.len())).max(1)
+}
+
 /// Requests for one object that are under way at once.
 const CONCURRENCY: usize = 32;
 

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod};
 use keelson_client::events::{EventRecorder, EventType};
 use serde::{Deserialize, Serialize};
 
+use crate::redaction::Redaction;
 use crate::spec;
 
 /// Records events of one pod. Cheap to clone.
@@ -15,6 +16,8 @@ pub struct PodEvents {
     reference: Arc<ObjectReference>,
     /// The lists of the spec that are complete from the beginning, with the names in them.
     lists: Arc<[(&'static str, Vec<String>)]>,
+    /// For the warnings about containers.
+    redaction: Option<Arc<dyn Fn() -> Redaction + Send + Sync>>,
 }
 
 impl PodEvents {
@@ -27,7 +30,13 @@ impl PodEvents {
             recorder: recorder.clone(),
             reference: Arc::new(keelson_client::reference(pod)),
             lists: Arc::new(lists),
+            redaction: None,
         }
+    }
+
+    /// For whoever repeats what a container has said.
+    pub(crate) fn redacted(&self, redaction: impl Fn() -> Redaction + Send + Sync + 'static) -> PodEvents {
+        PodEvents { redaction: Some(Arc::new(redaction)), ..self.clone() }
     }
 
     pub fn normal(&self, container: &str, reason: &str, message: &str) {
@@ -35,6 +44,8 @@ impl PodEvents {
     }
 
     pub fn warning(&self, container: &str, reason: &str, message: &str) {
+        let redacted = self.redaction.as_ref().map(|redaction| redaction().apply(message));
+        let message = redacted.as_deref().unwrap_or(message);
         self.recorder.event(&self.of_container(container), EventType::Warning, reason, message);
     }
 

@@ -25,6 +25,7 @@ pub mod policy_gate;
 mod private_directory;
 pub mod probes;
 mod process;
+mod redaction;
 pub mod registries;
 pub mod resources;
 mod run;

@@ -13,6 +13,7 @@ use super::webhooks::{Failure, Hook, Hooks, Verdict, call};
 use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin, conform};
+use crate::reach::Webhook;
 use crate::registry::Kind;
 
 const NAME: &str = "MutatingAdmissionWebhook";
@@ -93,7 +94,7 @@ async fn change(
     patch: &[u8],
     audit_key: &str,
 ) -> Result<bool, StatusError> {
-    let operations: Value = match serde_json::from_slice(patch) {
+    let operations = match Webhook::parse(patch) {
         Ok(operations @ Value::Array(_)) => operations,
         Ok(Value::Null) => return Ok(false),
         Ok(_) => {

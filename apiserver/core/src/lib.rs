@@ -30,6 +30,8 @@ pub mod request;
 pub mod request_info;
 pub mod settings;
 pub mod tables;
+#[doc(hidden)]
+pub mod turns;
 pub mod user;
 
 use apiserver_storage as storage;

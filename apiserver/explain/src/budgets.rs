@@ -6,7 +6,7 @@ use keelson_objects::{meta, time};
 use serde_json::Value;
 
 use super::objects::{BUDGETS, Ref, count, has_ended, is_leaving, is_ready, listed, phase};
-use super::view::{View, parsed};
+use super::view::View;
 use crate::fields::FieldsMut;
 use crate::subresources::eviction::budget;
 
@@ -23,7 +23,7 @@ pub struct Blocked {
 impl Budgets {
     fn covering(&mut self, view: &View, pod: &Value) -> Vec<&mut Value> {
         let namespace = meta::namespace(pod);
-        let read = || parsed(&view.entries_unchecked(BUDGETS, namespace)).collect();
+        let read = || view.memory.keep(view.outlines(BUDGETS, namespace));
         self.0
             .entry(namespace.to_owned())
             .or_insert_with(read)

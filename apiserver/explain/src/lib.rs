@@ -1,14 +1,13 @@
 //! The cluster explains itself: `keelson why`, `plan` and `trace`, with the rights of who asks. The listeners have the routes.
 //!
 //! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
-//! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `agent`).
+//! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `view::agent`).
 
 pub mod advisers;
-mod agent;
 mod budgets;
+mod memory;
 mod objects;
 mod plan;
-mod spans;
 mod trace;
 mod view;
 mod why;
@@ -23,8 +22,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use plan::plan;
-pub use spans::for_server as spans;
 pub use trace::trace;
+pub use view::spans::for_server as spans;
 pub use why::why;
 
 /// What the handlers share.

@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 
 use jiff::Timestamp;
 use keelson_objects::{meta, time};
+use keelson_process::terminal::quoted;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -33,7 +34,8 @@ pub const DAEMON_SETS: Resource = ("apps", "daemonsets");
 pub const JOBS: Resource = ("batch", "jobs");
 pub const BUDGETS: Resource = ("policy", "poddisruptionbudgets");
 
-/// An object by name. It shows as kubectl takes it: `deployment/web`.
+/// An object by name. It shows as kubectl takes it, `deployment/web`, and in quotes where a shell would act on the name: a Role's
+/// name, or what an owner reference says, can be any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Ref {
     pub kind: String,
@@ -53,13 +55,16 @@ impl Ref {
 
     /// As the arguments of a command, with its namespace.
     pub fn arguments(&self) -> String {
-        if self.namespace.is_empty() { self.to_string() } else { format!("-n {} {self}", self.namespace) }
+        if self.namespace.is_empty() { self.to_string() } else { format!("-n {} {self}", quoted(&self.namespace)) }
     }
 }
 
 impl Display for Ref {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", self.kind.to_ascii_lowercase(), self.name)
+        // A plan ends the name of a pod that does not exist yet with a star, which no stored pod's name has.
+        let name = self.name.strip_suffix('*').filter(|_| self.kind == "Pod");
+        let word = quoted(format_args!("{}/{}", self.kind.to_ascii_lowercase(), name.unwrap_or(&self.name)));
+        write!(formatter, "{word}{}", if name.is_some() { "*" } else { "" })
     }
 }
 

@@ -1,6 +1,15 @@
 //! The watch cache as one caller may read it, for code that runs on a thread of its own and may block.
 //!
 //! Whatever the caller may not read looks as if it were not there, and the report says which kinds these were.
+//!
+//! The cluster is private to this module and those below it, so `why`, `plan` and `trace` have no other way to an object. What a
+//! decision needs of objects that the caller may not read, it gets from [`sealed`].
+
+pub mod agent;
+mod reader;
+mod sealed;
+mod services;
+pub mod spans;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
@@ -8,6 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apiserver_core::turns::Turn;
 use jiff::Timestamp;
 use keelson_objects::meta;
 use keelson_objects::selector::label::{Labels, Operator, Selector};
@@ -16,15 +26,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 use super::advisers::{Adviser, Advisers};
+use super::memory::Memory;
 use super::objects::{EVENTS, PODS, Ref, Resource, mentions, seconds_since};
 use crate::cache::Entry;
 use crate::caller::Caller;
 use crate::fields::Fields;
 use crate::registry::Kind;
 use crate::request_info::RequestInfo;
+pub use reader::Reader;
+pub use sealed::Sealed;
+pub use services::Sender;
 
 /// Of the work itself. It goes on when its client has left, and others wait for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,9 +59,10 @@ impl Lookup {
 type Index = Rc<HashMap<String, Vec<Arc<Entry>>>>;
 
 pub struct View {
-    pub caller: Caller,
+    caller: Caller,
     pub now: Timestamp,
     pub advisers: Arc<Advisers>,
+    pub memory: Memory,
     runtime: Handle,
     deadline: Instant,
     /// Whether the caller may list, by group, resource and namespace.
@@ -58,17 +72,19 @@ pub struct View {
     notes: RefCell<BTreeSet<String>>,
 }
 
-/// Runs `work` on a blocking thread when it has its turn.
+/// Runs `work` on a blocking thread. If it has run out of memory on the way, its report lacks something, and is not sent.
 pub async fn run<Report: Send + 'static>(
-    turns: &'static Semaphore,
+    turn: Turn,
     (caller, advisers, runtime): (Caller, Arc<Advisers>, Handle),
     work: impl FnOnce(&View) -> Result<Report, StatusError> + Send + 'static,
 ) -> Result<Report, StatusError> {
-    let turn = turns.acquire().await.map_err(StatusError::internal)?;
     let working = runtime.clone().spawn_blocking(move || {
         let (now, deadline) = (Timestamp::now(), Instant::now() + TIMEOUT);
         let (rights, indexes, notes) = Default::default();
-        (work(&View { caller, now, advisers, runtime, deadline, rights, indexes, notes }), turn).0
+        let (memory, _turn) = (Memory::of(&caller.user), turn);
+        let view = View { caller, now, advisers, memory, runtime, deadline, rights, indexes, notes };
+        let report = work(&view);
+        view.memory.check().and(report)
     });
     working.await.map_err(StatusError::internal)?
 }
@@ -95,6 +111,7 @@ impl View {
         question: &impl Serialize,
         limit: Duration,
     ) -> Result<Reply, StatusError> {
+        self.memory.check()?;
         self.runtime.block_on(self.advisers.ask(adviser, question, limit.min(self.time_left())))
     }
 
@@ -132,8 +149,7 @@ impl View {
         self.get_unchecked(resource, namespace, name).map_or(Lookup::Missing, Lookup::Found)
     }
 
-    /// For deciding. What it returns must not reach the caller without [`may_read`](Self::may_read).
-    pub fn get_unchecked(&self, (group, resource): Resource, namespace: &str, name: &str) -> Option<Value> {
+    fn get_unchecked(&self, (group, resource): Resource, namespace: &str, name: &str) -> Option<Value> {
         self.caller.cluster.cached(group, resource, namespace, name)?.value().ok()
     }
 
@@ -147,7 +163,7 @@ impl View {
         if self.may_list(resource, namespace) { self.entries_unchecked(resource, namespace) } else { Vec::new() }
     }
 
-    pub fn entries_unchecked(&self, (group, resource): Resource, namespace: &str) -> Vec<Arc<Entry>> {
+    fn entries_unchecked(&self, (group, resource): Resource, namespace: &str) -> Vec<Arc<Entry>> {
         let snapshot = self.caller.cluster.snapshot(group, resource);
         snapshot.iter().flat_map(|snapshot| snapshot.in_namespace(namespace)).cloned().collect()
     }
@@ -162,7 +178,37 @@ impl View {
     }
 
     pub fn list(&self, resource: Resource, namespace: &str) -> Vec<Value> {
-        parsed(&self.entries(resource, namespace)).collect()
+        self.memory.hold(parsed(&self.entries(resource, namespace)))
+    }
+
+    /// Those with all of these texts in them, in the namespaces in which the caller may list them, without a note.
+    pub fn mentioning(&self, resource: Resource, namespace: &str, texts: &[&str]) -> Vec<Arc<Entry>> {
+        let mut entries = self.entries_unchecked(resource, namespace);
+        entries.retain(|entry| {
+            texts.iter().all(|text| mentions(entry, text)) && self.may_list(resource, entry.namespace())
+        });
+        entries
+    }
+
+    /// In its preferred version.
+    pub fn kind(&self, (group, resource): Resource) -> Result<Arc<Kind>, StatusError> {
+        self.caller.kind(group, resource)
+    }
+
+    pub fn kind_of(&self, object: &Value) -> Option<Arc<Kind>> {
+        let (group, version) = meta::split_api_version(meta::api_version(object));
+        self.caller.cluster.registry().present().find_kind(group, version, meta::kind(object)).cloned()
+    }
+
+    /// In the version of `kind`.
+    ///
+    /// # Errors
+    /// The 403 that a `get` would meet.
+    pub fn stored(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Value>, StatusError> {
+        match self.runtime.block_on(self.caller.get(kind, namespace, name)) {
+            Err(error) if error.is_not_found() => Ok(None),
+            entry => entry?.value().map(Some),
+        }
     }
 
     /// Every stored kind, once.
@@ -193,7 +239,7 @@ impl View {
     }
 
     /// Thousands of selectors in one namespace cost one pass for each label that they use.
-    pub fn selected_unchecked(&self, resource: Resource, namespace: &str, selector: &Selector) -> Vec<Arc<Entry>> {
+    fn selected_unchecked(&self, resource: Resource, namespace: &str, selector: &Selector) -> Vec<Arc<Entry>> {
         let is_exact = |operator| matches!(operator, Operator::Equals);
         let mut candidates = match selector.requirements().iter().find(|it| is_exact(it.operator())) {
             Some(exact) => {
@@ -215,7 +261,7 @@ impl View {
     }
 
     /// Those that the owner selects, if it has a selector, and that name its UID.
-    pub fn owned_unchecked(&self, resource: Resource, owner: &Value) -> Vec<Arc<Entry>> {
+    fn owned_unchecked(&self, resource: Resource, owner: &Value) -> Vec<Arc<Entry>> {
         let mut entries = self.selected_unchecked(resource, meta::namespace(owner), &selector_of(owner));
         entries.retain(|entry| !meta::uid(owner).is_empty() && mentions(entry, meta::uid(owner)));
         entries
@@ -225,12 +271,12 @@ impl View {
         if self.may_look(resource, meta::namespace(owner)) { self.owned_unchecked(resource, owner) } else { Vec::new() }
     }
 
-    /// Of all namespaces.
-    pub fn pods_on_unchecked(&self, node: &str) -> Vec<Value> {
-        let Ok(kind) = self.caller.kind(PODS.0, PODS.1) else { return Vec::new() };
+    /// Of all namespaces in which the caller may list pods.
+    pub fn pods_on(&self, node: &str) -> Vec<Value> {
+        let Ok(kind) = self.kind(PODS) else { return Vec::new() };
         let mut pods = self.entries_unchecked(PODS, "");
-        pods.retain(|pod| pod.field(&kind, "spec.nodeName") == Some(node));
-        parsed(&pods).collect()
+        pods.retain(|pod| pod.field(&kind, "spec.nodeName") == Some(node) && self.may_look(PODS, pod.namespace()));
+        self.memory.keep(parsed(&pods))
     }
 
     /// The object's events, the newest first.
@@ -242,7 +288,7 @@ impl View {
         let mut entries = index.get(meta::uid(object)).cloned().unwrap_or_default();
         // Their times are in seconds. Their revisions are in order.
         entries.sort_by_key(|event| std::cmp::Reverse(event.revision()));
-        parsed(&entries).collect()
+        self.memory.hold(parsed(&entries))
     }
 
     /// The owner that manages the object, if the caller may read it.
@@ -251,7 +297,7 @@ impl View {
         self.may_read((&kind.group, &kind.resource), meta::namespace(&owner), meta::name(&owner)).then_some(owner)
     }
 
-    pub fn controller_unchecked(&self, object: &Value) -> Option<(Value, Arc<Kind>)> {
+    fn controller_unchecked(&self, object: &Value) -> Option<(Value, Arc<Kind>)> {
         let reference = meta::controller(object)?;
         let kind = self.kind_named(meta::split_api_version(reference.text("apiVersion")).0, reference.text("kind"))?;
         let namespace = if kind.namespaced() { meta::namespace(object) } else { "" };

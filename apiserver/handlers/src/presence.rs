@@ -1,8 +1,7 @@
-//! Whether somebody is there to hear a long answer.
+//! Whether somebody is there to hear a long response, for handlers that actix-web's own server runs.
 //!
-//! A watch or a log may have nothing to say for hours, and only who says something learns that nobody listens. Over
-//! HTTP/1.1 the connection ends with the client. Over HTTP/2 the connection goes on when the client gives up one of many
-//! answers, and the HTTP server does not tell whoever makes that answer; but the request's body knows, if it is asked.
+//! That server does not tell a handler when a client gives up one of the responses of an HTTP/2 connection; but the request's
+//! body knows, if it is asked. The REST listener drops such a response by itself, so Keelson's handlers have no use for this.
 
 use std::time::Duration;
 

@@ -1,24 +1,27 @@
 //! `GET history`: the changes of one object, or the recent changes of all that the caller may list.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use keelson_objects::{meta, status::StatusError};
+use keelson_objects::{protobuf, status::StatusError};
 use prost::Message;
-use serde::Serialize;
-use serde_json::Value;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::diff::{self, Field};
-use super::files::{Action, Found, Record, Step, View, time_text};
+use super::files::{Action, Readable, Record, Step, View, time_text};
 use super::names::Name;
 use super::past::{self, Coverage};
+use super::shared::QUERIES;
 use super::{History, rights};
 use crate::caller::{Caller, Parameters};
 use crate::storage::{Store, author::Author};
 
 const DEFAULT_LIMIT: usize = 200;
 const MOST_CHANGES: usize = 10_000;
-/// Of the objects that are parsed at once, and of the fields in a response.
+/// Of the objects that are read at once, and of the changes in a response.
 const BATCH_BYTES: usize = 4 << 20;
 const RESPONSE_BYTES: usize = 16 << 20;
 /// The cluster's own components, by how their names begin.
@@ -28,6 +31,9 @@ const COMPONENTS: [&str; 4] = ["system:kube-", "system:node:", "system:apiserver
 pub struct Changes {
     #[serde(flatten)]
     coverage: Coverage,
+    /// Namespaces that took so much space that their history begins later, and when. None: they are not being recorded.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    shortened: BTreeMap<String, Option<String>>,
     /// The oldest first.
     changes: Vec<Change>,
     /// There are earlier ones.
@@ -77,7 +83,9 @@ pub async fn list(history: &Arc<History>, caller: &Caller, parameters: &Paramete
     let since = Some(parameters.get("since")).filter(|text| !text.is_empty()).map_or(Ok(0), past::time)?;
     let is_all = parameters.get("all") == "true" || !name.name.is_empty();
     let query = Query { name, since, limit, is_all, shows_secrets: parameters.get("secrets") == "true" };
-    let view = history.view(&caller.cluster).await?;
+    let _turn = QUERIES.take(&caller.user).await;
+    let whole = history.view(&caller.cluster).await?;
+    let view = Arc::new(whole.of_namespace(&query.name.namespace));
     let store = caller.cluster.store().clone();
     let mut page = Page { history, view: &view, query: &query, store, changes: Vec::new(), bytes: 0, is_full: false };
     if query.name.name.is_empty() {
@@ -86,7 +94,25 @@ pub async fn list(history: &Arc<History>, caller: &Caller, parameters: &Paramete
         page.of_object(caller).await?;
     }
     page.changes.reverse();
-    Ok(Changes { coverage: Coverage::of(history, &view, since), truncated: page.is_full, changes: page.changes })
+    let shortened = shortened(caller, &whole, &query).await;
+    Ok(Changes {
+        coverage: Coverage::of(history, &view, since),
+        shortened,
+        truncated: page.is_full,
+        changes: page.changes,
+    })
+}
+
+/// As far as it concerns the query, and the caller may know of them.
+async fn shortened(caller: &Caller, view: &View, query: &Query) -> BTreeMap<String, Option<String>> {
+    let (asked, mut shortened) = (&query.name.namespace, BTreeMap::new());
+    for namespace in view.shortened().into_iter().filter(|namespace| asked.is_empty() || asked == namespace) {
+        let begins = view.of_namespace(namespace).spans.first().map(|span| span.since);
+        if begins.is_none_or(|begins| begins > query.since) && caller.may_read("", "namespaces", "", namespace).await {
+            shortened.insert(namespace.to_owned(), begins.map(time_text));
+        }
+    }
+    shortened
 }
 
 /// A response that is being filled, from the newest change backwards.
@@ -104,10 +130,10 @@ struct Page<'a> {
 impl Page<'_> {
     async fn of_object(&mut self, caller: &Caller) -> Result<(), StatusError> {
         let Query { name, since, limit, .. } = self.query;
-        let horizon = rights::horizon(caller, "get", name).await?;
+        let window = rights::Scope::of(caller, "get", name).await?.window(self.history, self.view, caller).await?;
         let (key, limit) = (self.history.names.key(name)?, *limit);
-        let mut records = self.history.read(self.view, move |_, view| view.of_key(key.as_bytes(), limit + 2)).await?;
-        records.retain(|found| found.record.revision >= horizon);
+        let records = self.history.read(self.view, move |_, view| view.of_key(key.as_bytes(), limit + 2)).await?;
+        let records = window.admit_all(records);
         let steps =
             records.iter().enumerate().filter(|(_, found)| found.record.time >= *since).map(|(index, found)| Step {
                 before: records.get(index + 1).filter(|before| !before.is_deleted()).cloned(),
@@ -117,7 +143,7 @@ impl Page<'_> {
     }
 
     async fn of_all(&mut self, caller: &Caller) -> Result<(), StatusError> {
-        let mut listable = rights::Listable::of(caller);
+        let mut listable = rights::Listable::of(self.history, self.view, caller);
         for span in self.view.spans.iter().rev().copied().take_while(|span| span.until >= self.query.since) {
             let query = self.query.clone();
             let scan = self.history.read(self.view, move |history, view| {
@@ -137,10 +163,7 @@ impl Page<'_> {
             let mut allowed = Vec::new();
             for (index, step) in scan.await?.into_iter().rev().enumerate() {
                 let name = self.history.names.of(&step.after.record.key).unwrap_or_default();
-                let earliest = step.before.as_ref().unwrap_or(&step.after).record.revision;
-                if listable.has(&name, earliest).await? {
-                    allowed.push(step);
-                }
+                allowed.extend(listable.window(&name).await?.and_then(|window| window.admit_step(step)));
                 if allowed.len() > self.query.limit {
                     self.add(std::mem::take(&mut allowed)).await?;
                 }
@@ -161,7 +184,7 @@ impl Page<'_> {
     }
 
     /// `steps` are the newest first.
-    async fn add(&mut self, steps: Vec<Step>) -> Result<(), StatusError> {
+    async fn add(&mut self, steps: Vec<Step<Readable>>) -> Result<(), StatusError> {
         let mut steps = steps.into_iter().peekable();
         while steps.peek().is_some() && !self.is_full {
             let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -169,11 +192,12 @@ impl Page<'_> {
                 bytes += step.before.iter().chain([&step.after]).map(|it| it.record.length as usize).sum::<usize>();
                 batch.push(step);
             }
-            let (query, store) = (self.query.clone(), self.store.clone());
-            let described =
-                self.history.read(self.view, move |history, view| describe(history, view, &batch, &query, &store));
+            let (query, store, room) = (self.query.clone(), self.store.clone(), RESPONSE_BYTES - self.bytes);
+            let described = self
+                .history
+                .read(self.view, move |history, view| describe(history, view, &batch, &query, &store, room));
             for (change, bytes) in described.await? {
-                self.is_full |= self.changes.len() == self.query.limit || self.bytes > RESPONSE_BYTES;
+                self.is_full |= self.changes.len() == self.query.limit || self.bytes + bytes > RESPONSE_BYTES;
                 if !self.is_full {
                     self.changes.push(change);
                     self.bytes += bytes;
@@ -191,18 +215,45 @@ fn is_deliberate(record: &Record) -> bool {
     !(user.is_empty() || is_component || record.is_side_effect || subresource == "status")
 }
 
-/// Each with about its size in a response.
+/// A stored value as JSON. A store that was moved here from upstream has protobuf.
+fn json(value: &[u8]) -> Option<Box<RawValue>> {
+    let text = serde_json::from_slice::<Box<RawValue>>(value).ok();
+    text.or_else(|| to_raw_value(&protobuf::decode(value).ok()?).ok()).filter(|text| text.get().starts_with('{'))
+}
+
+/// What a change tells of an object beside its fields.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Outline {
+    kind: String,
+    metadata: Metadata,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    deletion_timestamp: Option<IgnoredAny>,
+}
+
+impl Outline {
+    fn of(object: Option<&RawValue>) -> Outline {
+        object.and_then(|object| serde_json::from_str(object.get()).ok()).unwrap_or_default()
+    }
+}
+
+/// Each with about its size. It stops at the first that does not fit into `room`.
 fn describe(
     history: &History,
     view: &View,
-    steps: &[Step],
+    steps: &[Step<Readable>],
     query: &Query,
     store: &Store,
+    mut room: usize,
 ) -> io::Result<Vec<(Change, usize)>> {
-    let records: Vec<&Found> = steps.iter().flat_map(|step| step.before.iter().chain([&step.after])).collect();
-    let mut objects: Vec<Option<Value>> = vec![None; records.len()];
+    let records: Vec<&Readable> = steps.iter().flat_map(|step| step.before.iter().chain([&step.after])).collect();
+    let mut objects: Vec<Option<Box<RawValue>>> = vec![None; records.len()];
     view.each_value(&records, |index, value| {
-        objects[index] = past::parse(value);
+        objects[index] = json(value);
         Ok(())
     })?;
     let (mut objects, mut changes) = (objects.into_iter(), Vec::new());
@@ -211,7 +262,7 @@ fn describe(
         let (record, name) = (&after.record, history.names.of(&after.record.key).unwrap_or_default());
         let forgotten = !after.is_deleted() && (new.is_none() || old.is_none() != before.is_none());
         let is_known = !forgotten && !after.is_deleted();
-        let mut fields = if is_known { diff::fields(old.as_ref(), new.as_ref()) } else { Vec::new() };
+        let mut fields = if is_known { diff::fields(old.as_deref(), new.as_deref()) } else { Vec::new() };
         if !query.is_all {
             fields.retain(|field| !field.path.starts_with("status.") && field.path != "status");
             if is_known && fields.is_empty() && record.action() == Action::Updated {
@@ -221,24 +272,30 @@ fn describe(
         if !query.shows_secrets && (name.is("", "secrets") || store.encrypts(&record.key)) {
             fields.iter_mut().for_each(Field::hide);
         }
-        let is_terminating = |object: &Option<Value>| object.as_ref().and_then(meta::deletion_timestamp).is_some();
+        let Outline { kind, metadata } = Outline::of(new.as_deref().or(old.as_deref()));
+        let begins_to_terminate = || {
+            metadata.deletion_timestamp.is_some() && Outline::of(old.as_deref()).metadata.deletion_timestamp.is_none()
+        };
         let action = match record.action() {
             Action::Existed => "existed",
             Action::Created => "created",
-            Action::Updated if is_known && is_terminating(&new) && !is_terminating(&old) => "deleting",
+            Action::Updated if is_known && begins_to_terminate() => "deleting",
             Action::Updated => "updated",
             Action::Deleted if after.is_from_snapshot() => "absent",
             Action::Deleted => "deleted",
         };
         let Author { user, client, manager, verb, subresource, trace } =
             Author::decode(&record.author[..]).unwrap_or_default();
-        let bytes = serde_json::to_vec(&fields)?.len();
+        let bytes = size_of::<Change>()
+            + record.key.len()
+            + record.author.len()
+            + fields.iter().map(Field::bytes).sum::<usize>();
         let change = Change {
             revision: record.revision,
             time: time_text(record.time),
             action,
             name,
-            kind: new.as_ref().or(old.as_ref()).map(meta::kind).unwrap_or_default().to_owned(),
+            kind,
             user,
             client,
             manager,
@@ -249,6 +306,8 @@ fn describe(
             forgotten,
         };
         changes.push((change, bytes));
+        let Some(left) = room.checked_sub(bytes) else { break };
+        room = left;
     }
     Ok(changes)
 }

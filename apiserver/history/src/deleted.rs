@@ -6,9 +6,11 @@ use std::sync::Arc;
 use keelson_objects::{meta, status::StatusError};
 use serde::Serialize;
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
-use super::files::{Found, View, When, time_text};
+use super::files::{Moment, Readable, View, When, time_text};
 use super::names::{Name, ROOT};
+use super::shared::QUERIES;
 use super::{History, past, rights};
 use crate::caller::{Caller, Parameters};
 use crate::cluster::DEFINITIONS;
@@ -23,11 +25,13 @@ const RESPONSE_BYTES: usize = 128 << 20;
 pub struct Deleted {
     /// When it was gone.
     time: String,
+    /// The last one of the cluster that had it.
+    revision: i64,
     /// As it was before its deletion began.
     object: Value,
     /// What was in a Namespace, or of a CustomResourceDefinition, at that time.
     contents: Vec<Content>,
-    /// There may have been more, which the caller may not list.
+    /// There may have been more, which the caller may not list, or in a namespace whose history was shortened.
     is_partial: bool,
 }
 
@@ -35,20 +39,24 @@ pub struct Deleted {
 struct Content {
     #[serde(flatten)]
     name: Name,
-    /// None: its value was forgotten.
-    object: Option<Value>,
+    /// None: its value was forgotten. Parsed objects are many times their size.
+    object: Option<Box<RawValue>>,
 }
 
 /// The records of the object that the caller may see, the newest first.
-async fn records(history: &Arc<History>, caller: &Caller, name: &Name) -> Result<(Arc<View>, Vec<Found>), StatusError> {
-    let (horizon, key) = (rights::horizon(caller, "get", name).await?, history.names.key(name)?);
-    let view = history.view(&caller.cluster).await?;
-    let mut records = history.read(&view, move |_, view| view.of_key(key.as_bytes(), DEPTH)).await?;
-    records.retain(|found| found.record.revision >= horizon);
-    Ok((view, records))
+async fn records(
+    history: &Arc<History>,
+    caller: &Caller,
+    name: &Name,
+) -> Result<(Arc<View>, Vec<Readable>), StatusError> {
+    let (scope, key) = (rights::Scope::of(caller, "get", name).await?, history.names.key(name)?);
+    let view = Arc::new(history.view(&caller.cluster).await?.of_namespace(&name.namespace));
+    let window = scope.window(history, &view, caller).await?;
+    let records = history.read(&view, move |_, view| view.of_key(key.as_bytes(), DEPTH)).await?;
+    Ok((view, window.admit_all(records)))
 }
 
-fn object(view: &View, found: &Found) -> io::Result<Option<Value>> {
+fn object(view: &View, found: &Readable) -> io::Result<Option<Value>> {
     let mut object = None;
     view.each_value(&[found], |_, value| {
         object = past::parse(value);
@@ -65,6 +73,7 @@ fn forgotten(name: &Name) -> StatusError {
 pub async fn revision(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Value, StatusError> {
     let name = Name::from(parameters);
     let revision: i64 = parameters.get("revision").parse().map_err(|_| StatusError::bad_request("name a revision"))?;
+    let _turn = QUERIES.take(&caller.user).await;
     let (view, records) = records(history, caller, &name).await?;
     let found = records.into_iter().find(|found| found.record.revision == revision && !found.is_deleted());
     let found = found.ok_or_else(|| {
@@ -79,8 +88,9 @@ pub async fn revision(history: &Arc<History>, caller: &Caller, parameters: &Para
 /// `GET history/deleted`: the object's last deletion.
 pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Parameters) -> Result<Deleted, StatusError> {
     let name = Name::from(parameters);
+    let _turn = QUERIES.take(&caller.user).await;
     let (view, records) = records(history, caller, &name).await?;
-    let deletion = records.iter().position(Found::is_deleted).filter(|deletion| deletion + 1 < records.len());
+    let deletion = records.iter().position(|found| found.is_deleted()).filter(|deletion| deletion + 1 < records.len());
     let deletion = deletion.ok_or_else(|| {
         StatusError::gone(format!("the history has no deletion of {} {:?}", name.resource, name.name))
     })?;
@@ -89,14 +99,19 @@ pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Paramete
     let (object, revision) = search.await?.ok_or_else(|| forgotten(&name))?;
     let has_contents = name.is("", "namespaces") || name.is(DEFINITIONS.group, DEFINITIONS.resource);
     if !has_contents {
-        return Ok(Deleted { time, object, contents: Vec::new(), is_partial: false });
+        return Ok(Deleted { time, revision, object, contents: Vec::new(), is_partial: false });
     }
-    let is_partial = !caller.may(RequestInfo::list("*", "*", "")).await;
-    Ok(Deleted { time, object, contents: contents(history, caller, &view, name, revision).await?, is_partial })
+    let moment = past::moment(history, &view, When::Revision(revision)).await?;
+    if name.is("", "namespaces") && moment.left_out().contains(&name.name) {
+        return Err(StatusError::gone(past::left_out(&name.name)));
+    }
+    let lacks_some = !name.is("", "namespaces") && !moment.left_out().is_empty();
+    let is_partial = lacks_some || !caller.may(RequestInfo::list("*", "*", "")).await;
+    Ok(Deleted { time, revision, object, contents: contents(history, caller, &view, name, moment).await?, is_partial })
 }
 
 /// `records` begin with a deletion. Returns the last state that was not terminating, and the last revision of the cluster that had it.
-fn before_deletion(view: &View, records: &[Found]) -> io::Result<Option<(Value, i64)>> {
+fn before_deletion(view: &View, records: &[Readable]) -> io::Result<Option<(Value, i64)>> {
     let mut oldest = None;
     for pair in records.windows(2).take_while(|pair| !pair[1].is_deleted()) {
         let Some(object) = object(view, &pair[1])? else { break };
@@ -116,9 +131,8 @@ async fn contents(
     caller: &Caller,
     view: &Arc<View>,
     of: Name,
-    revision: i64,
+    moment: Moment,
 ) -> Result<Vec<Content>, StatusError> {
-    let moment = past::moment(history, view, When::Revision(revision)).await?;
     let state = history.read(view, move |history, _| match of.name.split_once('.').filter(|_| !of.group.is_empty()) {
         Some((resource, group)) => {
             let prefix = format!("{ROOT}{group}/{resource}/");
@@ -131,10 +145,10 @@ async fn contents(
             history.names.split(key).is_some_and(is_inside)
         }),
     });
-    let (mut listable, mut allowed) = (rights::Listable::of(caller), Vec::new());
+    let (mut listable, mut allowed) = (rights::Listable::of(history, view, caller), Vec::new());
     for (key, found) in state.await? {
         let name = history.names.of(&key).unwrap_or_default();
-        if listable.has(&name, found.record.revision).await? {
+        if let Some(found) = listable.window(&name).await?.and_then(|window| window.admit(found)) {
             allowed.push((name, found));
         }
     }
@@ -147,7 +161,7 @@ async fn contents(
         let mut contents: Vec<Content> =
             allowed.iter().map(|(name, _)| Content { name: name.clone(), object: None }).collect();
         view.each_value(&allowed.iter().map(|(_, found)| found).collect::<Vec<_>>(), |index, value| {
-            contents[index].object = past::parse(value);
+            contents[index].object = past::parse(value).map(|object| to_raw_value(&object)).transpose()?;
             Ok(())
         })?;
         Ok(contents)

@@ -1,5 +1,5 @@
 //! Erasing values from the history. The request is a key of the store, so it reaches servers that are away, too. Who changed what,
-//! and when, stays; so does an object's present value, which the store has anyway.
+//! and when, stays; so does an object's present value, which the store has anyway. The [`copies`] of an object are forgotten with it.
 
 use std::sync::Arc;
 
@@ -7,9 +7,9 @@ use keelson_objects::status::StatusError;
 use keelson_process::BoxError;
 use serde::{Deserialize, Serialize};
 
-use super::History;
 use super::files::{self, When};
 use super::names::{Name, is_within};
+use super::{History, copies};
 use crate::caller::{Caller, Parameters};
 use crate::cluster::Cluster;
 use crate::request_info::RequestInfo;
@@ -82,19 +82,26 @@ pub(super) async fn apply(history: &Arc<History>, cluster: &Cluster) -> Result<(
     if requests.is_empty() {
         return Ok(());
     }
+    let shared = history.clone();
     let erased = history.write(move |archive| {
         let view = archive.view(None);
         let mut rules = Vec::new();
         for Request { key, revision, .. } in requests {
             let then = view.moment(When::Revision(revision))?.ok();
-            let present = then.map(|moment| moment.state(|own| is_within(own, &key))).transpose()?.unwrap_or_default();
-            rules.push((key, revision, present));
+            let copies = copies::of(&view, &shared.names, &key)?;
+            let may_stay = |own: &[u8]| is_within(own, &key) || copies.owned.contains(own);
+            let present = then.map(|moment| moment.state(may_stay)).transpose()?.unwrap_or_default();
+            rules.push((key, copies, revision, present));
         }
         archive.erase(|snapshot, record| {
-            rules.iter().any(|(key, revision, present)| {
+            rules.iter().any(|(key, copies, revision, present)| {
                 let is_present = || present.get(&record.key).is_some_and(|it| it.record.revision == record.revision);
+                let is_named = || {
+                    let own = &record.key;
+                    is_within(own, key) || copies.owned.contains(own) || copies.of_secrets.contains(own)
+                };
                 // A later snapshot has only what was present.
-                snapshot < *revision && record.revision <= *revision && is_within(&record.key, key) && !is_present()
+                snapshot < *revision && record.revision <= *revision && is_named() && !is_present()
             })
         })
     });

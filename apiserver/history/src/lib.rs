@@ -6,6 +6,7 @@
 //! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have now.
 
 pub mod changes;
+mod copies;
 pub mod deleted;
 mod diff;
 mod files;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keelson_objects::status::{GroupResource, StatusError};
 
+use super::files::Namespaces;
 use crate::registry::{Kind, Registry};
 
 pub(super) const ROOT: &str = "/registry/";
@@ -73,6 +74,12 @@ impl Names {
             None => return Err(StatusError::not_found(&GroupResource::new("", "the history of"), resource)),
         };
         Ok(if namespace.is_empty() { format!("{prefix}{name}") } else { format!("{prefix}{namespace}/{name}") })
+    }
+}
+
+impl Namespaces for Names {
+    fn of_key<'a>(&'a self, key: &'a [u8]) -> &'a str {
+        self.split(key).map_or("", |[_, _, namespace, _]| namespace)
     }
 }
 

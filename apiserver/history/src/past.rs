@@ -7,8 +7,9 @@ use keelson_objects::{meta, protobuf, status::StatusError};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::files::{self, Moment, View, When, time_text, timeline};
+use super::files::{self, Moment, View, When, Window, time_text, timeline};
 use super::names::{Name, is_within};
+use super::shared::QUERIES;
 use super::{History, rights};
 use crate::cache::{self, Entry, Listing, Selection, converted};
 use crate::caller::{Caller, Parameters};
@@ -69,6 +70,10 @@ pub(super) async fn moment(history: &Arc<History>, view: &Arc<View>, when: When)
     history.read(view, move |_, view| view.moment(when)).await?.map_err(StatusError::gone)
 }
 
+pub(super) fn left_out(namespace: &str) -> String {
+    format!("the history no longer has the namespace {namespace} of that time: it took more space than others")
+}
+
 /// A stored value, as clients would see it but for its resourceVersion.
 pub(super) fn parse(value: &[u8]) -> Option<Value> {
     let mut object =
@@ -108,7 +113,8 @@ impl Past {
         let kind =
             cluster.registry().served_resource(DEFINITIONS.group, DEFINITIONS.resource).expect("a built-in kind");
         let key = kind.storage_key("", name);
-        let (definitions, _) = self.entries(kind, key, 0, None).await?;
+        // Only the kinds that they define are shown, which discovery tells everybody.
+        let (definitions, _) = self.entries(kind, key, Window::whole(), None).await?;
         let kinds = definitions.iter().flat_map(|entry| (self.history.kinds_of)(&entry.to_json()));
         Ok(kinds.map(Arc::new).collect())
     }
@@ -149,12 +155,18 @@ impl Past {
         let selected = crate::request_info::RequestInfo::new(verb, target, options).name;
         let [group, resource, namespace, name] = [group, resource, namespace, &selected].map(str::to_owned);
         let mut name = Name { group, resource, namespace, name };
-        let horizon = rights::horizon(caller, verb, &name).await?;
+        let scope = rights::Scope::of(caller, verb, &name).await?;
+        if self.moment.left_out().contains(&name.namespace) {
+            return Err(StatusError::gone(left_out(&name.namespace)));
+        }
+        let is_partial = name.namespace.is_empty() && kind.namespaced();
+        let _turn = QUERIES.take(&caller.user).await;
+        let window = scope.window(&self.history, &self.view, caller).await?;
         name.name = target.name.to_owned();
         let key = self.history.names.key(&name)?;
         let is_converted = stored.converter().is_some();
         let (mut entries, forgotten) =
-            self.entries(stored.clone(), key, horizon, Some(selection.clone()).filter(|_| !is_converted)).await?;
+            self.entries(stored.clone(), key, window, Some(selection.clone()).filter(|_| !is_converted)).await?;
         if is_converted {
             converted::all(&stored, &mut entries).await?;
             entries.retain(|entry| selection.matches(entry));
@@ -164,6 +176,7 @@ impl Past {
         let warnings = forgotten
             .take(10)
             .map(|key| format!("{key} is left out: its value was forgotten, or its key is lost"))
+            .chain(self.moment.left_out().iter().filter(|_| is_partial).take(10).map(|namespace| left_out(namespace)))
             .collect();
         let listing = Listing {
             kind: stored,
@@ -180,13 +193,14 @@ impl Past {
         &self,
         kind: Arc<Kind>,
         key: String,
-        horizon: i64,
+        window: Window,
         selection: Option<Selection>,
     ) -> Result<(Vec<Arc<Entry>>, Vec<String>), StatusError> {
         let moment = self.moment.clone();
         let read = self.history.read(&self.view, move |_, view| {
             let state = moment.state(|own| is_within(own, &key))?;
-            let records: Vec<_> = state.values().filter(|found| found.record.revision >= horizon).collect();
+            let state: Vec<_> = state.into_values().filter_map(|found| window.admit(found)).collect();
+            let records: Vec<_> = state.iter().collect();
             let relative =
                 |index: usize| String::from_utf8_lossy(&records[index].record.key[kind.storage_prefix.len()..]);
             let (mut entries, mut is_known, mut bytes) = (Vec::new(), vec![false; records.len()], 0);

@@ -3,6 +3,7 @@
 //! It holds a block in memory for up to a minute. That loses nothing in a crash: the store keeps five minutes of revisions, and after
 //! a start, an error or an overflow the recorder goes on behind the last block on disk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use keelson_wire::mvccpb::{Event, KeyValue, event::EventType};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::files::{self, Action, Archive, Draft, NewSegment, Position, Record, Start, key_files};
+use super::files::{self, Action, Archive, Draft, Namespaces, NewSegment, Position, Record, Start, Usage, key_files};
 use super::names::ROOT;
 use super::{History, forget, keys};
 use crate::cache::tap::{Batch, Replay, Replayed};
 use crate::cluster::Cluster;
 use crate::storage::author::{self, Stamp};
 
+const ADVICE: &str = "raise --history-max-size, or make room on the disk";
 const FLUSH_AFTER: Duration = Duration::from_secs(60);
 /// Events gather for this long, so that a busy server wakes the recorder seldom.
 const LINGER: Duration = Duration::from_millis(25);
@@ -27,6 +29,8 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
 const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Each reads up to half of the history's space from the store.
+const SNAPSHOT_ATTEMPTS: usize = 8;
 const SNAPSHOT_PAGE: i64 = 200;
 /// '0' is the character after '/'.
 const ROOT_END: &str = "/registry0";
@@ -193,7 +197,29 @@ impl Recorder<'_> {
         let newest = history.archive.summaries().pop();
         // Segments are ordered by it, also when the clock was set back.
         start.time = start.time.max(newest.map_or(0, |newest| newest.start.time + 1));
-        let mut segment = history.write(|archive| NewSegment::create(&archive.directory)).await?;
+        let mut left_out = BTreeSet::new();
+        for _ in 0..SNAPSHOT_ATTEMPTS {
+            let usage = match self.snapshot_without(start, &left_out).await? {
+                Ok(snapshot) => return Ok(snapshot),
+                Err(usage) => usage,
+            };
+            let Some(largest) = usage.largest() else { break };
+            tracing::warn!(namespaces = ?largest, "these namespaces are too large for the history, and are not recorded: {ADVICE}");
+            history.failures.inc();
+            left_out.extend(largest);
+        }
+        Err(format!("the objects take more than half of the history's space: {ADVICE}").into())
+    }
+
+    /// The inner error: it takes more than half of the history's space, and these namespaces have filled that.
+    async fn snapshot_without(
+        &self,
+        start: Start,
+        left_out: &BTreeSet<String>,
+    ) -> Result<Result<(NewSegment, i64), Usage>, BoxError> {
+        let (history, names, mut usage) = (self.history, left_out.clone(), Usage::default());
+        let mut segment =
+            history.write(move |archive| NewSegment::create(&archive.directory, &names, &archive.keys())).await?;
         let (mut draft, mut last_written, mut key) = (Draft::default(), 0, Some(ROOT.as_bytes().to_vec()));
         while let Some(first) = key.take() {
             let (limit, revision) = (SNAPSHOT_PAGE, start.revision);
@@ -204,15 +230,25 @@ impl Recorder<'_> {
             for pair in page.kvs.into_iter().filter(|pair| history.names.split(&pair.key).is_some()) {
                 last_written =
                     last_written.max(if is_beating(&pair) { pair.create_revision } else { pair.mod_revision });
+                if left_out.contains(history.names.of_key(&pair.key)) {
+                    continue;
+                }
                 draft.push(Record { key: pair.key, revision: pair.mod_revision, ..Record::default() }, &pair.value);
                 if draft.is_full() {
                     let full = std::mem::take(&mut draft);
-                    segment = history.write(move |archive| grow(archive, segment, &full)).await?;
+                    let fits;
+                    let growing = history.write(move |archive| {
+                        grow(archive, &mut segment, &mut usage, &full).map(|fits| (segment, usage, fits))
+                    });
+                    (segment, usage, fits) = growing.await?;
+                    if !fits {
+                        return Ok(Err(usage));
+                    }
                 }
             }
         }
         let ended = history.write(move |archive| segment.end_snapshot(draft, start, &archive.keys()).map(|()| segment));
-        Ok((ended.await?, last_written))
+        Ok(Ok((ended.await?, last_written)))
     }
 
     /// `seen` is when the events arrived, unless they are replayed.
@@ -292,12 +328,13 @@ fn is_beating(pair: &KeyValue) -> bool {
     BEATING.iter().any(|prefix| pair.key.starts_with(prefix))
 }
 
-/// Appends a block to a snapshot, for which older segments make room.
-fn grow(archive: &Archive, mut segment: NewSegment, block: &Draft) -> std::io::Result<NewSegment> {
+/// Appends a block to a snapshot, for which older segments make room. False: it takes more than half of the history's space.
+fn grow(archive: &Archive, segment: &mut NewSegment, usage: &mut Usage, block: &Draft) -> std::io::Result<bool> {
+    let before = segment.bytes();
     segment.append(block, &archive.keys())?;
+    usage.add_draft(&*archive.namespaces, block, segment.bytes() - before)?;
     if segment.bytes() > archive.room()? / 2 {
-        let advice = "raise --history-max-size, or make room on the disk";
-        return Err(std::io::Error::other(format!("the objects take more than half of the history's space: {advice}")));
+        return Ok(false);
     }
-    archive.trim(files::now(), segment.bytes()).map(|()| segment)
+    archive.trim(files::now(), segment.bytes()).map(|()| true)
 }

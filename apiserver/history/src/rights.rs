@@ -1,57 +1,106 @@
-//! Who may read an object now may read its past. The exception: rights within a namespace do not reach back to an earlier namespace
-//! of the same name, which may have been another tenant's.
+//! Who may read an object now may read its past, within a [`Window`].
+//!
+//! It begins with the namespace that the rights are in: an earlier one of the same name may have been another tenant's. And a restore
+//! brings back rights that had ended. So in the time that a restore has undone, the window ends with the first change to the
+//! namespace, a role or a binding. Only who may do everything sees the rest.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use keelson_objects::status::{GroupResource, StatusError};
 
+use super::History;
+use super::files::{View, Window};
 use super::names::{Name, ROOT};
 use crate::caller::Caller;
 use crate::request_info::RequestInfo;
 
-/// The first revision that the caller may see, with the verb `get`, `list` or `watch`.
-///
-/// # Errors
-/// The 403 that the same request about the present would get.
-pub(super) async fn horizon(caller: &Caller, verb: &str, name: &Name) -> Result<i64, StatusError> {
-    if caller.user.node().is_some() {
-        // Its rights follow from the pods that it has now, and it sees other nodes' pods only in part.
-        return Err(StatusError::forbidden(&GroupResource::new("", "history"), "", "a node may not read the past"));
+const RBAC: &str = "rbac.authorization.k8s.io";
+
+/// Where a caller has a right.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Scope {
+    Cluster,
+    Namespace(String),
+}
+
+impl Scope {
+    /// For the verb `get`, `list` or `watch`.
+    ///
+    /// # Errors
+    /// The 403 that the same request about the present would get.
+    pub async fn of(caller: &Caller, verb: &str, name: &Name) -> Result<Scope, StatusError> {
+        if caller.user.node().is_some() {
+            // Its rights follow from the pods that it has now, and it sees other nodes' pods only in part.
+            return Err(StatusError::forbidden(&GroupResource::new("", "history"), "", "a node may not read the past"));
+        }
+        let Name { group, resource, .. } = name;
+        let is_namespace = name.is("", "namespaces");
+        let named = if is_namespace { "" } else { &name.name };
+        if caller.may(RequestInfo { verb, ..RequestInfo::get(group, resource, "", named) }).await {
+            return Ok(Scope::Cluster);
+        }
+        caller.require(RequestInfo { verb, ..RequestInfo::get(group, resource, &name.namespace, &name.name) }).await?;
+        Ok(Scope::Namespace(if is_namespace { &name.name } else { &name.namespace }.clone()))
     }
-    let Name { group, resource, .. } = name;
-    let is_namespace = name.is("", "namespaces");
-    let named = if is_namespace { "" } else { &name.name };
-    let everywhere = RequestInfo { verb, ..RequestInfo::get(group, resource, "", named) };
-    if caller.may(everywhere).await {
-        return Ok(0);
+
+    pub async fn window(
+        self,
+        history: &Arc<History>,
+        view: &Arc<View>,
+        caller: &Caller,
+    ) -> Result<Window, StatusError> {
+        let (since, scope) = match self {
+            Scope::Cluster if caller.may(RequestInfo { verb: "*", ..RequestInfo::list("*", "*", "") }).await => {
+                return Ok(Window::whole());
+            }
+            Scope::Cluster => (0, String::new()),
+            Scope::Namespace(namespace) => {
+                let (stored, _) = caller.cluster.store().get(&format!("{ROOT}namespaces/{namespace}")).await?;
+                (stored.map_or(i64::MAX, |stored| stored.create_revision), namespace)
+            }
+        };
+        let user = caller.user.clone();
+        let window = history.read(view, move |history, view| {
+            let account = user.name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
+            let namespaces = [scope.as_str(), account.map_or("", |(namespace, _)| namespace)];
+            Window::of(view, since, &namespaces, |key| match history.names.split(key) {
+                Some([RBAC, _, namespace, _]) => namespace.is_empty() || namespace == scope,
+                Some(["", "namespaces", _, name]) => name == scope,
+                Some(["", "serviceaccounts", namespace, name]) => account == Some((namespace, name)),
+                _ => false,
+            })
+        });
+        window.await
     }
-    caller.require(RequestInfo { verb, ..RequestInfo::get(group, resource, &name.namespace, &name.name) }).await?;
-    let namespace = if is_namespace { &name.name } else { &name.namespace };
-    let (stored, _) = caller.cluster.store().get(&format!("{ROOT}namespaces/{namespace}")).await?;
-    Ok(stored.map_or(i64::MAX, |stored| stored.create_revision))
 }
 
 /// What a caller may list, asked once for each resource and namespace.
 pub(super) struct Listable<'a> {
+    history: &'a Arc<History>,
+    view: &'a Arc<View>,
     caller: &'a Caller,
-    horizons: HashMap<Name, i64>,
+    scopes: HashMap<Name, Option<Scope>>,
+    windows: HashMap<Scope, Window>,
 }
 
-impl Listable<'_> {
-    pub fn of(caller: &Caller) -> Listable<'_> {
-        Listable { caller, horizons: HashMap::new() }
+impl<'a> Listable<'a> {
+    pub fn of(history: &'a Arc<History>, view: &'a Arc<View>, caller: &'a Caller) -> Listable<'a> {
+        Listable { history, view, caller, scopes: HashMap::new(), windows: HashMap::new() }
     }
 
-    pub async fn has(&mut self, name: &Name, revision: i64) -> Result<bool, StatusError> {
+    /// None: the caller may not list such objects.
+    pub async fn window(&mut self, name: &Name) -> Result<Option<&Window>, StatusError> {
         let collection = Name { name: String::new(), ..name.clone() };
-        if let Some(horizon) = self.horizons.get(&collection) {
-            return Ok(revision >= *horizon);
+        if !self.scopes.contains_key(&collection) {
+            let scope = Scope::of(self.caller, "list", &collection).await.ok();
+            self.scopes.insert(collection.clone(), scope);
         }
-        let horizon = match horizon(self.caller, "list", &collection).await {
-            Err(error) if error.code() == 403 => i64::MAX,
-            horizon => horizon?,
-        };
-        self.horizons.insert(collection, horizon);
-        Ok(revision >= horizon)
+        let Some(scope) = &self.scopes[&collection] else { return Ok(None) };
+        if !self.windows.contains_key(scope) {
+            let window = scope.clone().window(self.history, self.view, self.caller).await?;
+            self.windows.insert(scope.clone(), window);
+        }
+        Ok(self.windows.get(scope))
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apiserver_core::turns::Turns;
 use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use keelson_process::metrics::Metrics;
@@ -22,12 +23,15 @@ const RECORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Scans that run at once.
 const READERS: usize = 2;
 
+/// Held for the whole of a query, which keeps in memory what its scans have found.
+pub(super) static QUERIES: Turns = Turns::new(4);
+
 /// The kinds that a stored CustomResourceDefinition defines.
 type KindsOf = fn(&Bytes) -> Vec<Kind>;
 
 pub struct History {
     pub(super) archive: Archive,
-    pub(super) names: Names,
+    pub(super) names: Arc<Names>,
     pub(super) kinds_of: KindsOf,
     /// The cache's revision and the time before the first request, for a history that is new.
     pub(super) began: Mutex<Option<(i64, i64)>>,
@@ -49,9 +53,10 @@ impl History {
     pub fn new(config: Config, cluster: &Cluster, kinds_of: KindsOf, metrics: &Metrics) -> Arc<History> {
         cluster.cache().tap().open();
         let oldest = "When the history begins, in seconds since the epoch";
+        let names = Arc::new(Names::new(cluster.registry()));
         Arc::new(History {
-            archive: Archive::new(config.directory, config.bounds),
-            names: Names::new(cluster.registry()),
+            archive: Archive::new(config.directory, config.bounds, names.clone()),
+            names,
             kinds_of,
             began: Mutex::new(Some((cluster.cache().revision(), files::now()))),
             progress: watch::Sender::new(Ok(0)),

@@ -1,7 +1,10 @@
 //! Requests for versions of groups that extension API servers answer for.
 
-use actix_web::{HttpRequest, HttpResponse, http::header, web::Payload};
+use http::StatusCode;
+use hyper::body::Incoming;
 
+use super::connect;
+use super::message::{self, Head, Response};
 use crate::{
     aggregation::{self, Remote},
     cluster::Cluster,
@@ -19,14 +22,8 @@ pub(super) fn group_version(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Hands the request on, with who asks.
-pub(super) async fn pass(
-    cluster: &Cluster,
-    remote: &Remote,
-    user: &User,
-    http: &HttpRequest,
-    payload: Payload,
-) -> HttpResponse {
-    let unavailable = || text(HttpResponse::ServiceUnavailable(), "service unavailable");
+pub(super) async fn pass(cluster: &Cluster, remote: &Remote, user: &User, head: &Head, body: Incoming) -> Response {
+    let unavailable = || text(StatusCode::SERVICE_UNAVAILABLE, "service unavailable");
     if !remote.is_available {
         return unavailable();
     }
@@ -36,21 +33,22 @@ pub(super) async fn pass(
     };
     let client = match remote.client(cluster) {
         Ok(client) => client,
-        Err(why) => return text(HttpResponse::InternalServerError(), &why),
+        Err(why) => return text(StatusCode::INTERNAL_SERVER_ERROR, &why),
     };
-    let path = http.uri().path_and_query().map_or(http.path(), |path| path.as_str()).to_owned();
+    let path = head.uri.path_and_query().map_or(head.path(), |path| path.as_str()).to_owned();
     let headers = aggregation::headers(user);
     let host = remote.host().to_owned();
     let target = Target { client, destination, host, path, headers, prefix: None, may_redirect: false };
-    match forward(http, payload, target).await {
+    let forwarding = async |request, payload| forward(&request, payload, target).await;
+    match connect::call((head, body), head.wants_websocket(), forwarding).await {
         Ok(response) => response,
-        Err(failure) => text(HttpResponse::ServiceUnavailable(), &failure.to_string()),
+        Err(failure) => text(StatusCode::SERVICE_UNAVAILABLE, &failure.to_string()),
     }
 }
 
 /// As upstream's aggregator tells its own failures: no Status.
-fn text(mut builder: actix_web::HttpResponseBuilder, text: &str) -> HttpResponse {
-    builder.insert_header((header::CONTENT_TYPE, "text/plain; charset=utf-8")).body(format!("{text}\n"))
+fn text(code: StatusCode, text: &str) -> Response {
+    message::text(code, format!("{text}\n"))
 }
 
 #[cfg(test)]

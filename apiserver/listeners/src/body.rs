@@ -3,12 +3,15 @@
 use std::io::Write;
 use std::time::Duration;
 
-use actix_web::web;
 use bytes::{BufMut, Bytes, BytesMut};
 use flate2::{Compression, write::GzEncoder};
 use futures::{Stream, StreamExt, stream};
+use http::Version;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
 use keelson_objects::status::StatusError;
 
+use super::message::Head;
 use crate::{cache::Listing, pipeline::BODY_LIMIT};
 
 /// What is read past the limit before the client is cut off.
@@ -18,10 +21,12 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 const CHUNK: usize = 256 * 1024;
 
 /// The whole body, or 413.
-pub(super) async fn read(payload: &mut web::Payload, announced: Option<usize>) -> Result<Bytes, StatusError> {
+pub(super) async fn read(head: &Head, body: &mut Incoming) -> Result<Bytes, StatusError> {
+    let announced = head.content_length();
     if announced.is_some_and(|length| length > BODY_LIMIT) {
         return Err(too_large());
     }
+    let mut payload = (&mut *body).into_data_stream();
     let mut first = Bytes::new();
     let mut whole = BytesMut::new();
     while let Some(chunk) = payload.next().await {
@@ -40,6 +45,10 @@ pub(super) async fn read(payload: &mut web::Payload, announced: Option<usize>) -
             whole.extend_from_slice(&chunk);
         }
     }
+    // To hyper, a stream that was reset with NO_ERROR has ended.
+    if head.version == Version::HTTP_2 && !body.is_end_stream() {
+        return Err(StatusError::bad_request("error reading the body: the stream was reset"));
+    }
     Ok(if whole.is_empty() { first } else { whole.freeze() })
 }
 
@@ -49,8 +58,12 @@ pub(super) fn too_large() -> StatusError {
 
 /// Reads on for a while without keeping anything: a client that is still sending would take an early answer with
 /// the end of the connection for a network failure, and never see the answer.
-pub(super) async fn drain(payload: &mut web::Payload, failure: &StatusError) {
-    let limit = if failure.code() == 413 { DRAINED } else { BODY_LIMIT };
+pub(super) async fn drain(payload: &mut Incoming, code: u16) {
+    if payload.is_end_stream() {
+        return;
+    }
+    let mut payload = payload.into_data_stream();
+    let limit = if code == 413 { DRAINED } else { BODY_LIMIT };
     let reading = async {
         let mut passed = 0;
         while let Some(Ok(chunk)) = payload.next().await {

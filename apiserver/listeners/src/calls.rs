@@ -24,6 +24,7 @@ use super::{
     gate::{Gate, Load, Passage},
     grpc::received::Received,
     relay::{self, Relay},
+    table,
 };
 use crate::{
     aggregation::{Remote, Remotes},
@@ -148,7 +149,7 @@ impl Door {
         let none = Options::default();
         let options = if route.remote.is_some() { &none } else { &route.options };
         let info = RequestInfo::new(route.verb.name(), route.target, options);
-        let load = Load { body_bytes, page: options.limit, timeout: None };
+        let load = Load { body_bytes, page: options.limit, ..Load::of(table::BY_SIZE) };
         let outcome = match gate.receive(&mut passage, &caller.user, &info, || caller.origin(route.target)).await {
             Ok(()) => gate.pass(&mut passage, (&caller.user, &info), load, work).await,
             Err(failure) => Err(failure),
@@ -268,18 +269,25 @@ impl Door {
 
 impl Door {
     async fn respond(&self, caller: Caller, call: CallRequest) -> CallResponse {
-        // Whoever is authenticated may know what is served.
-        if call.verb() == WireVerb::Get && call.target.as_ref().is_some_and(|target| *target == WireTarget::default()) {
-            self.gate.pipeline.kinds_settled().await;
-            let discovery = self.discovery.of(&self.gate.pipeline.registry);
-            return response(Answer::bytes(200, Bytes::clone(&discovery)));
-        }
         let failure = |error: StatusError| response(Answer::bytes(error.code(), error.status().to_bytes().into()));
+        if call.verb() == WireVerb::Get && call.target.as_ref().is_some_and(|target| *target == WireTarget::default()) {
+            return Box::pin(self.discover(&caller.user)).await.unwrap_or_else(failure);
+        }
         if let Some(target) = call.target.as_ref().filter(|target| advisers::is_meant(target)) {
             let taken = self.gate.explain.advisers.reply(&caller.user, &target.name, call.body);
             return taken.map_or_else(failure, |()| response(Answer::bytes(200, "{}".into())));
         }
         self.call_target(&caller, call).await.unwrap_or_else(failure)
+    }
+
+    /// Whoever is authenticated may know what is served.
+    async fn discover(&self, user: &User) -> Result<CallResponse, StatusError> {
+        let work = pin!(async {
+            self.gate.pipeline.kinds_settled().await;
+            Ok(response(Answer::bytes(200, Bytes::clone(&self.discovery.of(&self.gate.pipeline.registry)))))
+        });
+        let load = Load { is_public: true, ..Load::of(table::LIGHT) };
+        self.gate.pass(&mut Passage::begin(), (user, &RequestInfo::of_path("get", "/apis")), load, work).await
     }
 
     async fn stream(&self, caller: Caller, watch: WatchRequest) -> BoxStream<'static, WatchResponse> {

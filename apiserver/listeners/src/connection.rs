@@ -1,247 +1,262 @@
-//! A connection of the REST door, and a second way to write to it.
+//! A connection of the REST listener, from its TLS handshake to its end, and what bounds it.
 //!
-//! The HTTP server looks at requests, timers and buffers each time it has something to write, which for an event of a watch
-//! is more work than all the rest. An answer that goes on for hours may write its chunks itself, by a [`Line`], while the
-//! server has nothing to write: bytes of the two never mix.
-//!
-//! The server hands over what follows a request only for a WebSocket. For SPDY a line takes the reading side from it.
+//! hyper alone reads and writes while the connection speaks HTTP. After a response with the status 101 it gives the stream back,
+//! and [`upgrade`](super::upgrade) carries the new protocol. All of that is one task, so whatever ends the task ends the connection.
 
-use std::{
-    cell::{Cell, RefCell},
-    io::{self, IoSlice},
-    pin::Pin,
-    rc::{Rc, Weak},
-    task::{Context, Poll, Waker, ready},
-};
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
-use actix_web::{FromRequest, HttpRequest, dev, error::PayloadError, http::Version, rt::net::TcpStream, web};
-use bytes::{Buf, Bytes};
-use futures::{StreamExt, TryStreamExt};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::io::ReaderStream;
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use http::{HeaderValue, Method, StatusCode, Version, header};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use keelson_objects::status::StatusError;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_util::task::AbortOnDropHandle;
 
-/// What is read at once of a connection that was taken over.
-const READ: usize = 32 * 1024;
+use super::credentials;
+use super::heads::{self, Meter, Metered};
+use super::message::{self, Build, Client, Head, Response};
+use super::respond::{self, Form};
+use super::routes::{self, Router};
+use super::upgrade::Upgrade;
 
-pub type TlsStream = actix_tls::accept::rustls_0_23::TlsStream<TcpStream>;
+/// As TLS names it (RFC 9113, section 3.2).
+pub(super) const HTTP_2: &[u8] = b"h2";
+/// Of a request's line and headers: upstream's `MaxHeaderBytes`.
+const HEAD_BYTES: usize = 1 << 20;
+/// Upstream does not count them, but the parser needs a number. Each group of an impersonated user is a header.
+const HEADERS: usize = 10_000;
+/// What an HTTP/2 client may send before a handler has read it.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = 2 << 20;
+/// As long as client-go waits.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// From the handshake to the end of the first request's head.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Over HTTP/1.1 from a response to the end of the next head; over HTTP/2 until a ping, and again until its acknowledgement.
+/// Longer than clients keep an idle connection, so that none sends a request into a connection that is being closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// So long a connection that ends may take to bring its last bytes.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client whose machine is gone is found out by the kernel's probes, after as many as it sends. Upstream's server asks every
+/// three minutes; here a watch that nobody hears takes one of a limited number of places meanwhile.
+const PROBE_EVERY: Duration = Duration::from_secs(15);
 
-/// The HTTP server's end.
-pub struct Connection<Stream = TlsStream>(Rc<Shared<Stream>>);
+type Stream = Metered<TlsStream<TcpStream>>;
 
-/// The other way to write, for as long as the HTTP server keeps the connection.
-pub struct Line<Stream = TlsStream>(Weak<Shared<Stream>>);
-
-struct Shared<Stream> {
-    stream: RefCell<Stream>,
-    /// Nobody has anything to write that is not on its way.
-    is_clear: Cell<bool>,
-    /// What the stream had no room for when a line wrote it. It goes before anything else.
-    rest: RefCell<Bytes>,
-    /// The HTTP server reads nothing.
-    is_taken: Cell<bool>,
-    /// The HTTP server, if it has wanted to since.
-    waiting: Cell<Option<Waker>>,
-    /// Who reads in its place, and must hear of the connection's end.
-    reader: Cell<Option<Waker>>,
+/// What the connections of one worker thread share.
+pub(super) struct Worker {
+    acceptor: TlsAcceptor,
+    router: Arc<Router>,
+    large_heads: Arc<Semaphore>,
+    http1: http1::Builder,
+    http2: http2::Builder<SameThread>,
 }
 
-/// The reading side of a connection. It goes back to the HTTP server only if nobody has used it: the upgrade was refused.
-struct Input {
-    line: Line,
-    is_used: bool,
-}
+/// The streams of an HTTP/2 connection stay on its thread.
+#[derive(Clone, Copy)]
+struct SameThread;
 
-impl AsyncRead for Input {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.is_used = true;
-        let Some(shared) = self.line.0.upgrade() else { return Poll::Ready(Ok(())) };
-        shared.reader.set(Some(context.waker().clone()));
-        Pin::new(&mut *shared.stream.borrow_mut()).poll_read(context, buffer)
+impl<Task: Future<Output = ()> + 'static> hyper::rt::Executor<Task> for SameThread {
+    fn execute(&self, task: Task) {
+        tokio::task::spawn_local(task);
     }
 }
 
-impl Drop for Input {
-    fn drop(&mut self) {
-        if let Some(shared) = self.line.0.upgrade().filter(|_| !self.is_used) {
-            shared.is_taken.set(false);
-            shared.waiting.take().into_iter().for_each(Waker::wake);
+struct Connection {
+    worker: Rc<Worker>,
+    client: Client,
+    meter: Rc<RefCell<Meter>>,
+    has_had_request: Cell<bool>,
+    /// What follows HTTP, once a response has said so.
+    upgrade: Cell<Option<Upgrade>>,
+}
+
+impl Worker {
+    pub fn new(acceptor: TlsAcceptor, router: Arc<Router>, large_heads: Arc<Semaphore>) -> Rc<Worker> {
+        let mut http1 = http1::Builder::new();
+        http1.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+        http1.max_headers(HEADERS).max_header_size(HEAD_BYTES).max_buf_size(HEAD_BYTES);
+        // Who sends no more has gone, as for upstream's server.
+        http1.half_close(false);
+        let mut http2 = http2::Builder::new(SameThread);
+        http2.timer(TokioTimer::new()).keep_alive_interval(IDLE_TIMEOUT).keep_alive_timeout(IDLE_TIMEOUT);
+        http2.max_concurrent_streams(router.gate.streams_per_connection).max_header_list_size(HEAD_BYTES as u32);
+        http2.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+        Rc::new(Worker { acceptor, router, large_heads, http1, http2 })
+    }
+
+    /// Once `stopping` is ready, the requests that are under way are the last.
+    pub async fn serve(self: Rc<Worker>, socket: TcpStream, stopping: impl Future<Output = ()>) {
+        let probes = TcpKeepalive::new().with_time(PROBE_EVERY).with_interval(PROBE_EVERY);
+        if let Err(error) = socket.set_nodelay(true).and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&probes)) {
+            tracing::debug!(%error, "a connection's options cannot be set");
+        }
+        // A listener on `::` sees IPv4 clients as `::ffff:a.b.c.d`.
+        let address = socket.peer_addr().ok().map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
+        let Ok(Ok(stream)) = Box::pin(timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(socket))).await else { return };
+        let client = Client { address, certificate: credentials::certificate_of(stream.get_ref().1) };
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
+        let meter = Rc::new(RefCell::new(Meter::new(self.large_heads.clone(), is_http2)));
+        let stream = Metered { stream, meter: meter.clone() };
+        let connection = Rc::new(Connection {
+            worker: self,
+            client,
+            meter,
+            has_had_request: Cell::new(false),
+            upgrade: Cell::new(None),
+        });
+        // A task of its own, or each request and each event would poll all that is waited for here.
+        let (finish, finishing) = oneshot::channel();
+        let task = AbortOnDropHandle::new(match is_http2 {
+            true => tokio::task::spawn_local(connection.clone().speak_http2(stream, finishing)),
+            false => tokio::task::spawn_local(connection.clone().speak_http1(stream, finishing)),
+        });
+        tokio::select! {
+            _ = task => {}
+            () = connection.until_certificate_is_invalid() => {}
+            () = connection.until_given_up(stopping, finish) => {}
         }
     }
 }
 
-impl<Stream> Drop for Shared<Stream> {
-    fn drop(&mut self) {
-        self.reader.take().into_iter().for_each(Waker::wake);
-    }
-}
-
-impl<Stream: AsyncWrite + Unpin> Connection<Stream> {
-    pub fn new(stream: Stream) -> Self {
-        Self(Rc::new(Shared {
-            stream: RefCell::new(stream),
-            is_clear: Cell::new(true),
-            rest: RefCell::default(),
-            is_taken: Cell::new(false),
-            waiting: Cell::new(None),
-            reader: Cell::new(None),
-        }))
+impl Connection {
+    async fn until_certificate_is_invalid(&self) {
+        let Some(certificate) = &self.client.certificate else { return pending().await };
+        self.worker.router.gate.pipeline.authenticator.revocations.until_invalid(certificate).await;
     }
 
-    pub fn line(&self) -> Line<Stream> {
-        Line(Rc::downgrade(&self.0))
-    }
-
-    pub fn with_stream<Found>(&self, look: impl FnOnce(&Stream) -> Found) -> Found {
-        look(&self.0.stream.borrow())
-    }
-}
-
-impl Line {
-    /// None: the connection has ended.
-    pub fn with_stream<Found>(&self, read: impl FnOnce(&TlsStream) -> Found) -> Option<Found> {
-        self.0.upgrade().map(|shared| read(&shared.stream.borrow()))
-    }
-
-    /// Of the connection that a request came on, if the answer's chunks may be written there: over HTTP/2 many answers share
-    /// one connection, and HTTP/1.0 knows no chunks.
-    pub fn of(request: &HttpRequest) -> Option<Self> {
-        let line = request.conn_data::<Self>().filter(|_| request.version() == Version::HTTP_11)?;
-        Some(Self(line.0.clone()))
-    }
-
-    /// All that the client sends from now on, as the body of its request.
-    pub fn take_input(self, request: &HttpRequest) -> actix_web::Result<web::Payload> {
-        if let Some(shared) = self.0.upgrade() {
-            shared.is_taken.set(true);
+    /// Asks the connection to finish when the listener stops or the first request is overdue. Returns if no request has come even then.
+    async fn until_given_up(&self, stopping: impl Future<Output = ()>, finish: oneshot::Sender<()>) {
+        let is_silent = async |time| {
+            sleep(time).await;
+            if self.has_had_request.get() {
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            () = stopping => {}
+            () = is_silent(FIRST_REQUEST_TIMEOUT) => {}
         }
-        let input = ReaderStream::with_capacity(Input { line: self, is_used: false }, READ);
-        let payload = input.map_err(PayloadError::Io).boxed_local();
-        web::Payload::from_request(request, &mut dev::Payload::Stream { payload }).into_inner()
-    }
-}
-
-impl<Stream: AsyncWrite + Unpin> Line<Stream> {
-    /// Whether [`write`](Self::write) may be called. If not, the HTTP server has to run first.
-    pub fn is_clear(&self) -> bool {
-        self.0.upgrade().is_some_and(|shared| shared.is_clear.get())
+        drop(finish);
+        is_silent(DISCONNECT_TIMEOUT).await;
     }
 
-    /// Writes whole chunks. What does not go at once goes with the HTTP server's next look at the connection, and until then
-    /// it is not clear. So it is after an error, which the server will meet, too.
-    pub fn write(&self, mut chunks: Bytes) {
-        let Some(shared) = self.0.upgrade() else { return };
-        shared.is_clear.set(false);
-        // The server waits for the connection, not this caller.
-        let mut nobody = Context::from_waker(Waker::noop());
-        let mut stream = shared.stream.borrow_mut();
-        while !chunks.is_empty() {
-            match Pin::new(&mut *stream).poll_write(&mut nobody, &chunks) {
-                Poll::Ready(Ok(length)) if length > 0 => chunks.advance(length),
-                _ => {
-                    shared.rest.replace(chunks);
-                    return;
-                }
+    async fn speak_http1(self: Rc<Self>, stream: Stream, finishing: oneshot::Receiver<()>) {
+        let mut http = self.worker.http1.serve_connection(TokioIo::new(stream), Service(self.clone()));
+        let (ended, is_finishing) = tokio::select! {
+            biased;
+            ended = &mut http => (ended, false),
+            _ = finishing => {
+                std::pin::Pin::new(&mut http).graceful_shutdown();
+                ((&mut http).await, true)
+            }
+        };
+        // hyper has responded to a head that it could not parse. After any other error the client must not see an orderly end.
+        if ended.is_err_and(|error| !error.is_parse()) {
+            return;
+        }
+        let http1::Parts { io, read_buf, .. } = http.into_parts();
+        let (mut stream, early) = (io.into_inner().stream, Bytes::copy_from_slice(&read_buf));
+        drop(read_buf);
+        self.meter.borrow_mut().release();
+        if let Some(upgrade) = self.upgrade.take() {
+            Box::pin(upgrade.carry(&mut stream, early)).await;
+        } else if is_finishing {
+            // An idle client would keep the server from stopping.
+            return;
+        }
+        // To close a socket with unread bytes resets it, and the client may then lose the last response (RFC 9112, section 9.6).
+        let closing = async {
+            // It fails if hyper has done so already.
+            let _ = stream.shutdown().await;
+            tokio::io::copy(stream.get_mut().0, &mut tokio::io::sink()).await
+        };
+        let _ = timeout(DISCONNECT_TIMEOUT, closing).await;
+    }
+
+    async fn speak_http2(self: Rc<Self>, stream: Stream, finishing: oneshot::Receiver<()>) {
+        let mut http = self.worker.http2.serve_connection(TokioIo::new(stream), Service(self.clone()));
+        // A client that breaks off is its own affair.
+        tokio::select! {
+            biased;
+            _ = &mut http => {}
+            _ = finishing => {
+                std::pin::Pin::new(&mut http).graceful_shutdown();
+                let _ = http.await;
             }
         }
-        let is_flushed = matches!(Pin::new(&mut *stream).poll_flush(&mut nobody), Poll::Ready(Ok(())));
-        shared.is_clear.set(is_flushed);
+    }
+
+    /// A request over HTTP/2 with a large head. That protocol does not count headers, and each stream holds its own.
+    async fn handle_large(&self, mut head: Head, body: Incoming) -> Response {
+        if head.headers.len() > HEADERS {
+            let why = format!("a request may have {HEADERS} headers\n");
+            return message::text(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, why);
+        }
+        head.permit = heads::Permit::take(&self.worker.large_heads);
+        if head.permit.is_none() {
+            let why = "too many requests with large headers, please try again later";
+            return respond::error(&StatusError::too_many_requests(why, 1), Form::PLAIN);
+        }
+        routes::handle(&self.worker.router, head, body).await
     }
 }
 
-impl<Stream: AsyncWrite + Unpin> Shared<Stream> {
-    fn poll_rest(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut rest = self.rest.borrow_mut();
-        while !rest.is_empty() {
-            let length = ready!(Pin::new(&mut *self.stream.borrow_mut()).poll_write(context, &rest))?;
-            if length == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+struct Service(Rc<Connection>);
+
+impl hyper::service::Service<http::Request<Incoming>> for Service {
+    type Response = Response;
+    type Error = Infallible;
+    /// Boxed, so that a connection that waits, or carries a watch, has no room for a request.
+    type Future = LocalBoxFuture<'static, Result<Response, Infallible>>;
+
+    fn call(&self, request: http::Request<Incoming>) -> Self::Future {
+        let connection = self.0.clone();
+        connection.has_had_request.set(true);
+        let (http::request::Parts { method, uri, version, headers, .. }, body) = request.into_parts();
+        let under_way = connection.meter.borrow_mut().begin_request();
+        let (client, permit) = (connection.client.clone(), connection.meter.borrow().permit());
+        let head = Head { method, uri, version, headers, client, under_way, permit };
+        Box::pin(async move {
+            let (wants_no_body, is_http2) = (head.method == Method::HEAD, version == Version::HTTP_2);
+            let wants_upgrade = head.headers.contains_key(header::UPGRADE);
+            // RFC 9112, section 3.2.
+            if version == Version::HTTP_11 && head.headers.get_all(header::HOST).iter().count() != 1 {
+                let refusal = message::with_status(StatusCode::BAD_REQUEST).header(header::CONNECTION, "close");
+                return Ok(refusal.bytes("a request needs exactly one Host header\n"));
             }
-            rest.advance(length);
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<Stream: AsyncRead + Unpin> AsyncRead for Connection<Stream> {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.0.is_taken.get() {
-            self.0.waiting.set(Some(context.waker().clone()));
-            return Poll::Pending;
-        }
-        Pin::new(&mut *self.0.stream.borrow_mut()).poll_read(context, buffer)
-    }
-}
-
-impl<Stream: AsyncWrite + Unpin> AsyncWrite for Connection<Stream> {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.0.is_clear.set(false);
-        ready!(self.0.poll_rest(context))?;
-        Pin::new(&mut *self.0.stream.borrow_mut()).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.0.is_clear.set(false);
-        ready!(self.0.poll_rest(context))?;
-        Pin::new(&mut *self.0.stream.borrow_mut()).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.0.stream.borrow().is_write_vectored()
-    }
-
-    /// The HTTP server calls it when it has handed over all that it had to write.
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.0.poll_rest(context))?;
-        ready!(Pin::new(&mut *self.0.stream.borrow_mut()).poll_flush(context))?;
-        self.0.is_clear.set(true);
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.0.poll_rest(context))?;
-        Pin::new(&mut *self.0.stream.borrow_mut()).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn what_a_line_writes_stays_whole_and_in_order() {
-        let (ours, mut theirs) = tokio::io::duplex(8);
-        let mut connection = Connection::new(ours);
-        let line = connection.line();
-        connection.write_all(b"head").await.expect("room");
-        assert!(!line.is_clear(), "the server has not said that this is all");
-        connection.flush().await.expect("room");
-        assert!(line.is_clear());
-        line.write(Bytes::from_static(b"one"));
-        assert!(line.is_clear());
-        line.write(Bytes::from_static(b"and two"));
-        assert!(!line.is_clear(), "there was room for one byte");
-        assert!(connection.flush().now_or_never().is_none());
-
-        let mut found = [0; 14];
-        theirs.read_exact(&mut found[..8]).await.expect("bytes");
-        connection.write_all(b"!").await.expect("room");
-        connection.flush().await.expect("room");
-        assert!(line.is_clear());
-        drop(connection);
-        assert!(!line.is_clear());
-        let mut rest = Vec::new();
-        theirs.read_to_end(&mut rest).await.expect("bytes");
-        assert_eq!([&found[..8], &rest].concat(), b"headoneand two!");
+            let mut response = match is_http2 && heads::is_large(&head.headers) {
+                true => Box::pin(connection.handle_large(head, body)).await,
+                false => routes::handle(&connection.worker.router, head, body).await,
+            };
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                connection.upgrade.set(Upgrade::take(&mut response));
+                return Ok(response);
+            }
+            // Over HTTP/2 hyper would send it.
+            if wants_no_body && let Some(length) = std::mem::take(response.body_mut()).length() {
+                response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(length.into());
+            }
+            // What follows a refused upgrade must not be taken for requests: a proxy in front may pass it on unchecked. And the
+            // permit for a large head is free again only when the connection's buffer is.
+            if !is_http2 && (wants_upgrade || connection.meter.borrow().has_permit()) {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok(response)
+        })
     }
 }

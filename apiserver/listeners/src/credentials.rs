@@ -2,34 +2,20 @@
 //!
 //! A client certificate is read once for each connection, and the connection is closed when it is revoked or expires.
 
-use std::net::Shutdown;
 use std::sync::Arc;
 
-use actix_web::dev::{Extensions, ServiceRequest};
-use actix_web::http::header::{self, HeaderValue};
-use actix_web::{HttpMessage, HttpRequest};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use http::header::{self, HeaderMap, HeaderValue};
 use keelson_objects::status::StatusError;
-use socket2::SockRef;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::TcpConnectInfo;
 
-use super::{connection::Connection, discovery::header_text};
+use super::message::Head;
 use crate::authentication::{Failure, Presented, Sources, User, x509::ClientCertificate};
 use crate::metrics::requests::certificate_was_used;
 use crate::pipeline::Pipeline;
-use crate::streams::websocket;
 
 /// What the WebSocket subprotocol that carries a token begins with.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
-
-/// The client certificate of a connection of the REST port, with the task that closes the connection.
-struct Certified {
-    certificate: Arc<ClientCertificate>,
-    _closer: AbortOnDropHandle<()>,
-}
-
-/// The token that was among a request's subprotocols. Empty if it could not be decoded.
-struct ProtocolToken(String);
 
 /// What the calls of one connection of the gRPC port know of it.
 #[derive(Clone)]
@@ -42,57 +28,45 @@ pub(super) fn certificate_of(session: &rustls::ServerConnection) -> Option<Arc<C
     ClientCertificate::parse(session.peer_certificates()?.first()?).map(Arc::new)
 }
 
-/// Leaves with a new connection of the REST port what its requests need to know of its certificate.
-pub(super) fn of_connection(connection: &Connection, extensions: &mut Extensions, pipeline: &Arc<Pipeline>) {
-    let Some(certificate) = connection.with_stream(|stream| certificate_of(stream.get_ref().1)) else { return };
-    let (line, pipeline, watched) = (connection.line(), pipeline.clone(), certificate.clone());
-    let closer = actix_web::rt::spawn(async move {
-        pipeline.authenticator.revocations.until_invalid(&watched).await;
-        line.with_stream(|stream| SockRef::from(stream.get_ref().0).shutdown(Shutdown::Both));
-    });
-    extensions.insert(Certified { certificate, _closer: AbortOnDropHandle::new(closer) });
-}
-
 /// Takes the token out of a request's subprotocols before any handler sees it, so that no proxy can pass it on to a pod or
-/// an extension API server.
-pub(super) fn take_protocol_token(request: &mut ServiceRequest) {
-    if !request.headers().contains_key(header::SEC_WEBSOCKET_PROTOCOL) {
-        return;
-    }
-    let offers = websocket::offers(request.request());
-    let (tokens, others): (Vec<&str>, Vec<&str>) = offers.iter().partition(|offer| offer.starts_with(TOKEN_PROTOCOL));
-    if tokens.is_empty() {
-        return;
-    }
-    let token = websocket::bearer(request.request()).filter(|_| tokens.len() == 1).unwrap_or_default();
-    match HeaderValue::from_str(&others.join(", ")).ok().filter(|others| !others.is_empty()) {
-        Some(others) => request.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, others),
-        None => request.headers_mut().remove(header::SEC_WEBSOCKET_PROTOCOL),
+/// an extension API server. It is empty if it cannot be decoded, or if there are several.
+pub(super) fn take_protocol_token(headers: &mut HeaderMap) -> Option<String> {
+    let values = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
+    let offers = values.flat_map(|value| value.split(',')).map(str::trim);
+    let (tokens, others): (Vec<&str>, Vec<&str>) = offers.partition(|offer| offer.starts_with(TOKEN_PROTOCOL));
+    let token = match tokens[..] {
+        [] => return None,
+        [offer] => URL_SAFE_NO_PAD.decode(&offer[TOKEN_PROTOCOL.len()..]).unwrap_or_default(),
+        _ => Vec::new(),
     };
-    request.extensions_mut().insert(ProtocolToken(token));
+    match HeaderValue::from_str(&others.join(", ")).ok().filter(|others| !others.is_empty()) {
+        Some(others) => headers.insert(header::SEC_WEBSOCKET_PROTOCOL, others),
+        None => headers.remove(header::SEC_WEBSOCKET_PROTOCOL),
+    };
+    Some(String::from_utf8(token).unwrap_or_default())
 }
 
 /// The sender of a request on the REST port, before impersonation.
-pub(super) async fn of_request(http: &HttpRequest, pipeline: &Pipeline) -> Result<Arc<User>, StatusError> {
-    let authorization = header_text(http, header::AUTHORIZATION).trim().split_once(' ');
+pub(super) async fn of_request(
+    head: &Head,
+    protocol_token: Option<&str>,
+    pipeline: &Pipeline,
+) -> Result<Arc<User>, StatusError> {
+    let authorization = head.text(header::AUTHORIZATION).trim().split_once(' ');
     let of_scheme = |wanted: &str| {
         authorization.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
     };
-    let protocol = match websocket::is_wanted(http) {
-        true => http.extensions().get::<ProtocolToken>().map(|token| token.0.clone()),
-        false => None,
-    };
     let presented = Presented {
         basic: of_scheme("Basic"),
-        certificate: http.conn_data::<Certified>().map(|certified| &*certified.certificate),
+        certificate: head.client.certificate.as_deref(),
         bearer: of_scheme("Bearer"),
-        protocol: protocol.as_deref(),
-        path: http.path(),
+        protocol: protocol_token.filter(|_| head.wants_websocket()),
+        path: head.path(),
     };
     presented.certificate.iter().for_each(|certificate| certificate_was_used(certificate.expires_at));
     let authenticator = &pipeline.authenticator;
     authenticator.user_of(presented, Sources::of(pipeline)).await.map_err(|failure| {
-        authenticator.failures.record(&failure, http.peer_addr());
+        authenticator.failures.record(&failure, head.client.address);
         failure.status()
     })
 }

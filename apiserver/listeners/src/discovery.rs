@@ -4,16 +4,15 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use actix_web::{
-    HttpRequest, HttpResponse,
-    http::header::{self, HeaderValue},
-};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
+use http::StatusCode;
+use http::header::{self, HeaderValue};
 use keelson_objects::versions::by_preference;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256, Sha512};
 
+use super::message::{self, Build, Head, Response};
 use crate::aggregation::priorities;
 use crate::registry::{Form, Kind, Kinds, Verb};
 
@@ -68,16 +67,16 @@ impl Discovery {
     }
 
     /// None: the path is no discovery document.
-    pub fn respond(&self, request: &HttpRequest) -> Option<HttpResponse> {
+    pub fn respond(&self, request: &Head) -> Option<Response> {
         self.respond_to(request.path(), request)
     }
 
-    pub fn respond_to(&self, path: &str, request: &HttpRequest) -> Option<HttpResponse> {
+    pub fn respond_to(&self, path: &str, request: &Head) -> Option<Response> {
         let path = match path {
             "/" => "/",
             path => path.trim_end_matches('/'),
         };
-        let accept = header_text(request, header::ACCEPT);
+        let accept = request.text(header::ACCEPT);
         let wanted = aggregated_version(accept);
         let (document, content_type) = match (path, wanted) {
             ("/api" | "/apis", Some(version)) => {
@@ -110,28 +109,19 @@ pub(super) fn everything(kinds: &Kinds) -> Bytes {
 }
 
 /// 304 if the client has this very document.
-pub(super) fn conditional(request: &HttpRequest, body: &Bytes, etag: &HeaderValue, content_type: &str) -> HttpResponse {
-    let known = header_text(request, header::IF_NONE_MATCH);
-    let mut builder = if !known.is_empty() && known.as_bytes() == etag.as_bytes() {
-        HttpResponse::NotModified()
-    } else {
-        HttpResponse::Ok()
-    };
-    builder
-        .insert_header((header::CONTENT_TYPE, content_type))
-        .insert_header((header::ETAG, etag.clone()))
-        .insert_header((header::VARY, "Accept"))
-        .insert_header((header::CACHE_CONTROL, "public"));
-    if known.as_bytes() == etag.as_bytes() { builder.finish() } else { builder.body(body.clone()) }
+pub(super) fn conditional(request: &Head, body: &Bytes, etag: &HeaderValue, content_type: &str) -> Response {
+    let is_known = request.text(header::IF_NONE_MATCH).as_bytes() == etag.as_bytes();
+    message::with_status(if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK })
+        .header(header::CONTENT_TYPE, content_type)
+        .header(header::ETAG, etag)
+        .header(header::VARY, "Accept")
+        .header(header::CACHE_CONTROL, "public")
+        .bytes(if is_known { Bytes::new() } else { body.clone() })
 }
 
 pub(super) fn etag_of(body: &[u8]) -> HeaderValue {
     let tag = format!("\"{}\"", hex::encode_upper(Sha512::digest(body)));
     HeaderValue::from_str(&tag).unwrap_or(HeaderValue::from_static("\"\""))
-}
-
-pub(super) fn header_text(request: &HttpRequest, name: header::HeaderName) -> &str {
-    request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// The first aggregated form in the Accept header that is known, unless plain JSON is preferred.

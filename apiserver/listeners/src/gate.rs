@@ -11,6 +11,7 @@ use keelson_objects::{durations, status::StatusError};
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
 
+use super::table::Budget;
 use crate::audit::{self, Audit, Origin, Record};
 use crate::config_file::Error;
 use crate::explain::Explain;
@@ -25,7 +26,9 @@ use apiserver_history::History;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// As upstream, a list takes a seat for each 100 kB that it handles. So does a body here, which is held while its request runs.
 const BYTES_PER_SEAT: usize = 100_000;
-const MOST_SEATS: usize = 10;
+pub(super) const MOST_SEATS: usize = 10;
+/// As upstream, and as many as Go's client opens before it has heard of a limit. For more it opens another connection.
+const DEFAULT_STREAMS: u32 = 100;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "requests")]
@@ -39,6 +42,10 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     enable_priority_and_fairness: bool,
 
+    /// Requests at once on one HTTP/2 connection to the REST API. 0 means 100
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    http2_max_streams_per_connection: u32,
+
     #[command(flatten)]
     audit: audit::Flags,
 }
@@ -47,6 +54,7 @@ pub struct Flags {
 pub struct Config {
     request_timeout: Duration,
     has_flow_control: bool,
+    streams_per_connection: u32,
     audit: Option<Audit>,
     pub explain: Explain,
     pub history: Option<Arc<History>>,
@@ -57,6 +65,7 @@ impl Default for Config {
         Config {
             request_timeout: DEFAULT_TIMEOUT,
             has_flow_control: true,
+            streams_per_connection: DEFAULT_STREAMS,
             audit: None,
             explain: Explain::default(),
             history: None,
@@ -73,6 +82,10 @@ impl Flags {
         Ok(Config {
             request_timeout: self.request_timeout,
             has_flow_control: self.enable_priority_and_fairness,
+            streams_per_connection: match self.http2_max_streams_per_connection {
+                0 => DEFAULT_STREAMS,
+                streams => streams,
+            },
             audit,
             ..Config::default()
         })
@@ -88,6 +101,7 @@ pub struct Gate {
     pub(super) metrics: Registry,
     /// The server's own, whose threads are not a listener's workers.
     pub(super) runtime: Handle,
+    pub(super) streams_per_connection: u32,
     audit: Option<Audit>,
     flow_control: Option<FlowControl>,
     request_timeout: Duration,
@@ -104,13 +118,22 @@ pub(super) struct Passage {
 }
 
 /// What a request brings beside its [`RequestInfo`].
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(super) struct Load {
+    pub budget: Budget,
+    /// Whoever is authenticated may ask for this.
+    pub is_public: bool,
     pub body_bytes: usize,
     /// The `limit` of a list.
     pub page: i64,
     /// The client's own, which counts if it is shorter than the server's.
     pub timeout: Option<Duration>,
+}
+
+impl Load {
+    pub fn of(budget: Budget) -> Load {
+        Load { budget, is_public: false, body_bytes: 0, page: 0, timeout: None }
+    }
 }
 
 impl Passage {
@@ -121,7 +144,7 @@ impl Passage {
 
 impl Gate {
     pub fn new(pipeline: Arc<Pipeline>, config: Config) -> Arc<Gate> {
-        let Config { request_timeout, has_flow_control, audit, explain, history } = config;
+        let Config { request_timeout, has_flow_control, streams_per_connection, audit, explain, history } = config;
         let mut metrics = Registry::default();
         audit.iter().for_each(|audit| audit.register_metrics(&mut metrics));
         let flow_control =
@@ -134,6 +157,7 @@ impl Gate {
             history,
             metrics,
             runtime: Handle::current(),
+            streams_per_connection,
             audit,
             flow_control,
             request_timeout,
@@ -207,14 +231,18 @@ impl Gate {
         let began = passage.began;
         let admitted = std::pin::pin!(async move {
             // A watch holds its seats until it is set up. Other long-running requests take none.
-            let verb = Verb::named(info.verb).filter(|verb| *verb == Verb::Watch || !info.is_long_running());
+            let verb = Verb::named(info.verb).or((!info.path.is_empty()).then_some(Verb::Create));
+            let verb = verb.filter(|verb| *verb == Verb::Watch || !info.is_long_running());
             let seats = self.take_seats(schema, (user, info), load, timeout).await?;
             let _slot = match verb.filter(|_| self.flow_control.is_none()) {
                 Some(verb) => self.pipeline.limits.enter(verb).await?,
                 None => None,
             };
             requests::waited(began.elapsed());
-            self.authorize(user, info).await?;
+            if !load.is_public {
+                self.authorize(user, info).await?;
+            }
+            let _turn = if load.budget.takes_turn { self.tenants.search(user).await } else { None };
             was_executed.store(true, Ordering::Relaxed);
             let _in_flight = requests::in_flight(info);
             crate::flow_control::paced(seats.as_ref().and_then(Seats::busy_tenant), work).await
@@ -257,7 +285,7 @@ impl Gate {
         }
         let seats = || (load.body_bytes + self.listed_bytes(info, load.page)).div_ceil(BYTES_PER_SEAT).min(MOST_SEATS);
         // As upstream, a request spends at most a quarter of its time in a queue.
-        flow_control.enter(schema, (user, info), || seats() as u32, timeout / 4).await.map(Some)
+        flow_control.enter(schema, (user, info), || load.budget.seats.max(seats() as u32), timeout / 4).await.map(Some)
     }
 
     /// The size of the objects that a list looks at, as far as it matters for its seats.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use actix_web::{HttpRequest, HttpResponse, http::Method};
 use keelson_objects::status::StatusError;
 
-use super::{gate::Gate, keelson::json, pages::not_found};
-use crate::caller::Parameters;
-use crate::caller::{Caller, PREFIX};
+use super::gate::Gate;
+use super::message::{self, Build, Head, Response, json};
+use super::table::{HISTORY_FILE, History as Route};
+use crate::caller::{Caller, Parameters};
 use apiserver_history::{History, changes, deleted, forget, past, peers};
 
 pub(super) fn of(gate: &Gate) -> Result<&Arc<History>, StatusError> {
@@ -16,24 +16,23 @@ pub(super) fn of(gate: &Gate) -> Result<&Arc<History>, StatusError> {
 }
 
 pub(super) async fn respond(
+    route: Route,
     gate: &Gate,
     caller: &Caller,
-    http: &HttpRequest,
+    head: &Head,
     parameters: &Parameters,
-) -> Result<HttpResponse, StatusError> {
+) -> Result<Response, StatusError> {
     let (history, cluster) = (of(gate)?, &caller.cluster);
-    match (http.method(), http.path().strip_prefix(PREFIX).unwrap_or_default()) {
-        (&Method::GET, "history") => json(&changes::list(history, caller, parameters).await?),
-        (&Method::GET, "history/moment") => {
-            json(&past::Past::at(history, cluster, parameters.get("at")).await?.describe())
+    match route {
+        Route::Changes => json(&changes::list(history, caller, parameters).await?),
+        Route::Moment => json(&past::Past::at(history, cluster, parameters.get("at")).await?.describe()),
+        Route::Object => json(&deleted::revision(history, caller, parameters).await?),
+        Route::Deleted => json(&deleted::last(history, caller, parameters).await?),
+        Route::Forget => json(&forget::request(history, caller, parameters).await?),
+        Route::Files => json(&peers::list(history, cluster, &caller.user).await?),
+        Route::File => {
+            let start = head.path().strip_prefix(HISTORY_FILE).unwrap_or_default();
+            Ok(message::ok().streaming(peers::file(history, &caller.user, start)?))
         }
-        (&Method::GET, "history/object") => json(&deleted::revision(history, caller, parameters).await?),
-        (&Method::GET, "history/deleted") => json(&deleted::last(history, caller, parameters).await?),
-        (&Method::POST, "history/forget") => json(&forget::request(history, caller, parameters).await?),
-        (&Method::GET, "history/files") => json(&peers::list(history, cluster, &caller.user).await?),
-        (&Method::GET, route) if let Some(start) = route.strip_prefix("history/files/") => {
-            Ok(HttpResponse::Ok().streaming(peers::file(history, &caller.user, start)?))
-        }
-        _ => Ok(not_found()),
     }
 }

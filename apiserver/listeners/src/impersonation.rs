@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use actix_web::http::header::HeaderMap;
+use http::header::HeaderMap;
 use keelson_objects::status::StatusError;
 
 use super::path::decode;
@@ -55,7 +55,7 @@ fn wanted_user(headers: &HeaderMap) -> Result<Option<User>, StatusError> {
         return Ok(None);
     }
     let all = |name: &str| -> Vec<String> {
-        headers.get_all(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
+        headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
     };
     let first = |name: &str| all(name).into_iter().next().unwrap_or_default();
     let (name, uid) = (first("impersonate-user"), first("impersonate-uid"));
@@ -75,7 +75,7 @@ fn wanted_user(headers: &HeaderMap) -> Result<Option<User>, StatusError> {
 
 #[cfg(test)]
 mod tests {
-    use actix_web::http::header::{HeaderName, HeaderValue};
+    use http::header::{HeaderName, HeaderValue};
 
     use super::*;
 

@@ -3,41 +3,36 @@
 
 use std::sync::Arc;
 
-use actix_web::{HttpRequest, HttpResponse, http::Method, web};
+use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 
-use super::{body, gate::Gate, pages::not_found};
-use crate::caller::Parameters;
-use crate::caller::{Caller, PREFIX};
+use super::message::{Head, Response, json};
+use super::{body, gate::Gate, table::Keelson};
+use crate::caller::{Caller, Parameters};
 use crate::explain;
 use crate::user::User;
 
 pub(super) async fn respond(
+    route: Keelson,
     gate: &Gate,
     user: &Arc<User>,
-    http: &HttpRequest,
-    payload: &mut Option<web::Payload>,
-) -> Result<HttpResponse, StatusError> {
+    head: &Head,
+    payload: Option<&mut Incoming>,
+) -> Result<Response, StatusError> {
     let caller = Caller { cluster: gate.pipeline.cluster(), user: user.clone() };
     // Who has just changed an object or a role asks about the result.
     caller.cluster.caught_up().await?;
-    let parameters = Parameters::parse(http.query_string());
-    match (http.method(), http.path().strip_prefix(PREFIX).unwrap_or_default()) {
-        (&Method::GET, "trace") => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
-        (&Method::GET, "trace/spans") => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
-        (&Method::GET, "why") => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
-        (&Method::POST, "plan") => {
-            let payload = payload.as_mut().ok_or_else(|| StatusError::internal("the body was taken"))?;
-            let body = body::read(payload, None).await?;
+    let parameters = Parameters::parse(head.query());
+    match route {
+        Keelson::Trace => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
+        Keelson::Spans => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
+        Keelson::Why => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Plan => {
+            let payload = payload.ok_or_else(|| StatusError::internal("the route has no budget for a body"))?;
+            let body = body::read(head, payload).await?;
             json(&explain::plan(caller, &gate.explain, &gate.runtime, body).await?)
         }
-        (_, route) if route.starts_with("history") => super::history::respond(gate, &caller, http, &parameters).await,
-        (&Method::GET, "servers") => json(&crate::control_plane::describe(&caller).await?),
-        _ => Ok(not_found()),
+        Keelson::History(route) => super::history::respond(route, gate, &caller, head, &parameters).await,
+        Keelson::Servers => json(&crate::control_plane::describe(&caller).await?),
     }
-}
-
-pub(super) fn json(value: &impl serde::Serialize) -> Result<HttpResponse, StatusError> {
-    let body = serde_json::to_vec(value).map_err(StatusError::internal)?;
-    Ok(HttpResponse::Ok().content_type("application/json").body(body))
 }

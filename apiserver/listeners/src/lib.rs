@@ -1,12 +1,14 @@
 //! The two listeners in front of the one pipeline: REST for kubectl and every client library, gRPC for Keelson's own components.
 //!
 //! `rest` and `grpc` accept connections. `routes` and `calls` turn their requests into a `pipeline::Request`, take it through the
-//! `gate`, and encode its response. Encodings, discovery and published schemas belong to the REST listener.
+//! `gate`, and encode its response. The `table` has the routes of the REST listener and their budgets.
+//! Encodings, discovery and published schemas belong to the REST listener.
 
 mod accept;
 mod aggregated;
 mod body;
 pub mod calls;
+mod connect;
 mod connection;
 mod control_plane;
 mod credentials;
@@ -17,11 +19,13 @@ pub mod fellows;
 mod flow_control;
 pub mod gate;
 pub mod grpc;
+mod heads;
 mod health;
 mod history;
 mod impersonation;
 mod keelson;
 mod large;
+mod message;
 pub mod monitoring;
 mod openapi;
 mod openid;
@@ -37,6 +41,8 @@ mod respond;
 pub mod rest;
 mod routes;
 mod sending;
+mod table;
+mod upgrade;
 mod views;
 mod warnings;
 mod watching;
@@ -47,6 +53,6 @@ use apiserver_core::{
     registry, request, request_info, tables, user,
 };
 use apiserver_explain as explain;
-use apiserver_handlers::{aggregation, presence, proxy, streams};
+use apiserver_handlers::{aggregation, proxy, streams};
 use apiserver_storage as storage;
 use apiserver_validation::{amounts, config_file, fields};

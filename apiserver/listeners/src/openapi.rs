@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
-use actix_web::{HttpRequest, HttpResponse, http::header, web};
+use http::{StatusCode, header};
 use keelson_objects::openapi::{
     Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_ANSWER,
 };
+use tokio::task::spawn_blocking;
 
-use super::discovery::header_text;
+use super::message::{self, Body, Build, Head, Response};
 use crate::registry::{Kind, Kinds, Verb};
 
 /// What has not changed since the last ones is taken from them.
@@ -56,43 +57,42 @@ fn resource(kind: &Kind) -> Served {
 }
 
 /// None: the path is no schema document.
-pub(super) async fn respond(request: &HttpRequest, documents: &Arc<Documents>) -> Option<HttpResponse> {
+pub(super) async fn respond(request: &Head, documents: &Arc<Documents>) -> Option<Response> {
     match request.path().trim_end_matches('/') {
-        "/openapi/v3" => Some(HttpResponse::Ok().json(documents.v3_index())),
+        "/openapi/v3" => message::json(&documents.v3_index()).ok(),
         "/openapi/v2" => {
-            let protobuf = header_text(request, header::ACCEPT).contains(V2_PROTOBUF);
+            let protobuf = request.text(header::ACCEPT).contains(V2_PROTOBUF);
             let content_type = if protobuf { V2_PROTOBUF_ANSWER } else { "application/json" };
             let documents = documents.clone();
             let make = move || if protobuf { documents.v2_protobuf() } else { documents.v2_json() };
-            Some(send(request, web::block(make).await.ok()?, content_type))
+            Some(send(request, spawn_blocking(make).await.ok()?, content_type))
         }
         path => {
             let group = path.strip_prefix("/openapi/v3/")?.to_owned();
             let documents = documents.clone();
-            let document = web::block(move || documents.v3_group(&group)).await.ok()??;
+            let document = spawn_blocking(move || documents.v3_group(&group)).await.ok()??;
             Some(send(request, document, "application/json"))
         }
     }
 }
 
-fn send(request: &HttpRequest, document: Arc<Document>, content_type: &str) -> HttpResponse {
-    let known = header_text(request, header::IF_NONE_MATCH);
+fn send(request: &Head, document: Arc<Document>, content_type: &'static str) -> Response {
+    let known = request.text(header::IF_NONE_MATCH);
     if known == document.etag {
-        return HttpResponse::NotModified().insert_header((header::ETAG, document.etag.clone())).finish();
+        return message::with_status(StatusCode::NOT_MODIFIED).header(header::ETAG, known).finish(Body::default());
     }
-    let mut builder = HttpResponse::Ok();
-    builder
-        .insert_header((header::CONTENT_TYPE, content_type))
-        .insert_header((header::ETAG, document.etag.clone()))
-        .insert_header((header::VARY, "Accept, Accept-Encoding"));
-    if header_text(request, header::ACCEPT_ENCODING).contains("gzip") {
-        return builder.insert_header((header::CONTENT_ENCODING, "gzip")).body(document.gzip.clone());
+    let builder = message::ok()
+        .content_type(content_type)
+        .header(header::ETAG, document.etag.as_str())
+        .header(header::VARY, "Accept, Accept-Encoding");
+    if request.text(header::ACCEPT_ENCODING).contains("gzip") {
+        return builder.header(header::CONTENT_ENCODING, "gzip").bytes(document.gzip.clone());
     }
     match document.body() {
-        Ok(body) => builder.body(body),
+        Ok(body) => builder.bytes(body),
         Err(error) => {
             tracing::error!(%error, "a schema document cannot be inflated");
-            HttpResponse::InternalServerError().finish()
+            message::with_status(StatusCode::INTERNAL_SERVER_ERROR).finish(Body::default())
         }
     }
 }

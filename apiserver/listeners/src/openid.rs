@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use actix_web::{HttpResponse, http::header};
+use http::header;
 use serde_json::{Value, json};
 
+use super::message::{self, Build, Response};
 use crate::pipeline::Pipeline;
 
 pub(super) const CONFIGURATION: &str = "/.well-known/openid-configuration";
@@ -13,7 +14,7 @@ pub(super) const KEYS: &str = "/openid/v1/jwks";
 const CACHED: &str = "public, max-age=3600";
 
 /// None: another path, or no tokens are checked here.
-pub(super) fn respond(path: &str, pipeline: &Pipeline) -> Option<HttpResponse> {
+pub(super) fn respond(path: &str, pipeline: &Pipeline) -> Option<Response> {
     let verifier = pipeline.authenticator.service_accounts()?;
     let (content_type, document) = match path {
         CONFIGURATION => {
@@ -25,9 +26,7 @@ pub(super) fn respond(path: &str, pipeline: &Pipeline) -> Option<HttpResponse> {
         KEYS => ("application/jwk-set+json", verifier.key_set()),
         _ => return None,
     };
-    let mut response = HttpResponse::Ok();
-    response.insert_header((header::CONTENT_TYPE, content_type)).insert_header((header::CACHE_CONTROL, CACHED));
-    Some(response.body(document.to_string()))
+    Some(message::ok().content_type(content_type).header(header::CACHE_CONTROL, CACHED).bytes(document.to_string()))
 }
 
 fn configuration(issuer: &str, address: SocketAddr, algorithms: Value) -> Value {

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use actix_web::{
-    HttpRequest, HttpResponse,
-    http::{Method, header},
-};
 use keelson_objects::{openapi::Documents, status::StatusError};
 use keelson_process::{Process, metrics::CONTENT_TYPE};
 
+use super::message::{self, Build, Head, Response, not_found};
+use super::table::Page;
 use super::{discovery::Discovery, gate::Gate, health, openapi, openid};
 use crate::registry::Derived;
 
@@ -34,41 +32,38 @@ impl Pages {
         Pages { gate, discovery, documents, process, version }
     }
 
-    pub async fn respond(&self, http: &HttpRequest) -> Result<HttpResponse, StatusError> {
-        if !matches!(http.method(), &Method::GET | &Method::HEAD) {
-            return Err(StatusError::method_not_allowed());
-        }
+    pub async fn respond(&self, page: Page, head: &Head) -> Result<Response, StatusError> {
         let pipeline = &self.gate.pipeline;
-        Ok(match http.path().trim_end_matches('/') {
-            "" => self.paths(),
-            "/version" => HttpResponse::Ok().content_type("application/json").body(self.version.clone()),
-            "/metrics" => self.metrics().await?,
-            "/metrics/slis" => HttpResponse::Ok().content_type(CONTENT_TYPE).body(self.process.health.indicators()),
-            _ if let Some(response) = health::respond(http, &self.process.health) => response,
-            path if let Some(response) = openid::respond(path, pipeline) => response,
-            _ => {
+        let found = match page {
+            Page::Paths => Some(self.paths()?),
+            Page::Version => Some(message::ok().content_type("application/json").bytes(self.version.clone())),
+            Page::Metrics => Some(self.metrics().await?),
+            Page::Indicators => Some(message::ok().content_type(CONTENT_TYPE).bytes(self.process.health.indicators())),
+            Page::Health => health::respond(head, &self.process.health),
+            Page::OpenId => openid::respond(head.path().trim_end_matches('/'), pipeline),
+            Page::Discovery => {
                 pipeline.kinds_settled().await;
-                match self.discovery.of(&pipeline.registry).respond(http) {
-                    Some(response) => response,
-                    None => {
-                        openapi::respond(http, &self.documents.of(&pipeline.registry)).await.unwrap_or_else(not_found)
-                    }
-                }
+                self.discovery.of(&pipeline.registry).respond(head)
             }
-        })
+            Page::OpenApi => {
+                pipeline.kinds_settled().await;
+                openapi::respond(head, &self.documents.of(&pipeline.registry)).await
+            }
+        };
+        Ok(found.unwrap_or_else(not_found))
     }
 
-    async fn metrics(&self) -> Result<HttpResponse, StatusError> {
+    async fn metrics(&self) -> Result<Response, StatusError> {
         crate::monitoring::stored::measure_size(&self.gate.pipeline.store).await;
         let mut text = String::new();
         prometheus_client::encoding::text::encode_registry(&mut text, &self.gate.metrics)
             .map_err(StatusError::internal)?;
         // The process's own come last, since they end the page.
         text.push_str(&self.process.metrics.text());
-        Ok(HttpResponse::Ok().content_type(CONTENT_TYPE).body(text))
+        Ok(message::ok().content_type(CONTENT_TYPE).bytes(text))
     }
 
-    fn paths(&self) -> HttpResponse {
+    fn paths(&self) -> Result<Response, StatusError> {
         let mut paths: Vec<String> =
             ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"]
                 .iter()
@@ -81,14 +76,8 @@ impl Pages {
         }
         paths.sort();
         paths.dedup();
-        HttpResponse::Ok().json(serde_json::json!({ "paths": paths }))
+        message::json(&serde_json::json!({ "paths": paths }))
     }
-}
-
-pub(super) fn not_found() -> HttpResponse {
-    HttpResponse::NotFound()
-        .insert_header((header::CONTENT_TYPE, "text/plain; charset=utf-8"))
-        .body("404 page not found\n")
 }
 
 fn version_document(git_version: &str) -> bytes::Bytes {

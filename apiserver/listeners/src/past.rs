@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_web::http::{Method, header};
-use actix_web::{HttpRequest, HttpResponse, web::Payload};
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
+use http::{Method, header};
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::accept::{Encoding, View};
 use super::discovery::Discovery;
+use super::message::{self, Body, Build, Head, Response, not_found};
 use super::path::{self, ResourcePath};
 use super::respond::{self, Form};
-use super::{encode, gate::Gate, history, pages::not_found, views, warnings};
+use super::{encode, gate::Gate, history, views, warnings};
 use crate::cache::Listing;
 use crate::caller::{Caller, PREFIX};
+use crate::flow_control::Held;
 use crate::pipeline::{Answer, Content, Options};
-use crate::presence::Client;
 use crate::registry::Kinds;
 use crate::tables;
 use crate::user::User;
@@ -28,7 +28,7 @@ const LONGEST_WATCH: Duration = Duration::from_secs(3600);
 
 /// What the head of a request says.
 pub(super) struct Read<'a> {
-    pub http: &'a HttpRequest,
+    pub head: &'a Head,
     /// None: the path is no resource's.
     pub path: Option<&'a ResourcePath<'a>>,
     pub verb: &'a str,
@@ -43,29 +43,25 @@ pub(super) fn split(path: &str) -> (Option<&str>, &str) {
     (Some(moment), rest)
 }
 
-pub(super) async fn respond(
-    gate: &Gate,
-    user: &Arc<User>,
-    read: Read<'_>,
-    payload: &mut Option<Payload>,
-) -> Result<HttpResponse, StatusError> {
-    let Read { http, verb, options, form, .. } = read;
-    if http.method() != Method::GET {
+pub(super) async fn respond(gate: &Gate, user: &Arc<User>, read: Read<'_>) -> Result<Response, StatusError> {
+    let Read { head, verb, options, form, .. } = read;
+    if head.method != Method::GET {
         let mut status = StatusError::method_not_allowed().into_status();
         status.message = "the past is read-only".to_owned();
         return Err(status.into());
     }
     let (caller, (moment, rest)) =
-        (Caller { cluster: gate.pipeline.cluster(), user: user.clone() }, split(http.path()));
+        (Caller { cluster: gate.pipeline.cluster(), user: user.clone() }, split(head.path()));
     let past = Past::at(history::of(gate)?, &caller.cluster, &path::decode(moment.unwrap_or_default())).await?;
-    let Some(path) = read.path else { return discovery(&past, &caller, rest, http).await };
+    let Some(path) = read.path else { return discovery(&past, &caller, rest, head).await };
     if !matches!(&*path.subresource, "" | "status") {
         return Err(StatusError::bad_request(format!("the history has objects, and not their {}", path.subresource)));
     }
     let (listing, warnings) = past.list(&caller, (verb, path.target()), options).await?;
     let kind = listing.kind.clone();
+    let held = gate.tenants.buffer_past(user, listing.entries.iter().map(|entry| entry.json_length()).sum())?;
     if verb == "watch" {
-        return watch(listing, &read, Client::new(http, payload.take()));
+        return watch(listing, held, &read);
     }
     if verb == "get" && listing.entries.is_empty() {
         let missing = || StatusError::not_found(&kind.as_group_resource(), &path.name);
@@ -76,18 +72,28 @@ pub(super) async fn respond(
         _ if verb == "get" => Content::Object(listing.entries[0].to_json()),
         _ => Content::List(listing),
     };
-    Ok(respond::answer(&kind, Answer { code: 200, content, warnings }, form, http, None).await)
+    let response = respond::answer(&kind, Answer { code: 200, content, warnings }, form, head, &mut None).await;
+    Ok(response.map(|body| match body {
+        Body::Chunks(chunks, length) => Body::Chunks(holding(chunks, held).boxed_local(), length),
+        whole => whole,
+    }))
+}
+
+fn holding<Item>(items: impl Stream<Item = Item>, held: Held) -> impl Stream<Item = Item> {
+    items.inspect(move |_| {
+        let _ = &held;
+    })
 }
 
 /// With the custom kinds of that time, and without the groups of extension API servers.
-async fn discovery(past: &Past, caller: &Caller, path: &str, http: &HttpRequest) -> Result<HttpResponse, StatusError> {
+async fn discovery(past: &Past, caller: &Caller, path: &str, head: &Head) -> Result<Response, StatusError> {
     let (cluster, settings) = (&caller.cluster, caller.cluster.settings());
     let mut kinds = cluster.registry().kinds().to_vec();
     if path.starts_with("/apis") {
         kinds.extend(past.custom_kinds(cluster, "").await?);
     }
     let address = std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
-    Ok(Discovery::new(&Kinds::new(0, kinds, Vec::new()), &address).respond_to(path, http).unwrap_or_else(not_found))
+    Ok(Discovery::new(&Kinds::new(0, kinds, Vec::new()), &address).respond_to(path, head).unwrap_or_else(not_found))
 }
 
 /// Ages are those of that time.
@@ -97,7 +103,7 @@ async fn table(
     now: i64,
     form: Form,
     warnings: &[String],
-) -> Result<HttpResponse, StatusError> {
+) -> Result<Response, StatusError> {
     let rendered = tokio::task::spawn_blocking(move || {
         let meta = tables::Meta { resource_version: listing.revision.to_string(), ..tables::Meta::default() };
         let render =
@@ -112,15 +118,15 @@ async fn table(
         }
         encode::value_document(&table, form.accepted.encoding, form.pretty)
     });
-    let mut builder = HttpResponse::Ok();
+    let mut builder = message::ok();
     for warning in warnings::headers(warnings) {
-        builder.append_header((header::WARNING, warning));
+        builder = builder.header(header::WARNING, warning);
     }
-    Ok(respond::send(&mut builder, rendered.await.map_err(StatusError::internal)??, form))
+    Ok(respond::send(builder, rendered.await.map_err(StatusError::internal)??, form))
 }
 
 /// The objects of that moment, if they are asked for. Nothing happens after them.
-fn watch(mut listing: Listing, read: &Read<'_>, client: Client) -> Result<HttpResponse, StatusError> {
+fn watch(mut listing: Listing, held: Held, read: &Read<'_>) -> Result<Response, StatusError> {
     let (options, Form { accepted, include, .. }) = (read.options, read.form);
     if !options.send_initial_events.unwrap_or(matches!(options.resource_version.as_str(), "" | "0")) {
         listing.entries.clear();
@@ -137,11 +143,11 @@ fn watch(mut listing: Listing, read: &Read<'_>, client: Client) -> Result<HttpRe
     });
     let timeout = u64::try_from(options.timeout_seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let silence = tokio::time::sleep(timeout.unwrap_or(LONGEST_WATCH).min(LONGEST_WATCH));
-    let frames = frames.chain(stream::pending::<Result<Bytes, StatusError>>().take_until(silence));
+    let frames = holding(frames, held).chain(stream::pending::<Result<Bytes, StatusError>>().take_until(silence));
     let media_type = if encoding == Encoding::Protobuf {
         "application/vnd.kubernetes.protobuf;stream=watch"
     } else {
         "application/json"
     };
-    Ok(HttpResponse::Ok().content_type(media_type).streaming(client.while_present(frames)))
+    Ok(message::ok().content_type(media_type).streaming(frames))
 }

@@ -1,28 +1,22 @@
 //! From the pipeline's answer to an HTTP response.
 
-use actix_web::{
-    HttpRequest, HttpResponse, HttpResponseBuilder,
-    http::{StatusCode, header},
-    web::Payload,
-};
 use bytes::Bytes;
-use futures::StreamExt;
+use http::{HeaderValue, StatusCode, header, response::Builder};
+use hyper::body::Incoming;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::{
     accept::{Accepted, Encoding, View},
-    body,
-    connection::Line,
-    encode, views, warnings, watching,
+    body, encode,
+    message::{self, Build, Head, Response},
+    views, warnings, watching,
 };
 use crate::{
     cache::Listing,
     pipeline::{Answer, Content},
-    presence::Client,
     registry::{IncludeObject, Kind},
-    streams::websocket,
 };
 
 /// Upstream compresses answers from this size on.
@@ -56,40 +50,41 @@ pub(super) async fn answer(
     kind: &Kind,
     answer: Answer,
     mut form: Form,
-    request: &HttpRequest,
-    mut body: Option<Payload>,
-) -> HttpResponse {
+    request: &Head,
+    body: &mut Option<Incoming>,
+) -> Response {
     // Custom objects have no protobuf form, and clients that prefer it read JSON too.
     if kind.form.is_some() && form.accepted.encoding == Encoding::Protobuf && form.accepted.view == View::Plain {
         form.accepted.encoding = Encoding::Json;
     }
     let code = StatusCode::from_u16(answer.code).unwrap_or(StatusCode::OK);
-    let mut builder = HttpResponse::build(code);
-    builder.insert_header((header::CACHE_CONTROL, "no-cache, private"));
-    for warning in warnings::headers(&answer.warnings) {
-        builder.append_header((header::WARNING, warning));
-    }
+    let builder = begin(code, &answer.warnings);
     let result = match answer.content {
-        Content::Object(json) => object(kind, &json, form).map(|bytes| send(&mut builder, bytes, form)),
+        Content::Object(json) => object(kind, &json, form).map(|bytes| send(builder, bytes, form)),
         Content::List(listing) if form.accepted.view == View::Plain && is_json(form) => {
-            Ok(plain_list(&mut builder, listing, form))
+            Ok(plain_list(builder, listing, form))
         }
-        Content::List(listing) => converted_list(listing, form).await.map(|bytes| send(&mut builder, bytes, form)),
+        Content::List(listing) => converted_list(listing, form).await.map(|bytes| send(builder, bytes, form)),
         Content::Watch(watch) => {
-            if let Some(body) = body.take_if(|_| websocket::is_wanted(request)) {
-                let upgraded = watching::over_websocket(watch, form.accepted, form.include, request, body);
+            if let Some(body) = body.take_if(|_| request.wants_websocket()) {
+                let upgraded =
+                    Box::pin(watching::over_websocket(watch, form.accepted, form.include, request, body)).await;
                 return upgraded.unwrap_or_else(|failure| error(&failure, form));
             }
             let media_type = match form.accepted.encoding {
                 Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
                 _ => "application/json",
             };
-            let frames = watching::frames(watch, form.accepted, form.include, Line::of(request));
-            let frames = Client::new(request, body).while_present(frames).map(Ok::<Bytes, std::convert::Infallible>);
-            Ok(builder.insert_header((header::CONTENT_TYPE, media_type)).streaming(frames))
+            Ok(builder.content_type(media_type).chunks(watching::frames(watch, form.accepted, form.include), None))
         }
     };
     result.unwrap_or_else(|failure| error(&failure, form))
+}
+
+fn begin(code: StatusCode, warnings: &[String]) -> Builder {
+    let builder =
+        message::with_status(code).header(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
+    warnings::headers(warnings).into_iter().fold(builder, |builder, warning| builder.header(header::WARNING, warning))
 }
 
 /// A list in another form than the cached JSON. A large one takes several times its size in memory and much CPU time, so few are
@@ -110,25 +105,21 @@ async fn converted_list(listing: Listing, form: Form) -> Result<Bytes, StatusErr
     converted.await.map_err(StatusError::internal)?
 }
 
-pub(super) fn error(failure: &StatusError, form: Form) -> HttpResponse {
+pub(super) fn error(failure: &StatusError, form: Form) -> Response {
     refusal(failure, &[], form)
 }
 
-pub(super) fn refusal(failure: &StatusError, warnings: &[String], form: Form) -> HttpResponse {
+pub(super) fn refusal(failure: &StatusError, warnings: &[String], form: Form) -> Response {
     let code = StatusCode::from_u16(failure.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut builder = HttpResponse::build(code);
-    builder.insert_header((header::CACHE_CONTROL, "no-cache, private"));
-    for warning in warnings::headers(warnings) {
-        builder.append_header((header::WARNING, warning));
-    }
+    let mut builder = begin(code, warnings);
     if let Some(seconds) = failure.retry_after_seconds() {
-        builder.insert_header((header::RETRY_AFTER, seconds.to_string()));
+        builder = builder.header(header::RETRY_AFTER, seconds.to_string());
     }
     let status = Bytes::from(failure.status().to_bytes());
     let encoding = form.accepted.encoding;
     match encode::document(&status, encoding, form.pretty) {
-        Ok(bytes) => builder.insert_header((header::CONTENT_TYPE, encoding.media_type())).body(bytes),
-        Err(_) => builder.insert_header((header::CONTENT_TYPE, "application/json")).body(status),
+        Ok(bytes) => builder.content_type(encoding.media_type()).bytes(bytes),
+        Err(_) => builder.content_type("application/json").bytes(status),
     }
 }
 
@@ -145,28 +136,27 @@ fn object(kind: &Kind, json: &Bytes, form: Form) -> Result<Bytes, StatusError> {
     encode::value_document(&shown, form.accepted.encoding, form.pretty)
 }
 
-pub(super) fn send(builder: &mut HttpResponseBuilder, bytes: Bytes, form: Form) -> HttpResponse {
-    builder.insert_header((header::CONTENT_TYPE, form.accepted.encoding.media_type()));
+pub(super) fn send(builder: Builder, bytes: Bytes, form: Form) -> Response {
+    let builder = builder.content_type(form.accepted.encoding.media_type());
     if !form.gzip || bytes.len() < GZIP_FROM {
-        return builder.body(bytes);
+        return builder.bytes(bytes);
     }
-    builder.insert_header((header::CONTENT_ENCODING, "gzip")).insert_header((header::VARY, "Accept-Encoding"));
-    let chunks = futures::stream::once(async move { bytes });
-    builder.streaming(body::gzip(chunks).map(Ok::<Bytes, std::convert::Infallible>))
+    compressed(builder, futures::stream::iter([bytes]))
 }
 
-fn plain_list(builder: &mut HttpResponseBuilder, listing: Listing, form: Form) -> HttpResponse {
-    builder.insert_header((header::CONTENT_TYPE, "application/json"));
-    let length = listing.json_length();
+fn plain_list(builder: Builder, listing: Listing, form: Form) -> Response {
+    let (builder, length) = (builder.content_type("application/json"), listing.json_length());
     if form.gzip && length >= GZIP_FROM {
-        builder.insert_header((header::CONTENT_ENCODING, "gzip")).insert_header((header::VARY, "Accept-Encoding"));
-        let chunks = body::gzip(body::list_chunks(listing));
-        return builder.streaming(chunks.map(Ok::<Bytes, std::convert::Infallible>));
+        return compressed(builder, body::list_chunks(listing));
     }
     if length <= ONE_PIECE {
-        return builder.body(listing.json());
+        return builder.bytes(listing.json());
     }
-    let chunks = body::list_chunks(listing).map(Ok::<Bytes, std::convert::Infallible>);
     // The length is known, so clients can make room at once.
-    builder.no_chunking(length as u64).streaming(chunks)
+    builder.chunks(body::list_chunks(listing), Some(length as u64))
+}
+
+fn compressed(builder: Builder, chunks: impl futures::Stream<Item = Bytes> + 'static) -> Response {
+    let builder = builder.header(header::CONTENT_ENCODING, "gzip").header(header::VARY, "Accept-Encoding");
+    builder.chunks(body::gzip(chunks), None)
 }

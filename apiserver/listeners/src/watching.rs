@@ -1,18 +1,20 @@
 //! Watch streams over REST: one frame an event, frames that wait together in one chunk.
 
-use std::{cell::RefCell, rc::Rc};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::task::{Poll, Waker};
 
-use actix_web::{HttpRequest, HttpResponse, web::Payload};
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, future::Either, stream};
+use hyper::body::Incoming;
 use keelson_objects::{status::StatusError, time};
 use serde_json::Value;
-use tokio::sync::Notify;
 
 use super::{
     accept::{Accepted, Encoding, View},
-    connection::Line,
-    encode, views,
+    connect, encode,
+    message::{Head, Response},
+    views,
 };
 use crate::{
     cache::{Listener, Listening, Step, Timer, WatchItem, WatchStream},
@@ -20,45 +22,35 @@ use crate::{
     streams::websocket,
 };
 
-/// Steps that a watch makes while others wait to be told. Mostly the second finds nothing.
-const STEPS: usize = 4;
-
-/// Runs until the watch ends; dropping it ends the watch. By the line, events go past the HTTP server.
-pub(super) fn frames(
-    watch: Box<WatchStream>,
-    accepted: Accepted,
-    include: IncludeObject,
-    line: Option<Line>,
-) -> impl Stream<Item = Bytes> {
-    if let Some(line) = line.filter(|_| is_plain(accepted)) {
-        let quiet = Rc::new(Quiet { line, watch: RefCell::default(), taken_back: Notify::new() });
-        if let Some(listening) = watch.listen(quiet.clone()) {
-            let told = Told { quiet, _listening: listening, watch: Some(watch), timer: Timer::default() };
-            return Either::Left(stream::unfold(told, Told::next).flat_map(stream::iter));
-        }
+/// Runs until the watch ends; dropping it ends the watch.
+pub(super) fn frames(watch: Box<WatchStream>, accepted: Accepted, include: IncludeObject) -> impl Stream<Item = Bytes> {
+    if !is_plain(accepted) {
+        return Either::Left(woken(watch, accepted, include).map(|frames| joined(&frames, Bytes::clone)));
     }
-    if is_plain(accepted) {
-        let batches = stream::unfold(watch, |mut watch| async move { Some((pieces(&watch.next().await?), watch)) });
-        return Either::Right(Either::Left(batches.flat_map(stream::iter)));
-    }
-    Either::Right(Either::Right(woken(watch, accepted, include).map(|frames| joined(&frames, Bytes::clone))))
+    let quiet = Rc::new(Quiet::default());
+    let told = Told { listening: watch.listen(quiet.clone()), quiet, watch: Some(watch), timer: Timer::default() };
+    let batches = stream::unfold(told, |mut told| async move { Some((pieces(&told.next().await?), told)) });
+    Either::Right(batches.flat_map(stream::iter))
 }
 
 /// The same watch as the messages of a WebSocket, one an event: text for JSON, binary for protobuf.
-pub(super) fn over_websocket(
+pub(super) async fn over_websocket(
     watch: Box<WatchStream>,
     accepted: Accepted,
     include: IncludeObject,
-    request: &HttpRequest,
-    body: Payload,
-) -> Result<HttpResponse, StatusError> {
-    let (response, link) = websocket::accept_any(request, body)?;
+    request: &Head,
+    body: Incoming,
+) -> Result<Response, StatusError> {
     let is_text = accepted.encoding != Encoding::Protobuf;
     // A message knows its length.
     let message = move |frame: Bytes| if is_text { frame } else { frame.slice(frame.len().min(size_of::<u32>())..) };
     let messages = woken(watch, accepted, include).flat_map(stream::iter).map(message).map(Ok);
-    actix_web::rt::spawn(link.pour(messages.boxed_local(), is_text));
-    Ok(response)
+    let accepting = async |request, payload| {
+        let (response, link) = websocket::accept_any(&request, payload)?;
+        tokio::task::spawn_local(link.pour(messages.boxed_local(), is_text));
+        Ok(response)
+    };
+    connect::call((request, body), true, accepting).await
 }
 
 fn is_plain(accepted: Accepted) -> bool {
@@ -112,58 +104,69 @@ fn pieces(items: &[WatchItem]) -> impl Iterator<Item = Bytes> + use<> {
     pieces.into_iter().filter(|piece| !piece.is_empty())
 }
 
-/// A watch that has nothing to say. It is told of what comes, and writes that itself.
+/// A watch that has nothing to send. It is told of each change of its kind, and wakes its connection only for one that it selects.
+#[derive(Default)]
 struct Quiet {
-    line: Line,
-    /// None while the HTTP server has it.
     watch: RefCell<Option<Box<WatchStream>>>,
-    /// The HTTP server shall take it.
-    taken_back: Notify,
+    /// None unless the connection waits, so that nothing is kept here for a slow client.
+    connection: Cell<Option<Waker>>,
+    /// What the connection was woken for.
+    found: Cell<Option<Step>>,
 }
 
 impl Listener for Quiet {
     fn tell(&self) {
-        let mut watch = self.watch.borrow_mut();
-        let Some(watch) = watch.as_mut() else { return };
-        for _ in 0..STEPS {
-            // Else what comes would have to wait here for a slow client.
-            if !self.line.is_clear() {
-                break;
-            }
-            match watch.step() {
-                Step::Items(items) => self.line.write(joined(&items, WatchItem::chunk)),
-                Step::Wait(_) => return,
-                Step::Over => break,
+        let Some(connection) = self.connection.take() else { return };
+        match self.watch.borrow_mut().as_mut().map(|watch| watch.step()) {
+            Some(Step::Wait(_)) | None => self.connection.set(Some(connection)),
+            found => {
+                self.found.set(found);
+                connection.wake();
             }
         }
-        self.taken_back.notify_one();
     }
 }
 
-/// The frames that the HTTP server has to write: the first ones, and those for which the client was too slow.
+/// The connection's side of a [`Quiet`] watch.
 struct Told {
     quiet: Rc<Quiet>,
-    _listening: Listening,
-    /// Here until there is nothing to say: the answer's head is on its way then.
+    /// None: this watch cannot be told, and waits as any task does.
+    listening: Option<Listening>,
+    /// Here unless it is quiet.
     watch: Option<Box<WatchStream>>,
     timer: Timer,
 }
 
 impl Told {
-    async fn next(mut self) -> Option<(impl Iterator<Item = Bytes>, Told)> {
+    async fn next(&mut self) -> Option<Vec<WatchItem>> {
+        if self.listening.is_none() {
+            return self.watch.as_mut()?.next().await;
+        }
+        let mut found = None;
         loop {
             let watch = self.watch.as_mut()?;
-            let until = match watch.step() {
-                Step::Items(items) => return Some((pieces(&items), self)),
+            let until = match found.take().unwrap_or_else(|| watch.step()) {
+                Step::Items(items) => return Some(items),
                 Step::Over => return None,
                 Step::Wait(until) => until,
             };
-            self.quiet.watch.replace(self.watch.take());
-            tokio::select! {
-                () = self.quiet.taken_back.notified() => {}
-                () = self.timer.wait(until) => {}
-            }
-            self.watch = self.quiet.watch.take();
+            let quiet = &self.quiet;
+            quiet.watch.replace(self.watch.take());
+            let told = std::future::poll_fn(|context| match quiet.found.take() {
+                Some(step) => Poll::Ready(step),
+                None => {
+                    quiet.connection.set(Some(context.waker().clone()));
+                    Poll::Pending
+                }
+            });
+            found = tokio::select! {
+                // What was found must not be passed over for the timer.
+                biased;
+                step = told => Some(step),
+                () = self.timer.wait(until) => None,
+            };
+            quiet.connection.take();
+            self.watch = quiet.watch.take();
         }
     }
 }

@@ -40,6 +40,21 @@ fn slow_map() -> Value {
     json!({ "metadata": { "generateName": "m-", "labels": { "slow": "true" } } })
 }
 
+/// A test beside the table of routes sees to it that these are all.
+fn routes_of_the_manual() -> Vec<(Method, String)> {
+    let manual = include_str!("../../../docs/priority-and-fairness.md");
+    let rows = manual.lines().filter(|row| row.ends_with("| yes |") || row.ends_with("| no |"));
+    let routes = rows.flat_map(|row| row.split('`').skip(1).step_by(2)).map(|route| {
+        let (method, path) = route.strip_prefix("POST ").map_or((Method::GET, route), |path| (Method::POST, path));
+        (method, path.replace('…', ""))
+    });
+    // Probes are exempt, as upstream.
+    let routes: Vec<_> =
+        routes.filter(|(_, path)| !["/healthz", "/livez", "/readyz"].contains(&path.as_str())).collect();
+    assert!(routes.len() > 20, "{routes:?}");
+    routes
+}
+
 async fn metric(admin: &mut Rest, series: &str) -> Option<u64> {
     let (_, _, page) = admin.send(Method::GET, "/metrics", &[], "").await;
     let page = String::from_utf8_lossy(&page).into_owned();
@@ -97,6 +112,7 @@ async fn a_level_of_ones_own_classifies_limits_and_times_out() {
     let rule = json!({
         "subjects": [{ "kind": "User", "user": { "name": "nobody" } }],
         "resourceRules": [{ "verbs": ["*"], "apiGroups": [""], "resources": ["configmaps"], "namespaces": ["*"] }],
+        "nonResourceRules": [{ "verbs": ["*"], "nonResourceURLs": ["*"] }],
     });
     let spec = json!({ "priorityLevelConfiguration": { "name": "narrow" }, "rules": [rule] });
     let schema =
@@ -126,6 +142,9 @@ async fn a_level_of_ones_own_classifies_limits_and_times_out() {
     let rejected =
         r#"rejected_requests_total{flow_schema="narrow",priority_level="narrow",reason="concurrency-limit"}"#;
     assert_eq!(metric(&mut admin, rejected).await, Some(1));
+    for (method, path) in routes_of_the_manual() {
+        assert_eq!(nobody.send(method, &path, &[], "").await.0, StatusCode::TOO_MANY_REQUESTS, "{path} takes no seat");
+    }
     holder.abort();
 }
 

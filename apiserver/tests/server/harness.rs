@@ -267,17 +267,27 @@ impl Cluster {
 
     /// A connection for many requests at once, as client-go has one, with the admin's certificate.
     pub async fn http2(&self) -> http2::SendRequest<Full<Bytes>> {
-        let mut tls = (*self.tls).clone();
-        tls.alpn_protocols = vec![b"h2".to_vec()];
-        let stream = self.connect(Arc::new(tls)).await;
+        let stream = TokioIo::new(self.raw_http2().await);
         let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP");
         tokio::spawn(connection);
         sender
     }
 
+    /// The same before any of HTTP/2 has been spoken.
+    pub async fn raw_http2(&self) -> TlsStream<TcpStream> {
+        let mut tls = (*self.tls).clone();
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        self.connect(Arc::new(tls)).await.into_inner()
+    }
+
     /// A TLS connection without a certificate, for requests that no HTTP library would send.
     pub async fn raw(&self) -> TlsStream<TcpStream> {
         self.connect(self.anonymous_tls()).await.into_inner()
+    }
+
+    /// The same with the administrator's certificate.
+    pub async fn raw_as_admin(&self) -> TlsStream<TcpStream> {
+        self.connect(self.tls.clone()).await.into_inner()
     }
 
     async fn connect(&self, tls: Arc<rustls::ClientConfig>) -> TokioIo<TlsStream<TcpStream>> {

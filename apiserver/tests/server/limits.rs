@@ -38,6 +38,28 @@ async fn a_request_is_refused_without_waiting_for_its_body() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_websocket_message_is_refused_without_waiting_for_its_end() {
+    let cluster = Cluster::start().await;
+    let upgrade = [
+        ("connection", "Upgrade"),
+        ("upgrade", "websocket"),
+        ("sec-websocket-version", "13"),
+        ("sec-websocket-key", "AAAAAAAAAAAAAAAAAAAAAA=="),
+    ];
+    let watch = format!("{MAPS}?watch=1&labelSelector=none");
+    let response = cluster.rest(ADMIN).await.open(Method::GET, &watch, &upgrade, "").await;
+    let mut socket = hyper_util::rt::TokioIo::new(hyper::upgrade::on(response).await.expect("a WebSocket"));
+    // The head of a masked binary frame of a terabyte.
+    socket.write_all(&[&[0x82, 0xff][..], &(1u64 << 40).to_be_bytes(), &[0; 4]].concat()).await.expect("written");
+    socket.flush().await.expect("sent");
+    let mut frame = Vec::new();
+    let read = tokio::time::timeout(std::time::Duration::from_secs(60), socket.read_to_end(&mut frame));
+    read.await.expect("the server closes").expect("in order");
+    assert_eq!((frame[0], &frame[2..4]), (0x88, &1009u16.to_be_bytes()[..]), "a closing frame: message too big");
+    assert_eq!(&frame[4..], b"a message is larger than 1 MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cve_2019_11253_yaml_that_expands_or_nests_is_refused() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;

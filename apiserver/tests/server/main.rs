@@ -9,6 +9,8 @@ mod audit;
 mod authentication;
 mod authorization;
 mod both_ports;
+mod claims;
+mod connections;
 mod conversion;
 mod credentials;
 mod custom;

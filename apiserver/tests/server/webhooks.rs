@@ -43,6 +43,8 @@ async fn webhooks(cluster: &Cluster) -> (SocketAddr, Seen) {
             "/owners" => {
                 patch(json!([{ "op": "add", "path": "/metadata/managedFields", "value": [{ "manager": "x" }] }]))
             }
+            "/long" => json!({ "allowed": true, "padding": "x".repeat(16 << 20) }),
+            "/crowded" => json!({ "allowed": true, "padding": vec![0; 800_000] }),
             "/silent" => return None,
             "/garbage" => return Some(Response::new("<html>".to_owned())),
             "/broken" => return Some(Response::builder().status(500).body("oops".to_owned()).expect("a response")),
@@ -138,6 +140,14 @@ async fn a_webhook_that_fails_is_told_of_or_passed_by() {
     let post = |path: &str| format!(r#"failed to call webhook: Post "https://{address}{path}": "#);
     let table = [
         ("Validating", "/silent", silent, post("/silent?timeout=1s") + "context deadline exceeded"),
+        ("Validating", "/long", json!({}), post("/long?timeout=10s") + "the response is larger than 16 MiB"),
+        (
+            "Validating",
+            "/crowded",
+            json!({}),
+            "failed to call webhook: couldn't get version/kind; json parse error: document has more than 800000 values"
+                .into(),
+        ),
         (
             "Validating",
             "/garbage",

@@ -3,6 +3,7 @@
 //! A path is a chain of borrowed segments on the stack, written out only when an error needs it, so that
 //! validating a correct object allocates nothing.
 
+use std::borrow::Cow;
 use std::fmt;
 
 #[derive(Clone, Copy)]
@@ -44,17 +45,29 @@ impl fmt::Display for Path<'_> {
         match self.segment {
             // the object itself, as upstream writes a path without a name
             Segment::Field("") => f.write_str("[]"),
-            Segment::Field(name) if self.parent.is_some() => write!(f, ".{name}"),
+            Segment::Field(name) if self.parent.is_some() => write!(f, ".{}", cut(name)),
             Segment::Field(name) => f.write_str(name),
             Segment::Index(index) => write!(f, "[{index}]"),
-            Segment::Key(key) => write!(f, "[{key}]"),
+            Segment::Key(key) => write!(f, "[{}]", cut(key)),
         }
     }
+}
+
+/// A key of a map may be megabytes long, and each error below it would repeat it.
+fn cut(key: &str) -> Cow<'_, str> {
+    const LONGEST: usize = 512;
+    key.char_indices().nth(LONGEST).map_or(key.into(), |(end, _)| format!("{}...", &key[..end]).into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_key_is_cut() {
+        let key = "é".repeat(1 << 20);
+        assert!(Path::root("a").key(&key).index(1).to_string() == format!("a[{}...][1]", "é".repeat(512)));
+    }
 
     #[test]
     fn paths_are_written_as_upstream_writes_them() {

@@ -1,6 +1,7 @@
 //! Conditions as Gateway API has them.
 
-use keelson_routing::meta::{Problem, items};
+use keelson_routing::CONTROLLER;
+use keelson_routing::meta::{Meta, Problem, Status, items};
 use serde_json::{Value, json};
 
 /// Makes the conditions of one list.
@@ -39,4 +40,27 @@ impl Conditions<'_> {
         all.extend(others);
         all
     }
+}
+
+/// The status of a route or a policy: a list with an entry for each of its Gateways, which names that in a field. Each of `own` is
+/// such a reference, with why it does not accept the object. The entries of other controllers stay as they are. None if the stored
+/// list is right.
+pub fn entries<'a>(
+    (meta, status): (&Meta, &Status),
+    (list, field): (&str, &str),
+    own: impl Iterator<Item = (Value, Option<&'a Problem>)>,
+    unresolved: Option<&Problem>,
+) -> Option<Value> {
+    let (stored, mut all): (Vec<Value>, Vec<Value>) =
+        items(&status.value()[list]).iter().cloned().partition(|entry| entry["controllerName"] == CONTROLLER);
+    let own = Vec::from_iter(own.map(|(reference, rejected)| {
+        let before = stored.iter().find(|entry| entry[field] == reference).map_or(&Value::Null, |it| &it["conditions"]);
+        let conditions = Conditions { before, generation: meta.generation };
+        let both = [conditions.unless("Accepted", rejected), conditions.unless("ResolvedRefs", unresolved)];
+        json!({ field: reference, "controllerName": CONTROLLER, "conditions": conditions.list(both) })
+    }));
+    (own != stored).then(|| {
+        all.extend(own);
+        json!({ list: all })
+    })
 }

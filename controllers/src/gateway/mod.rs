@@ -4,12 +4,16 @@
 //! What one object gets depends on all others, so there is one key, and each round plans everything and writes what differs.
 
 mod acme;
+mod class_addresses;
 mod conditions;
 mod definitions;
+mod policies;
 mod problems;
 mod published;
 mod reconcile;
+mod reservations;
 mod secrets;
+mod services;
 mod status;
 mod view;
 mod writes;
@@ -49,8 +53,10 @@ async fn start(context: &Context) {
     };
     let offer = |node: Option<&Node>| node.and_then(view::Offer::of);
     context.spawn_vital(ENTRY.name, follow(nodes, wake.clone(), move |old, new| offer(old) != offer(new)));
-    let changes_spec = |old: Option<&Service>, new: Option<&Service>| old.map(|it| &it.spec) != new.map(|it| &it.spec);
-    context.spawn_vital(ENTRY.name, follow(services, wake.clone(), changes_spec));
+    let matters = |old: Option<&Service>, new: Option<&Service>| {
+        old.map(|it| &it.spec) != new.map(|it| &it.spec) || old.is_some_and(|it| published::is_ours(&it.metadata))
+    };
+    context.spawn_vital(ENTRY.name, follow(services, wake.clone(), matters));
     let is_ours = |old: Option<&EndpointSlice>, _: Option<&_>| old.is_some_and(|it| published::is_ours(&it.metadata));
     context.spawn_vital(ENTRY.name, follow(slices, wake, is_ours));
 }

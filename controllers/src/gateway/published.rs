@@ -1,5 +1,5 @@
-//! What the controller keeps in `kube-system`: the state and copies of Secrets for the nodes, and the Services that give Gateways
-//! addresses of their own. Pure.
+//! What the controller keeps in `kube-system`: the state and copies of Secrets for the nodes, and the writes that keep those
+//! and its [Services](super::services) current. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,48 +8,65 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_claims::reservations::{self, Reservations};
 use keelson_client::{Object, ObjectKey, Resource, key_of};
-use keelson_routing::CONTROLLER;
-use keelson_routing::plan::{GatewayReport, Plan};
-use keelson_routing::published::{LABEL, NAMESPACE, SOURCE, STATE_KEY, STATE_SECRET, State, service_name};
+use keelson_routing::backend_tls::CaSource;
+use keelson_routing::plan::Plan;
+use keelson_routing::published::{ALL_RESOURCES_KEY, LABEL, NAMESPACE, SOURCE, STATE_KEY, STATE_SECRET, State};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::policies::Used;
 use super::view::View;
 use super::writes::{Change, Write};
 
-/// As many as an EndpointSlice may have.
-const MOST_ENDPOINTS: usize = 1000;
+const OWNERS_BYTES: usize = 256 << 10;
 
 pub fn is_ours(meta: &ObjectMeta) -> bool {
     meta.namespace.as_deref() == Some(NAMESPACE)
         && meta.labels.as_ref().is_some_and(|labels| labels.contains_key(LABEL))
 }
 
-/// The Secrets that the plan names.
+/// The Secrets and ConfigMaps that the plan names.
 #[derive(Default)]
 pub struct Needed {
     certificates: BTreeSet<ObjectKey>,
     passwords: BTreeSet<ObjectKey>,
+    authorities: BTreeSet<CaSource>,
 }
 
 impl Needed {
-    pub fn of(plan: &Plan) -> Needed {
+    pub fn of(plan: &Plan, policies: &Used) -> Needed {
         let of_ingresses = plan.ingresses.iter().flat_map(|ingress| &ingress.tls).map(|(_, secret)| secret);
         let of_gateways = plan.gateways.iter().flat_map(|report| &report.listeners).flat_map(|it| &it.certificates);
         let passwords = plan.table.rules().filter_map(|rule| Some(rule.settings.basic_auth.as_ref()?.secret.clone()));
-        Needed { certificates: of_ingresses.chain(of_gateways).cloned().collect(), passwords: passwords.collect() }
+        let authorities = plan.table.middlewares().filter_map(|(_, it)| Some(it.client_auth.as_ref()?.secret.clone()));
+        Needed {
+            certificates: of_ingresses.chain(of_gateways).cloned().collect(),
+            passwords: passwords.collect(),
+            authorities: authorities.map(CaSource::Secret).chain(policies.authorities().cloned()).collect(),
+        }
     }
 
     pub fn contains(&self, secret: &ObjectKey) -> bool {
-        self.certificates.contains(secret) || self.passwords.contains(secret)
+        self.certificates.contains(secret)
+            || self.passwords.contains(secret)
+            || self.authorities.contains(&CaSource::Secret(secret.clone()))
+    }
+
+    pub fn has_config_map(&self, key: &ObjectKey) -> bool {
+        self.authorities.contains(&CaSource::ConfigMap(key.clone()))
+    }
+
+    pub fn has_config_maps(&self) -> bool {
+        self.authorities.iter().any(|source| matches!(source, CaSource::ConfigMap(_)))
     }
 }
 
 /// Objects by their names.
 pub type Wanted = BTreeMap<String, Value>;
 
-fn metadata(name: &str, source: Option<&ObjectKey>) -> Value {
+pub fn metadata(name: &str, source: Option<&ObjectKey>) -> Value {
     let mut metadata = json!({ "name": name, "namespace": NAMESPACE, "labels": { LABEL: "true" } });
     if let Some(source) = source {
         metadata["annotations"] = json!({ SOURCE: source.to_string() });
@@ -58,9 +75,9 @@ fn metadata(name: &str, source: Option<&ObjectKey>) -> Value {
 }
 
 /// A copy has only the keys that are in use, so that naming a Secret in an Ingress gives the nodes nothing else of it.
-pub fn secrets(needed: &Needed, view: &View, state: &State) -> Wanted {
+pub fn secrets(needed: &Needed, view: &View, state: &State, reservations: &Reservations) -> Wanted {
     let mut wanted = Wanted::new();
-    let mut add = |name: String, source, data| {
+    let mut add = |name: String, source: Option<&ObjectKey>, data| {
         wanted.insert(name.clone(), json!({ "metadata": metadata(&name, source), "data": data }))
     };
     let name = |what, source: &ObjectKey| format!("gateway-{what}-{:.32x}", Sha256::digest(source.to_string()));
@@ -74,64 +91,42 @@ pub fn secrets(needed: &Needed, view: &View, state: &State) -> Wanted {
             add(name("auth", source), Some(source), json!({ "auth": file }));
         }
     }
-    add(STATE_SECRET.to_owned(), None, json!({ STATE_KEY: ByteString(json!(state).to_string().into_bytes()) }));
+    for source in &needed.authorities {
+        if let Ok(own) = view.authorities(source) {
+            let source = &source.published();
+            add(name("ca", source), Some(source), json!({ "ca.crt": own.certificates, "ca.crl": own.revocations }));
+        }
+    }
+    let [state, reservations] = [json!(state), json!(reservations)].map(|it| ByteString(it.to_string().into_bytes()));
+    add(
+        STATE_SECRET.to_owned(),
+        None,
+        json!({ STATE_KEY: state, reservations::KEY: reservations, ALL_RESOURCES_KEY: "" }),
+    );
     wanted
+}
+
+/// Of the contested hosts, as many of each owner as fit. Tenants decide how many there are, and the state must stay writable. A host
+/// that is left out is decided by the dates of its claims after a restart.
+pub fn owners(plan: &Plan) -> BTreeMap<String, String> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut in_turns: Vec<_> = plan
+        .contested
+        .iter()
+        .map(|(host, owner)| (*counts.entry(owner).and_modify(|count| *count += 1).or_default(), host, owner))
+        .collect();
+    // Lists of several guests count for no one namespace, so they come last.
+    in_turns.sort_unstable_by_key(|&(turn, host, owner)| (owner.contains(','), turn, host));
+    let mut size = 0;
+    let fitting = in_turns.into_iter().take_while(|(_, host, owner)| {
+        size += host.len() + owner.len() + r#""":"","#.len();
+        size <= OWNERS_BYTES
+    });
+    fitting.map(|(_, host, owner)| (host.clone(), owner.clone())).collect()
 }
 
 pub fn state(secret: &Secret) -> Option<State> {
     serde_json::from_slice(&secret.data.as_ref()?.get(STATE_KEY)?.0).ok()
-}
-
-/// Each such Service leads to the gateway of the node at which a connection arrives, which can see the address that was asked for.
-pub fn services(plan: &Plan, view: &View) -> [Wanted; 2] {
-    let (mut services, mut slices) = (Wanted::new(), Wanted::new());
-    for report in plan.gateways.iter().filter(|report| report.rejected.is_none()) {
-        let numbers = ports(report);
-        let Some(kind) = report.service_type.filter(|_| !numbers.is_empty()) else { continue };
-        let name = service_name(&report.gateway.meta.uid);
-        let mut metadata = metadata(&name, Some(&report.gateway.meta.key));
-        let ports: Vec<Value> =
-            numbers.iter().map(|port| json!({ "name": format!("tcp-{port}"), "port": port })).collect();
-        let mut spec = json!({ "type": kind, "ports": ports, "internalTrafficPolicy": "Local" });
-        if kind == "LoadBalancer" {
-            (spec["externalTrafficPolicy"], spec["allocateLoadBalancerNodePorts"]) = ("Local".into(), false.into());
-        }
-        let is_ipv6 = view.offers.first().is_some_and(|offer| offer.internal[0].is_ipv6());
-        let mut families = vec![(name.clone(), is_ipv6)];
-        if view.offers.iter().any(|offer| offer.internal.len() > 1) {
-            spec["ipFamilyPolicy"] = "PreferDualStack".into();
-            families.push((format!("{name}-{}", if is_ipv6 { "ipv4" } else { "ipv6" }), !is_ipv6));
-        }
-        services.insert(name.clone(), json!({ "metadata": metadata, "spec": spec }));
-
-        metadata["labels"]["kubernetes.io/service-name"] = name.into();
-        metadata["labels"]["endpointslice.kubernetes.io/managed-by"] = CONTROLLER.replace('/', "-").into();
-        for (name, is_ipv6) in families {
-            let serving = view.offers.iter().filter(|offer| numbers.iter().any(|port| offer.serves(*port)));
-            let endpoints = serving.filter_map(|offer| {
-                let address = offer.internal.iter().find(|address| address.is_ipv6() == is_ipv6)?;
-                Some(json!({ "addresses": [address], "nodeName": offer.node, "conditions": { "ready": true } }))
-            });
-            let endpoints: Vec<Value> = endpoints.take(MOST_ENDPOINTS).collect();
-            let family = if is_ipv6 { "IPv6" } else { "IPv4" };
-            metadata["name"] = name.clone().into();
-            slices.insert(
-                name,
-                json!({ "metadata": metadata, "addressType": family, "endpoints": endpoints, "ports": ports }),
-            );
-        }
-    }
-    [services, slices]
-}
-
-fn ports(report: &GatewayReport) -> BTreeSet<u16> {
-    report
-        .gateway
-        .listeners
-        .iter()
-        .filter(|listener| listener.rejected.is_none())
-        .map(|listener| listener.port)
-        .collect()
 }
 
 /// What is there, as [`writes`] compares it.
@@ -155,10 +150,16 @@ impl Present {
 pub fn writes(Present(resource, mut present): Present, wanted: Wanted) -> Vec<Write> {
     let write = |key, change| Write { resource: resource.clone(), key, change };
     let mut writes = Vec::new();
-    for (name, object) in wanted {
+    for (name, mut object) in wanted {
         let key = ObjectKey::new(NAMESPACE, &name);
         match present.remove(&key) {
-            None => writes.push(write(key, Change::Create(object))),
+            None => {
+                // A null removes an annotation in a patch, and would make an empty one here.
+                if let Some(Value::Object(annotations)) = object.pointer_mut("/metadata/annotations") {
+                    annotations.retain(|_, value| !value.is_null());
+                }
+                writes.push(write(key, Change::Create(object)));
+            }
             Some(there) if !has(&there, &object) => writes.push(write(key, Change::Merge(object))),
             Some(_) => {}
         }
@@ -176,5 +177,19 @@ fn has(there: &Value, wanted: &Value) -> bool {
             own.len() == items.len() && own.iter().zip(items).all(|(there, wanted)| has(there, wanted))
         }
         _ => there == wanted,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_tenants_contested_hosts_neither_fill_the_state_nor_push_out_anothers() {
+        let mut plan = Plan::default();
+        plan.contested.extend((0..100_000).map(|number| (format!("{number}.a.example"), "greedy".to_owned())));
+        plan.contested.insert("z.example".to_owned(), "modest".to_owned());
+        let owners = owners(&plan);
+        assert!(owners.contains_key("z.example") && json!(owners).to_string().len() <= OWNERS_BYTES + 2);
     }
 }

@@ -10,8 +10,8 @@ use super::facts::{ByIndex, Facts, View};
 use super::memory::rest_of_backoff;
 use super::pod;
 use super::policy::{self, Failure};
-use crate::podcontrol::BURST;
 use crate::podcontrol::NewPod;
+use crate::podcontrol::{BURST, burst_of};
 use crate::pods;
 use crate::replicaset::rank::{self, Colocated};
 use crate::slim::Pod;
@@ -180,7 +180,7 @@ fn new_indexes(view: &View<'_>, facts: &Facts, by_index: &ByIndex, count: usize)
     if let Some(failed) = &by_index.failed {
         taken = taken.joined(failed);
     }
-    let (mut new, mut wait) = (Vec::new(), None::<Duration>);
+    let (mut new, mut wait, mut burst) = (Vec::new(), None::<Duration>, None);
     for index in taken.missing(by_index.completions).take(count) {
         let before = by_index.held.get(&index);
         if let Some(rest) = before.and_then(|pod| {
@@ -192,6 +192,9 @@ fn new_indexes(view: &View<'_>, facts: &Facts, by_index: &ByIndex, count: usize)
         }
         let failures = by_index.failed.as_ref().map(|_| before.map_or((0, 0), |pod| carried_on(view, pod)));
         new.push(pod::new(view.job, view.spec, Some(index), failures));
+        if new.len() >= *burst.get_or_insert_with(|| burst_of(&new[0])) {
+            break;
+        }
     }
     match (new.is_empty(), wait) {
         (false, _) => Order::Create(new),

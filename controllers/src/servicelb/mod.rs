@@ -1,10 +1,14 @@
 //! Services of type LoadBalancer where no cloud gives them an address: they get one from the address pools, or
 //! without pools those of the nodes, which take in their traffic under the Service's own ports.
+//!
+//! A Service of any type gets a condition while another has an address and port that it asks for.
 
 mod plan;
 mod pools;
 mod pump;
 mod reconcile;
+mod requests;
+mod rivals;
 
 use std::sync::Arc;
 

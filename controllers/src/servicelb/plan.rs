@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use std::net::SocketAddr;
+
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service, ServiceSpec};
+use keelson_claims::service::NODES_CLASS as CLASS;
 use keelson_objects::virtual_ips::EXCLUDED_LABEL as EXCLUDED;
+use keelson_routing::forward::Transport;
+use keelson_routing::published;
 
 use crate::backends::Family;
 use crate::{backends, meta, nodes};
 
-/// The class by which a Service asks for the nodes' addresses even if there are pools. One without a class is served too.
-const CLASS: &str = "keelson.dev/nodes";
-
 /// Why a Service has no addresses.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refusal {
-    #[error("port {port} is taken by service {owner}")]
-    PortTaken { port: String, owner: String },
     #[error("port {0}/TCP is in use by the cluster itself: choose another port")]
     ClusterPort(i32),
 }
@@ -26,6 +26,14 @@ pub fn is_served(service: &Service) -> bool {
         spec.type_.as_deref() == Some("LoadBalancer")
             && spec.load_balancer_class.as_deref().is_none_or(|class| class == CLASS)
     })
+}
+
+/// Whether it asks for more than the API server allocates.
+pub fn has_claims(service: &Service) -> bool {
+    service
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer") || spec.external_ips.is_some())
 }
 
 /// Whether a Service that is served gets its address from the pools, if there are any.
@@ -53,20 +61,22 @@ pub fn offer(node: &Node) -> Option<Vec<String>> {
     takes_part.then(|| addresses(node, &[Family::IPv4, Family::IPv6]))
 }
 
-/// The addresses of the Service, in order. `has_pods` says whether a node has ready pods of it; `others` are the other
-/// Services that this controller serves.
+/// Where the node's gateway listens.
+pub fn gateway_sockets(node: &Node) -> Vec<(Transport, SocketAddr)> {
+    let open = published::all_ports_of(node).into_iter().filter(|(_, state)| state == published::OPEN);
+    let listed = || node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let at_each = |((transport, port), _)| {
+        listed().filter_map(move |it| Some((transport, SocketAddr::new(it.address.parse().ok()?, port))))
+    };
+    open.flat_map(at_each).collect()
+}
+
+/// The addresses of the Service, in order. `has_pods` says whether a node has ready pods of it.
 pub fn plan<'a>(
     service: &Service,
-    others: impl IntoIterator<Item = &'a Service>,
     all_nodes: impl IntoIterator<Item = &'a Node>,
     has_pods: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, Refusal> {
-    if let Some(refusal) = others.into_iter().filter(|other| comes_before(other, service)).find_map(|other| {
-        let port = shared_port(other.spec.as_ref()?, service.spec.as_ref()?)?;
-        Some(Refusal::PortTaken { port, owner: meta::key(&other.metadata) })
-    }) {
-        return Err(refusal);
-    }
     let all_nodes: Vec<&Node> = all_nodes.into_iter().collect();
     // The proxy of each node refuses the ports of the node's other processes.
     let agents =
@@ -81,12 +91,6 @@ pub fn plan<'a>(
     let addresses: BTreeSet<String> =
         all_nodes.into_iter().filter(serves).flat_map(|node| addresses(node, &families)).collect();
     Ok(addresses.into_iter().collect())
-}
-
-/// A port of a node can be one Service's only: who has addresses keeps them, then the older one wins.
-fn comes_before(other: &Service, service: &Service) -> bool {
-    let rank = |one: &Service| (present(one).is_empty(), meta::created(&one.metadata), meta::key(&one.metadata));
-    rank(other) < rank(service)
 }
 
 pub fn shared_port(a: &ServiceSpec, b: &ServiceSpec) -> Option<String> {
@@ -117,7 +121,7 @@ pub fn ingress(addresses: &[String]) -> Vec<LoadBalancerIngress> {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use k8s_openapi::api::core::v1::{LoadBalancerStatus, NodeAddress, NodeCondition, NodeStatus, ServiceStatus};
+    use k8s_openapi::api::core::v1::{NodeAddress, NodeCondition, NodeStatus};
 
     use super::*;
     use crate::backends::fixtures;
@@ -158,28 +162,12 @@ mod tests {
             excluded,
         ];
         let mut service = balanced("web", 1);
-        let addresses = |service: &Service| plan(service, [], &nodes, |node| node == "a").expect("no port is taken");
+        let addresses = |service: &Service| plan(service, &nodes, |node| node == "a").expect("no port is taken");
         assert_eq!(addresses(&service), ["10.0.0.1", "192.0.2.2"]);
         service.spec.as_mut().expect("a spec").ip_families = Some(vec!["IPv4".into(), "IPv6".into()]);
         assert_eq!(addresses(&service), ["10.0.0.1", "192.0.2.2", "fd00::1"]);
         service.spec.as_mut().expect("a spec").external_traffic_policy = Some("Local".into());
         assert_eq!(addresses(&service), ["10.0.0.1", "fd00::1"]);
-    }
-
-    #[test]
-    fn a_port_is_one_services_only() {
-        let nodes = [node("a", true, &[("InternalIP", "10.0.0.1")])];
-        let (elder, younger) = (balanced("elder", 1), balanced("younger", 2));
-        let try_beside = |service: &Service, other: &Service| plan(service, [other], &nodes, |_| true).is_ok();
-        assert!(try_beside(&elder, &younger) && !try_beside(&younger, &elder));
-        // Who has an address keeps it.
-        let mut having = younger.clone();
-        let balancer = LoadBalancerStatus { ingress: Some(ingress(&["10.0.0.1".to_owned()])) };
-        having.status = Some(ServiceStatus { load_balancer: Some(balancer), conditions: None });
-        assert!(try_beside(&having, &elder) && !try_beside(&elder, &having));
-        let mut other_port = younger;
-        other_port.spec.as_mut().expect("a spec").ports.as_mut().expect("ports")[0].port = 81;
-        assert!(try_beside(&other_port, &elder));
     }
 
     #[test]

@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
+use keelson_claims::{Rank, Record, names, queue};
 use keelson_client::address_pools::Pools;
 use keelson_client::{ObjectKey, key_of};
 
 use super::plan;
+use super::requests::{Request, sharing_key, tenant};
 use crate::backends::Family;
-use crate::meta;
-
-/// The pool from which a Service wants its address.
-const POOL: &str = "keelson.dev/address-pool";
-/// Services of one namespace with the same value share an address.
-const SHARED: &str = "keelson.dev/shared-address";
 
 /// Why a Service has no address. None names a Service of another namespace.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refusal {
     #[error("there is no address pool {0:?} in the ConfigMap kube-system/load-balancer-pools")]
     NoPool(String),
-    #[error("loadBalancerIP {0:?} is in no address pool that the service may use, or belongs to a node or to the API")]
+    #[error(
+        "the requested address {0:?} is in no address pool that the service may use, or belongs to a node or to the API"
+    )]
     NotInPool(String),
+    #[error("the service can have one address of each of its ipFamilies, and asks for others")]
+    Families,
     #[error(
         "{0} is taken. To share it, services need the same namespace and different ports, and the same selector if their externalTrafficPolicy is Local"
     )]
@@ -33,25 +33,30 @@ pub enum Refusal {
 
 pub type Assignments = BTreeMap<ObjectKey, Result<Vec<IpAddr>, Refusal>>;
 
-/// An empty value is as good as none.
-fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {
-    meta::annotation(&service.metadata, key).filter(|value| !value.is_empty())
-}
-
-fn requested(service: &Service) -> Option<&str> {
-    service.spec.as_ref()?.load_balancer_ip.as_deref().filter(|address| !address.is_empty())
-}
-
 fn may_share(one: &Service, other: &Service) -> bool {
     let (Some(own), Some(others)) = (&one.spec, &other.spec) else { return false };
-    let same = |own: Option<&str>, others: Option<&str>| own.is_some() && own == others;
-    let agree = same(annotation(one, SHARED), annotation(other, SHARED)) || same(requested(one), requested(other));
+    let ask_for_same = || {
+        let (own, others) = (Request::of(one).addresses, Request::of(other).addresses);
+        own.iter().take(2).any(|address| others.contains(address))
+    };
     // With the policy Local, the one node that holds the address needs pods of both.
     let same_nodes = !(plan::is_local(one) || plan::is_local(other)) || own.selector == others.selector;
-    agree
+    tenant(one) == tenant(other)
         && same_nodes
-        && one.metadata.namespace == other.metadata.namespace
+        && (sharing_key(one).is_some_and(|key| sharing_key(other) == Some(key)) || ask_for_same())
         && plan::shared_port(own, others).is_none()
+}
+
+/// Of its claim to the addresses of a family in its status. Whoever writes another's address there comes later.
+fn holding(service: &Service, ipv6: bool) -> Rank {
+    let (record, present) = (Record::of(&service.metadata), plan::present(service));
+    let present = present.iter().filter_map(|text| text.parse::<IpAddr>().ok()).filter(|it| it.is_ipv6() == ipv6);
+    Rank::inheritable(present.map(|address| record.since(&names::balancer_ip(address))).max().unwrap_or_default())
+}
+
+/// Of its claim to an address that it does not have yet.
+fn asking(service: &Service) -> Rank {
+    Rank::asked(Record::of(&service.metadata).since(names::LOAD_BALANCER).and(Request::of(service).since))
 }
 
 struct Allocator<'a> {
@@ -61,51 +66,57 @@ struct Allocator<'a> {
 }
 
 impl Allocator<'_> {
-    fn is_allowed(&self, service: &Service, address: IpAddr) -> bool {
-        self.pools.contains(annotation(service, POOL), address) && !self.reserved.contains(&address)
+    fn is_allowed(&self, request: &Request<'_>, address: IpAddr) -> bool {
+        self.pools.contains(request.pool, address) && !self.reserved.contains(&address)
     }
 
-    fn is_available(&self, service: &Service, address: IpAddr) -> bool {
+    fn is_available(&self, service: &Service, request: &Request<'_>, address: IpAddr) -> bool {
         let mut users = self.users.get(&address).into_iter().flatten();
-        self.is_allowed(service, address) && users.all(|user| may_share(service, user))
+        self.is_allowed(request, address) && users.all(|user| may_share(service, user))
     }
 
     /// The address of the family that the Service has and may keep.
     fn kept(&self, service: &Service, ipv6: bool) -> Option<IpAddr> {
-        let wanted = requested(service).and_then(|text| text.parse::<IpAddr>().ok());
-        let wanted = wanted.filter(|wanted| wanted.is_ipv6() == ipv6);
+        let request = Request::binding(service);
         let mut present = plan::present(service).into_iter().filter_map(|text| text.parse::<IpAddr>().ok());
-        let address = present.find(|address| address.is_ipv6() == ipv6 && self.is_available(service, *address))?;
-        wanted.is_none_or(|wanted| wanted == address).then_some(address)
+        let address = present.find(|it| it.is_ipv6() == ipv6 && self.is_available(service, &request, *it))?;
+        request.address(ipv6).is_none_or(|wanted| wanted == address).then_some(address)
     }
 
     fn new_address(&self, service: &Service, ipv6: bool) -> Result<IpAddr, Refusal> {
-        let pool = annotation(service, POOL);
-        if let Some(pool) = pool.filter(|pool| !self.pools.has_pool(pool)) {
+        let request = Request::of(service);
+        if let Some(pool) = request.pool.filter(|pool| !self.pools.has_pool(pool)) {
             return Err(Refusal::NoPool(pool.to_owned()));
         }
-        if let Some(text) = requested(service) {
-            let address = text.parse().ok().filter(|address| self.is_allowed(service, *address));
-            let address = address.ok_or_else(|| Refusal::NotInPool(text.to_owned()))?;
-            if address.is_ipv6() == ipv6 {
-                return self.is_available(service, address).then_some(address).ok_or(Refusal::Taken(address));
-            }
+        let is_allowed = |text: &str| text.parse().is_ok_and(|address| self.is_allowed(&request, address));
+        if let Some(text) = request.addresses.iter().find(|text| !is_allowed(text)) {
+            return Err(Refusal::NotInPool(text.chars().take(64).collect()));
+        }
+        let families = Family::of_service(service).into_iter();
+        if request.addresses.len() > families.filter_map(|family| request.address(family == Family::IPv6)).count() {
+            return Err(Refusal::Families);
+        }
+        if let Some(address) = request.address(ipv6) {
+            return self.is_available(service, &request, address).then_some(address).ok_or(Refusal::Taken(address));
         }
         let in_use = self.users.keys().copied().filter(|address| address.is_ipv6() == ipv6);
-        let mut candidates = in_use.chain(self.pools.addresses(pool, ipv6));
-        candidates.find(|address| self.is_available(service, *address)).ok_or(Refusal::Exhausted)
+        let mut candidates = in_use.chain(self.pools.addresses(request.pool, ipv6));
+        candidates.find(|address| self.is_available(service, &request, *address)).ok_or(Refusal::Exhausted)
     }
 }
 
-/// Services keep their addresses. Then those that ask for one are served, then the others, and among equals the older one first.
+/// Services keep their addresses. Then those that ask for one are served, then the others, and among equals the earlier claim.
 /// `reserved` are the addresses of nodes and of the API.
 pub fn assign<'a>(
     pools: &Pools,
     reserved: &BTreeSet<IpAddr>,
     services: impl Iterator<Item = &'a Service>,
 ) -> Assignments {
-    let mut services: Vec<&Service> = services.collect();
-    services.sort_by_cached_key(|service| (meta::created(&service.metadata), meta::key(&service.metadata)));
+    let services: BTreeMap<ObjectKey, &Service> = services.map(|it| (key_of(&it.metadata), it)).collect();
+    let wanted = services.iter().flat_map(|(key, service)| {
+        let families = Family::of_service(service).into_iter().map(|family| family == Family::IPv6);
+        families.map(move |ipv6| (holding(service, ipv6), (key, ipv6)))
+    });
     let mut allocator = Allocator { pools, reserved, users: BTreeMap::new() };
     let (mut assignments, mut pending) = (Assignments::new(), Vec::new());
     let mut record = |service: &Service, outcome: Result<IpAddr, Refusal>| {
@@ -116,17 +127,21 @@ pub fn assign<'a>(
             (Err(_), _) => {}
         }
     };
-    for service in services {
-        for ipv6 in Family::of_service(service).into_iter().map(|family| family == Family::IPv6) {
-            let Some(address) = allocator.kept(service, ipv6) else {
-                pending.push((service, ipv6));
-                continue;
-            };
-            allocator.users.entry(address).or_default().push(service);
-            record(service, Ok(address));
+    for (key, ipv6) in queue(wanted) {
+        let service = services[key];
+        // The proxies serve a Service until it is gone, so its address is not free before.
+        let is_leaving = service.metadata.deletion_timestamp.is_some();
+        match allocator.kept(service, ipv6) {
+            Some(address) => {
+                allocator.users.entry(address).or_default().push(service);
+                record(service, Ok(address));
+            }
+            None if is_leaving => {}
+            None => pending.push((asking(service), (key, ipv6))),
         }
     }
-    pending.sort_by_key(|(service, _)| requested(service).is_none());
+    let mut pending: Vec<_> = queue(pending).into_iter().map(|(key, ipv6)| (services[key], ipv6)).collect();
+    pending.sort_by_cached_key(|(service, _)| Request::of(service).addresses.is_empty());
     let mut content_with_one = Vec::new();
     for (service, ipv6) in pending {
         let outcome = allocator.new_address(service, ipv6);
@@ -147,6 +162,9 @@ pub fn assign<'a>(
 
 #[cfg(test)]
 mod tests {
+    use keelson_claims::annotations::{ADDRESSES, POOL, SHARING};
+    use keelson_claims::record::ANNOTATION;
+    use keelson_routing::published::{LABEL, SOURCE};
     use serde_json::{Value, json};
 
     use super::*;
@@ -176,7 +194,7 @@ mod tests {
     fn an_address_is_kept_then_requested_then_assigned() {
         let has = json!({ "status|loadBalancer|ingress": [{ "ip": "192.0.2.3" }] });
         let asks = |address: &str| json!({ "spec|loadBalancerIP": address });
-        let from = |pool: &str| json!({ "metadata|annotations": { POOL: pool } });
+        let from = |pool: &str| json!({ "metadata|annotations": { POOL[0]: pool } });
         let services = [
             (json!({}), "192.0.2.4"),
             (asks("192.0.2.3"), "Taken(192.0.2.3)"),
@@ -192,6 +210,19 @@ mod tests {
     }
 
     #[test]
+    fn an_address_stays_with_the_first_to_have_it_until_that_is_gone() {
+        let has_since = |second: u8| {
+            let record = json!({ "latest": format!("2026-01-01T00:00:0{second}Z") }).to_string();
+            json!({ "status|loadBalancer|ingress": [{ "ip": "192.0.2.2" }],
+                "metadata|annotations": { ANNOTATION: record } })
+        };
+        assert_eq!(assigned(&[has_since(2), has_since(1)]), ["192.0.2.3", "192.0.2.2"]);
+        let mut leaving = has_since(1);
+        leaving["metadata|deletionTimestamp"] = "2026-01-02T00:00:00Z".into();
+        assert_eq!(assigned(&[json!({}), leaving]), ["192.0.2.3", "192.0.2.2"]);
+    }
+
+    #[test]
     fn a_service_that_prefers_both_families_is_content_with_one() {
         let with = |policy| json!({ "spec|ipFamilies": ["IPv6", "IPv4"], "spec|ipFamilyPolicy": policy });
         assert_eq!(assigned(&[with("PreferDualStack"), with("RequireDualStack")]), ["192.0.2.2", "Exhausted"]);
@@ -200,10 +231,50 @@ mod tests {
     #[test]
     fn an_address_is_shared_within_a_namespace_on_different_ports() {
         let sharing =
-            |port: u16| json!({ "metadata|annotations": { SHARED: "web" }, "spec|ports": [{ "port": port }] });
+            |port: u16| json!({ "metadata|annotations": { SHARING[0]: "web" }, "spec|ports": [{ "port": port }] });
         let mut foreign = sharing(8080);
         foreign["metadata|namespace"] = "b".into();
         let addresses = assigned(&[sharing(80), sharing(443), sharing(443), foreign]);
         assert_eq!(addresses, ["192.0.2.2", "192.0.2.2", "192.0.2.3", "192.0.2.4"]);
+    }
+
+    #[test]
+    fn the_annotations_of_metallb_and_kube_vip_ask_for_an_address_a_pool_and_sharing() {
+        let with = |key: &str, value: &str| json!({ "metadata|annotations": { key: value } });
+        for key in ADDRESSES {
+            let lists = ["192.0.2.4", "192.0.2.4", "192.0.2.2, 192.0.2.3", "0.0.0.0"].map(|list| with(key, list));
+            assert_eq!(assigned(&lists), ["192.0.2.4", "Taken(192.0.2.4)", "Families", "NotInPool(\"0.0.0.0\")"]);
+        }
+        for key in POOL {
+            assert_eq!(assigned(&[with(key, "public")]), ["198.51.100.1"]);
+        }
+        for key in SHARING {
+            let mut udp = with(key, "dns");
+            udp["spec|ports"] = json!([{ "port": 80, "protocol": "UDP" }]);
+            assert_eq!(assigned(&[with(key, "dns"), udp]), ["192.0.2.2", "192.0.2.2"]);
+        }
+    }
+
+    #[test]
+    fn an_annotation_that_an_earlier_release_ignored_moves_no_address_until_it_is_changed() {
+        for (key, value, moved) in [(ADDRESSES[0], "192.0.2.4", "192.0.2.4"), (POOL[1], "gone", "NoPool(\"gone\")")] {
+            let mut service = json!({ "metadata|annotations": { key: value }, "status|loadBalancer|ingress": [{ "ip": "192.0.2.3" }] });
+            assert_eq!(assigned(&[service.clone()]), ["192.0.2.3"]);
+            service["metadata|annotations"][ANNOTATION] =
+                json!({ "latest": "2026-01-01T00:00:00Z" }).to_string().into();
+            assert_eq!(assigned(&[service]), [moved]);
+        }
+    }
+
+    #[test]
+    fn gateways_of_different_namespaces_share_no_address() {
+        let of = |source: &str, port: u16| {
+            json!({ "metadata|namespace": "kube-system", "metadata|labels": { LABEL: "true" }, "spec|ports": [{ "port": port }],
+                "metadata|annotations": { SOURCE: source, ADDRESSES[0]: "192.0.2.4" } })
+        };
+        assert_eq!(
+            assigned(&[of("a/one", 80), of("a/two", 81), of("b/one", 82)]),
+            ["192.0.2.4", "192.0.2.4", "Taken(192.0.2.4)"]
+        );
     }
 }

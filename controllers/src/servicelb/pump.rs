@@ -1,4 +1,4 @@
-//! Which Services of type LoadBalancer a change concerns.
+//! Which Services with external addresses a change concerns.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -7,10 +7,13 @@ use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, ObjectKey};
 
 use super::plan;
+use super::reconcile::conflict_of;
 use crate::{meta, slices};
 
 fn add_all(services: &Informer<Service>, queue: &WorkQueue<ObjectKey>) {
-    for service in services.store().values().filter(|service| plan::is_served(service)) {
+    for service in
+        services.store().values().filter(|service| plan::has_claims(service) || conflict_of(service).is_some())
+    {
         queue.add(service.key());
     }
 }
@@ -23,9 +26,9 @@ pub async fn follow_services(services: Informer<Service>, queue: WorkQueue<Objec
             Event::Applied { old: Some(old), new } => {
                 let is_same = (&old.spec, &old.status, &old.metadata.annotations)
                     == (&new.spec, &new.status, &new.metadata.annotations);
-                (plan::is_served(&old) || plan::is_served(&new)) && !is_same
+                (plan::has_claims(&old) || plan::has_claims(&new)) && !is_same
             }
-            Event::Applied { old: None, new: service } | Event::Deleted(service) => plan::is_served(&service),
+            Event::Applied { old: None, new: service } | Event::Deleted(service) => plan::has_claims(&service),
             Event::Resync => true,
         };
         if concerned {
@@ -45,7 +48,10 @@ pub async fn follow_nodes(nodes: Informer<Node>, services: Informer<Service>, qu
     let mut changes = nodes.subscribe();
     while let Some(event) = changes.next().await {
         let concerned = match event {
-            Event::Applied { old, new } => old.as_deref().and_then(plan::offer) != plan::offer(&new),
+            Event::Applied { old, new } => {
+                old.as_deref().and_then(plan::offer) != plan::offer(&new)
+                    || old.as_deref().map(plan::gateway_sockets).unwrap_or_default() != plan::gateway_sockets(&new)
+            }
             Event::Deleted(_) | Event::Resync => true,
         };
         if concerned {

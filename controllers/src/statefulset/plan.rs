@@ -14,8 +14,7 @@ use k8s_openapi::api::apps::v1::{
 };
 
 use super::identity;
-use crate::podcontrol::BURST;
-use crate::podcontrol::NewPod;
+use crate::podcontrol::{BURST, NewPod, burst_of};
 use crate::slim::Pod;
 use crate::{meta, pods, revisions, scaled};
 
@@ -169,10 +168,15 @@ fn places<'a>(view: &View<'a>) -> Places<'a> {
 fn steps(view: &View<'_>) -> Vec<Step> {
     let in_order = view.spec.pod_management_policy.as_deref() != Some("Parallel");
     let Places { replicas, condemned } = places(view);
-    let mut steps = Vec::new();
+    let (mut steps, mut created, mut burst) = (Vec::new(), 0, None);
     for (ordinal, place) in &replicas {
         let Some(pod) = place else {
-            steps.extend(view.missing(*ordinal));
+            let step = burst.is_none_or(|burst| created < burst).then(|| view.missing(*ordinal)).flatten();
+            if let Some(Step::Create { pod, .. }) = &step {
+                burst.get_or_insert_with(|| burst_of(pod));
+                created += 1;
+            }
+            steps.extend(step);
             if in_order {
                 return steps;
             }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use keelson_process::terminal::quoted;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -228,7 +229,11 @@ impl Cluster {
             Err((ErrorKind::InvalidData | ErrorKind::UnexpectedEof, error)) => {
                 let copy = Self::copy_file(layout);
                 let remedy = match parse(&copy) {
-                    Ok(_) => format!("put back what keelson last wrote: cp {} {}", copy.display(), path.display()),
+                    Ok(_) => format!(
+                        "put back what keelson last wrote: cp {} {}",
+                        quoted(copy.display()),
+                        quoted(path.display())
+                    ),
                     Err(_) => "take it from a backup".to_owned(),
                 };
                 return Err(Error::new(format!("{} is damaged: {error}", path.display()))

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use sha2::{Digest, Sha256};
 
-use crate::cluster::{Cluster, Network};
+use crate::cluster::{Cluster, DOMAIN, Network};
 use crate::error::{Error, Result};
 use crate::families::{Family, PerFamily};
 use crate::layout::{Layout, program};
@@ -407,6 +407,7 @@ fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) -> P
         .path("kubeconfig", layout.kubeconfig(node))
         .set("hostname-override", node)
         .set("node-ip", node_addresses(cluster, facts, index))
+        .optional("cluster-domain", Some(cluster.domain()).filter(|domain| *domain != DOMAIN))
         .set("healthz-port", cluster.ports().gateway_health);
     // Another CNI plugin may give a pod the address from which the gateway would connect.
     let flags = if cluster.networking.has(Part::Cni) { flags.set("cluster-cidr", cluster.ranges.pods) } else { flags };

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+use keelson_process::terminal::quoted;
 use nix::fcntl::Flock;
 
 use crate::cluster::{Cluster, Network};
@@ -45,7 +46,7 @@ fn choose(root: &Path, wanted: Option<u8>, spared: &[u8]) -> Result<u8> {
         return match holder(slot) {
             Some(other) if other != root && Path::new(&other).join("etc/keelson/cluster.json").exists() => {
                 Err(Error::new(format!("the cluster's slot {slot} is in use by the cluster at {other}"))
-                    .hint(format!("stop that one first: keelson down --root {other}")))
+                    .hint(format!("stop that one first: keelson down --root {}", quoted(&other))))
             }
             _ => Ok(slot),
         };

@@ -28,6 +28,9 @@ pub struct Options {
     /// reached from the node's address, and NetworkPolicies cannot select the gateway by its label.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub(crate) cluster_cidr: Vec<IpNet>,
+    /// Domain of the cluster's Services, by which auth-url and ExternalName may name them.
+    #[arg(long, default_value = "cluster.local")]
+    pub(crate) cluster_domain: String,
     /// With false, `keelson up` does not start the gateway on this machine.
     #[arg(long, default_value_t = true, action = ArgAction::Set, value_name = "BOOL")]
     pub(crate) enabled: bool,
@@ -37,6 +40,15 @@ pub struct Options {
     /// CIDR ranges of load balancers whose X-Forwarded-For and X-Forwarded-Proto headers are believed.
     #[arg(long, value_delimiter = ',', value_name = "CIDR,…")]
     pub(crate) trusted_proxies: Vec<IpNet>,
+    /// CIDR ranges of load balancers that begin each connection with a header of the PROXY protocol, version 1 or 2.
+    #[arg(long, value_delimiter = ',', value_name = "CIDR,…")]
+    pub(crate) proxy_protocol_from: Vec<IpNet>,
+    /// Directory for the bodies of requests that an Ingress has buffered.
+    #[arg(long, default_value = "/var/tmp")]
+    pub(crate) buffer_dir: PathBuf,
+    /// Most MiB of buffered bodies. One namespace may have half of them.
+    #[arg(long, default_value_t = 2048)]
+    pub(crate) buffer_mib: u32,
     /// Most connections from clients. It is lowered to a third of the limit of open files.
     #[arg(long, default_value_t = 20_000)]
     pub(crate) max_connections: usize,

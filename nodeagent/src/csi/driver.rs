@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use prost::Message;
 
-use super::messages::{Ability, NodeCapabilities, NodeInfo};
+use super::messages::{Ability, NodeCapabilities, NodeInfo, Texts};
 use crate::plugins::client::{CallError, call};
+use crate::redaction::Redaction;
 use crate::volumes::kubelet_directory;
 
 /// Upstream's limit for one call.
@@ -46,7 +47,9 @@ impl Driver {
         }
     }
 
-    pub async fn tell(&self, method: &str, request: &impl Message) -> Result<(), CallError> {
-        call(&self.socket, &format!("/csi.v1.Node/{method}"), request, TIMEOUT).await
+    /// `secrets` are those in the request. A driver's error may quote them, as that of a failed `mount` does.
+    pub async fn tell(&self, method: &str, request: &impl Message, secrets: &Texts) -> Result<(), CallError> {
+        let outcome = call(&self.socket, &format!("/csi.v1.Node/{method}"), request, TIMEOUT).await;
+        outcome.map_err(|error| error.redacted(&Redaction::of(secrets.values().map(String::as_bytes))))
     }
 }

@@ -90,7 +90,7 @@ impl Csi {
             capability: capability(driver, wanted),
             secrets: self.secrets(wanted.source.node_expand_secret_ref.as_ref()).await?,
         };
-        let outcome = driver.tell("NodeExpandVolume", &request).await;
+        let outcome = driver.tell("NodeExpandVolume", &request, &request.secrets).await;
         let verdict = match &outcome {
             Ok(()) => {
                 let over = [PENDING, FAILED, "Resizing", "ControllerResizeError"];

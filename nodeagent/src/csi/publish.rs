@@ -138,7 +138,7 @@ impl Csi {
             volume_context: wanted.source.volume_attributes.clone().unwrap_or_default(),
         };
         std::fs::create_dir_all(&staging)?;
-        self.on_record(driver, record, "NodeStageVolume", &request).await
+        self.on_record(driver, record, "NodeStageVolume", &request, &request.secrets).await
     }
 
     async fn publish(&self, driver: &Driver, wanted: &Wanted, attached: Texts) -> Result<(), BoxError> {
@@ -159,7 +159,7 @@ impl Csi {
             let place = if are_secret { &mut request.secrets } else { &mut request.volume_context };
             place.insert(TOKENS.to_owned(), tokens);
         }
-        self.on_record(driver, record, "NodePublishVolume", &request).await?;
+        self.on_record(driver, record, "NodePublishVolume", &request, &request.secrets).await?;
         let mounted = target.clone();
         if !crate::untrusted::blocking(move || mounted.exists()).await? {
             let why = "the driver has mounted nothing that the node can see: it needs mountPropagation: Bidirectional";
@@ -187,10 +187,11 @@ impl Csi {
         record: &Record,
         method: &str,
         request: &impl prost::Message,
+        secrets: &Texts,
     ) -> Result<(), BoxError> {
         let is_first = !record.is_saved(&self.root);
         self.save(record).await?;
-        let outcome = driver.tell(method, request).await;
+        let outcome = driver.tell(method, request, secrets).await;
         if is_first && outcome.as_ref().is_err_and(|error| error.is_final()) {
             record.remove(&self.root)?;
         }

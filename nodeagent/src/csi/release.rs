@@ -54,7 +54,7 @@ impl Csi {
 }
 
 async fn undo(driver: &Driver, method: &str, record: &Record, path: String) -> Result<(), BoxError> {
-    match driver.tell(method, &Undo { volume_id: record.volume_handle.clone(), path }).await {
+    match driver.tell(method, &Undo { volume_id: record.volume_handle.clone(), path }, &Default::default()).await {
         // An inline volume ends with the first such call, and the agent may have been killed before it heard so.
         Err(error) if error.code != Code::NotFound => Err(error.into()),
         _ => Ok(()),

@@ -21,7 +21,7 @@ use super::quota::{Kind, Quota};
 use crate::runtime::Sandbox;
 
 /// Pieces that wait in each direction; then the sender pauses.
-const PIECES: usize = 16;
+const PIECES: usize = 4;
 const PIECE: usize = 32 * 1024;
 const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -25,6 +25,8 @@ use super::tls::{self, Connection};
 
 /// Streams of one connection at once.
 const STREAMS: u32 = 256;
+/// What a client may send ahead of a process that does not read. A namespace may have hundreds of streams.
+const STREAM_WINDOW: u32 = 512 << 10;
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -55,6 +57,7 @@ async fn converse(connection: Connection, service: Arc<NodeService>, pages: Arc<
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     builder.http2().timer(TokioTimer::new()).keep_alive_interval(Some(KEEP_ALIVE)).max_concurrent_streams(STREAMS);
+    builder.http2().initial_stream_window_size(STREAM_WINDOW);
     let conversation = builder.serve_connection(TokioIo::new(connection), answer);
     let mut conversation = std::pin::pin!(conversation);
     // A caller that breaks off is its own affair.

@@ -11,6 +11,9 @@ use super::fields::{self, Surroundings};
 use super::{Budget, ConfigError, files};
 use crate::spec;
 
+/// What a variable from `envFrom` costs beside its name and value: its entries in the tables that it passes.
+const OVERHEAD: usize = 64;
+
 /// Where values come from; looks into what the agent has, asks nobody.
 pub trait Sources {
     fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>>;
@@ -37,7 +40,7 @@ pub fn resolve(
             match sources.config_map(&reference.name) {
                 Some(map) => {
                     for (key, value) in map.data.iter().flatten() {
-                        budget.spend(prefix.len() + key.len() + value.len())?;
+                        budget.spend(OVERHEAD + prefix.len() + key.len() + value.len())?;
                         variables.set(format!("{prefix}{key}"), value.clone());
                     }
                 }
@@ -49,7 +52,7 @@ pub fn resolve(
             match sources.secret(&reference.name) {
                 Some(secret) => {
                     for (key, value) in secret.data.iter().flatten() {
-                        budget.spend(prefix.len() + key.len() + value.0.len())?;
+                        budget.spend(OVERHEAD + prefix.len() + key.len() + value.0.len())?;
                         variables.set(format!("{prefix}{key}"), String::from_utf8_lossy(&value.0).into_owned());
                     }
                 }
@@ -256,6 +259,13 @@ mod tests {
         }
         let from = json!({"name": "c", "envFrom": [{"secretRef": {"name": "none"}}]});
         assert_eq!(resolved(from), Err("secret \"none\" not found".to_owned()));
+    }
+
+    #[test]
+    fn many_short_variables_meet_the_limit() {
+        let source = |number| json!({"prefix": format!("P{number}_"), "configMapRef": {"name": "settings"}});
+        let container = json!({"name": "c", "envFrom": Vec::from_iter((0..70_000).map(source))});
+        assert!(resolved(container).is_err_and(|error| error.ends_with("would be larger than 8 MiB")));
     }
 
     #[test]

@@ -27,6 +27,10 @@ pub struct CallError {
 }
 
 impl CallError {
+    pub fn redacted(self, redaction: &crate::redaction::Redaction) -> CallError {
+        CallError { message: redaction.apply(&self.message), ..self }
+    }
+
     /// The driver has given up; after other errors it may still be at work.
     pub fn is_final(&self) -> bool {
         use Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable, Unknown};

@@ -1,10 +1,12 @@
-//! A hostPort must not take a port from a process of the node, or from an older Service of another namespace.
+//! A hostPort must not take a port from a process of the node, or from a Service of another namespace that claimed it first.
 //!
 //! Upstream lets it: its rules translate the packets before the listener sees them.
 
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Pod, Service, ServicePort};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_claims::{Rank, Record, decide, service};
 
 use crate::listeners::Listeners;
 use crate::runtime::{PortMapping, Protocol};
@@ -16,6 +18,13 @@ pub struct Owners<'a> {
     pub node_ips: &'a [IpAddr],
     /// Queries to these bypass all host ports.
     pub cluster_dns: &'a [String],
+}
+
+/// Within the same second, the Service goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Claimant {
+    Service,
+    Pod,
 }
 
 /// Why the pod cannot have the port now.
@@ -36,21 +45,24 @@ pub fn conflict(pod: &Pod, mapping: &PortMapping, owners: &Owners<'_>) -> Option
         ));
     }
 
-    let node_ips: Vec<String> = owners.node_ips.iter().filter(|ip| overlaps(ip)).map(IpAddr::to_string).collect();
-    let comes_first = |service: &Service| {
-        service.metadata.namespace != pod.metadata.namespace
-            && service.metadata.creation_timestamp <= pod.metadata.creation_timestamp
-    };
+    let node_ips: Vec<IpAddr> = owners.node_ips.iter().copied().filter(overlaps).collect();
+    // A pod's ports cannot change, so its claims are as old as it is. Whoever writes the pod could write a record.
+    let unrecorded = ObjectMeta { creation_timestamp: pod.metadata.creation_timestamp.clone(), ..Default::default() };
+    let of_pod = Rank::asked(Record::of(&unrecorded).since(""));
     let has_port = |service: &Service| {
-        let Some(spec) = &service.spec else { return false };
-        let balancer = service.status.iter().filter_map(|status| status.load_balancer.as_ref());
-        let ingress = balancer.flat_map(|balancer| balancer.ingress.iter().flatten()).filter_map(|one| one.ip.as_ref());
-        let is_on_node = spec.external_ips.iter().flatten().chain(ingress).any(|address| node_ips.contains(address));
-        let is_it =
-            |own: &ServicePort| own.node_port == Some(port.into()) || (is_on_node && own.port == i32::from(port));
-        spec.ports.iter().flatten().filter(|own| own.protocol.as_deref().unwrap_or("TCP") == name).any(is_it)
+        let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+        let is_allocated =
+            |own: &ServicePort| own.node_port == Some(port.into()) && own.protocol.as_deref().unwrap_or("TCP") == name;
+        if ports.any(is_allocated) {
+            return service.metadata.creation_timestamp <= pod.metadata.creation_timestamp;
+        }
+        let claims = service::Claims::of(service, false, |_| false);
+        let ranks = node_ips.iter().filter_map(|address| claims.rank(*address, false, &(name.to_owned(), port)));
+        let ranks = ranks.map(|rank| (Rank::asked(rank.since.in_seconds()), Claimant::Service));
+        decide(ranks.chain([(of_pod, Claimant::Pod)])) == Some(Claimant::Service)
     };
-    let is_taken = !node_ips.is_empty() && owners.services.iter().any(|one| comes_first(one) && has_port(one));
+    let mut others = owners.services.iter().filter(|one| one.metadata.namespace != pod.metadata.namespace);
+    let is_taken = !node_ips.is_empty() && others.any(|one| has_port(one));
     is_taken.then(|| format!("hostPort {port}/{name} is in use by a Service of another namespace: choose another port"))
 }
 
@@ -68,10 +80,13 @@ mod tests {
         listeners.update(&present, std::time::Instant::now());
         let metadata = |namespace: &str, year: u16| json!({ "namespace": namespace, "creationTimestamp": format!("{year}-01-01T00:00:00Z") });
         let service = |namespace: &str, year: u16, port: u16| -> Service {
-            let spec = json!({ "externalIPs": ["192.0.2.2"], "ports": [{ "port": port, "nodePort": 30000 + port }] });
+            let spec = json!({ "clusterIP": "10.96.7.7", "externalIPs": ["192.0.2.2"], "ports": [{ "port": port, "nodePort": 30000 + port }] });
             serde_json::from_value(json!({ "metadata": metadata(namespace, year), "spec": spec })).expect("a Service")
         };
-        let services = [service("other", 2020, 80), service("other", 2030, 81), service("own", 2020, 82)];
+        let mut edited = service("other", 2020, 83);
+        let record = json!({ "latest": "2026-01-01T00:00:00Z" }).to_string();
+        edited.metadata.annotations = Some([(keelson_claims::record::ANNOTATION.to_owned(), record)].into());
+        let services = [service("other", 2020, 80), service("other", 2030, 81), service("own", 2020, 82), edited];
         let pod: Pod = serde_json::from_value(json!({ "metadata": metadata("own", 2025) })).expect("a pod");
         let owners = Owners {
             listeners: &listeners,
@@ -92,6 +107,7 @@ mod tests {
             (Protocol::Tcp, "", 30080, true),
             (Protocol::Tcp, "", 81, false),
             (Protocol::Tcp, "", 82, false),
+            (Protocol::Tcp, "", 83, false),
         ] {
             let mapping = PortMapping { host_port, container_port: 1, protocol, host_ip: host_ip.parse().ok() };
             assert_eq!(conflict(&pod, &mapping, &owners).is_some(), is_refused, "{mapping:?}");

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use super::link::Link;
 use super::mail::Mail;
 use crate::environment::variables::Sources;
+use crate::redaction::Redaction;
 use crate::spec;
 use crate::volumes::claimed;
 
@@ -126,6 +127,15 @@ impl PodReferences {
 
     pub fn claim(&self, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
         self.claims.get(name)?.get(&self.namespace, name)
+    }
+
+    /// Of the Secrets that the pod names, as they are now. Those for registries are left out: they would hide the names of images.
+    pub(crate) fn redaction(&self) -> Redaction {
+        let is_for_registry =
+            |secret: &Arc<Secret>| secret.type_.as_deref().is_some_and(|it| it.starts_with("kubernetes.io/docker"));
+        let secrets: Vec<_> =
+            self.secrets.keys().filter_map(|name| self.secret(name)).filter(|it| !is_for_registry(it)).collect();
+        Redaction::of(secrets.iter().flat_map(|secret| secret.data.iter().flatten()).map(|(_, value)| &value.0[..]))
     }
 
     /// The pull secrets that exist.

@@ -23,6 +23,7 @@ use super::{
     Container, ContainerFilter, ContainerSpec, ContainerState, Error, Event, Exit, Extras, Runtime, Sandbox, blocking,
     declared_volumes, logs, oci, random_id,
 };
+use crate::redaction::Redaction;
 use crate::untrusted;
 
 const START_FAILED: i32 = 128;
@@ -208,11 +209,16 @@ impl Runtime {
 
     /// An error leaves the container Exited with reason `StartError` and exit code 128.
     pub async fn start_container(&self, id: &str) -> Result<Container, Error> {
-        let (runtime, id) = (self.clone(), id.to_string());
-        super::to_the_end(async move { runtime.start(&id).await }).await
+        self.start_container_with(id, Redaction::default()).await
     }
 
-    async fn start(&self, id: &str) -> Result<Container, Error> {
+    /// `redaction` is applied to the error, which also becomes the message of the container's end.
+    pub(crate) async fn start_container_with(&self, id: &str, redaction: Redaction) -> Result<Container, Error> {
+        let (runtime, id) = (self.clone(), id.to_string());
+        super::to_the_end(async move { runtime.start(&id, &redaction).await }).await
+    }
+
+    async fn start(&self, id: &str, redaction: &Redaction) -> Result<Container, Error> {
         let row = self.inner.table.require(id)?;
         if row.container.is_running() {
             return Ok(row.container);
@@ -237,7 +243,13 @@ impl Runtime {
                 Ok(container)
             }
             Err(error) => {
-                let now = SystemTime::now();
+                let (now, message) = (SystemTime::now(), redaction.apply(&error.to_string()));
+                let quotes_secret = message != error.to_string();
+                // The runtime has also written its error to the container's standard error.
+                if quotes_secret && let Err(error) = logs::discard(&row.record) {
+                    tracing::warn!(container = id, %error, "cannot empty the log of a container that did not start");
+                }
+                let error = if quotes_secret { Error::Oci(message) } else { error };
                 let exit = Exit {
                     started_at: None,
                     finished_at: now,

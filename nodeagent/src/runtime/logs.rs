@@ -87,6 +87,11 @@ pub fn unlink(options: &Options, id: &str, record: &ContainerRecord) -> io::Resu
     remove_if_there(&link_path(options, id, record))
 }
 
+/// Gives the log's name to an empty file. What the logger has yet to write goes into the old one.
+pub(super) fn discard(record: &ContainerRecord) -> io::Result<()> {
+    remove_if_there(&record.log_path).and_then(|()| keelson_files::overwrite(&record.log_path, ""))
+}
+
 fn remove_if_there(file: &Path) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

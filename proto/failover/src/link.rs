@@ -33,7 +33,9 @@ impl Subnets {
     pub fn read() -> io::Result<Subnets> {
         let usable = InterfaceFlags::IFF_RUNNING | InterfaceFlags::IFF_BROADCAST;
         let all: Vec<_> = nix::ifaddrs::getifaddrs()?.filter(|entry| entry.flags.contains(usable)).collect();
-        let interface = |name: &str| {
+        let interface = |label: &str| {
+            // An IPv4 address comes under its label, such as eth0:1. No interface has a colon in its name.
+            let name = label.split(':').next()?;
             let mut entries = all.iter().filter(|entry| entry.interface_name == name);
             let link = entries.find_map(|entry| entry.address.as_ref()?.as_link_addr())?;
             Some(Interface { name: name.to_owned(), index: link.ifindex().try_into().ok()?, mac: link.addr()? })
@@ -154,5 +156,25 @@ fn packet_address(index: u32, ether_type: u16, mac: [u8; 6]) -> SockAddr {
         address.sll_halen = 6;
         address.sll_addr[..6].copy_from_slice(&mac);
         SockAddr::new(storage, size_of::<libc::sockaddr_ll>() as libc::socklen_t)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    #[test]
+    fn an_address_with_a_label_belongs_to_its_interface() {
+        let own_namespace = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET).expect("run as root");
+            let script = "ip link add lan type veth peer name far; ip link set lan up; ip link set far up; \
+                ip address add 192.0.2.2/24 dev lan label lan:1; \
+                for _ in $(seq 300); do ip link show lan | grep -q 'state UP' && exit; sleep 0.1; done; exit 1";
+            assert!(std::process::Command::new("sh").args(["-ec", script]).status().expect("sh").success());
+            Subnets::read().expect("readable").interface_for([192, 0, 2, 9].into()).map(|it| it.name.clone())
+        });
+        assert_eq!(own_namespace.join().expect("no panic").as_deref(), Ok("lan"));
     }
 }

@@ -178,7 +178,7 @@ impl Reader<'_> {
     fn node(&mut self, event: Event, depth: usize) -> Result<usize, ParseError> {
         let (before, line) = (self.total, event.start_mark.line + 1);
         let (anchor, content) = match event.data {
-            EventData::Alias { anchor } => return self.alias(&anchor, depth),
+            EventData::Alias { anchor } => return self.alias(&anchor, line, depth),
             EventData::Scalar { anchor, tag, mut value, style, .. } => {
                 if let (Some(added), ScalarStyle::Literal | ScalarStyle::Folded) = (&self.added, style) {
                     added.take_off(&mut value, event.end_mark.index);
@@ -186,9 +186,10 @@ impl Reader<'_> {
                 self.count(Size { values: 1, text_bytes: value.len() })?;
                 let is_plain = style == ScalarStyle::Plain;
                 let is_merge = value == "<<" && tag.as_deref().map_or(is_plain, |tag| tag == MERGE_TAG);
+                let in_line = |problem| syntax(format_args!("line {line}: {problem}"));
                 let content = match is_merge {
                     true => Content::Merge,
-                    false => match scalar::resolve(&value, tag.as_deref(), is_plain).map_err(syntax)? {
+                    false => match scalar::resolve(&value, tag.as_deref(), is_plain).map_err(in_line)? {
                         Some(resolved) => {
                             let spelling = (!resolved.is_string()).then_some(value);
                             Content::Scalar(resolved, spelling)
@@ -231,9 +232,11 @@ impl Reader<'_> {
         }
     }
 
-    /// An anchor is known once its node has ended, so no node contains itself.
-    fn alias(&mut self, anchor: &str, depth: usize) -> Result<usize, ParseError> {
-        let unknown = || syntax(format_args!("unknown anchor '{anchor}' referenced"));
+    /// An anchor is known once its node has ended, so no node contains itself. Unlike upstream's, the error does not name it:
+    /// mostly it is a password that begins with an asterisk.
+    fn alias(&mut self, anchor: &str, line: u64, depth: usize) -> Result<usize, ParseError> {
+        let unknown =
+            || syntax(format_args!("line {line}: unknown anchor referenced; quote a value that begins with *"));
         let index = *self.anchors.get(anchor).ok_or_else(unknown)?;
         if depth + self.nodes[index].height > self.limits.depth {
             return Err(ParseError::TooDeep);
@@ -317,6 +320,14 @@ mod tests {
 
     fn parse(text: &str) -> Result<Parsed, ParseError> {
         parse_yaml(text.as_bytes(), &Limits::default())
+    }
+
+    #[test]
+    fn an_error_names_the_line_and_not_the_value() {
+        for value in ["*hunter2", "!!int hunter2", "!!binary hunter2!", "@hunter2", "\"hunter2\\q\"", "|hunter2"] {
+            let error = parse(&format!("a: 1\npassword: {value}\n")).expect_err(value).to_string();
+            assert!(error.contains("line 2") && !error.contains("hunter2"), "{error}");
+        }
     }
 
     #[test]
@@ -422,7 +433,7 @@ mod tests {
         assert_eq!(parse_yaml(bomb.as_bytes(), &limits), Err(ParseError::TooManyValues { limit: 100 }));
         let long_text = format!("a: &a {}\nb: [{}]", "x".repeat(100_000), vec!["*a"; 3000].join(","));
         assert!(parse(&long_text).unwrap_err().to_string().ends_with("document contains excessive aliasing"));
-        assert!(parse("a: &a [*a]").unwrap_err().to_string().ends_with("unknown anchor 'a' referenced"));
+        assert!(parse("a: &a [*a]").unwrap_err().to_string().contains("line 1: unknown anchor referenced"));
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! What the kernel remembers of connections. Of those without an end of their own (UDP) it goes on sending to an address
 //! that is gone, as long as somebody keeps sending.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::socket::{self, Netlink};
-use crate::wire::{self, Attributes};
+use crate::wire::{self, Attributes, FLAG_REQUEST, Header};
 use crate::{Error, Family};
 
 const SUBSYSTEM: u16 = 1;
@@ -75,6 +76,42 @@ pub fn forget(family: Family, which: Which, mut stale: impl FnMut(&Flow) -> bool
         }
     }
     Ok(found.len())
+}
+
+/// Finds out where datagrams were sent to before NAT. `SO_ORIGINAL_DST` does that for TCP only. Internal.
+#[doc(hidden)]
+pub struct Destinations(Netlink);
+
+impl Destinations {
+    pub fn open() -> io::Result<Destinations> {
+        let socket = Netlink::open()?;
+        // The kernel has responded by the time that a request is sent.
+        socket.0.set_non_blocking(true)?;
+        Ok(Destinations(socket))
+    }
+
+    /// Of a datagram that came from `client` and arrived at `local`. None if the kernel does not track it.
+    pub fn original(&mut self, client: SocketAddr, local: SocketAddr) -> io::Result<Option<SocketAddr>> {
+        let addresses = match (local.ip(), client.ip()) {
+            (IpAddr::V4(from), IpAddr::V4(to)) => Attributes::default().bytes(1, &from.octets()).bytes(2, &to.octets()),
+            (IpAddr::V6(from), IpAddr::V6(to)) => Attributes::default().bytes(3, &from.octets()).bytes(4, &to.octets()),
+            _ => return Ok(None),
+        };
+        let udp = Attributes::default().bytes(1, &[libc::IPPROTO_UDP as u8]);
+        let ports = udp.bytes(2, &local.port().to_be_bytes()).bytes(3, &client.port().to_be_bytes());
+        let reply = Attributes::default().nested(REPLY, Attributes::default().nested(1, addresses).nested(2, ports));
+        let family = if local.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 } as u8;
+        let mut request = Vec::new();
+        wire::write(&mut request, Header { kind: GET, flags: FLAG_REQUEST, sequence: 1, family, resource: 0 }, &reply);
+        self.0.send(&request)?;
+        let datagram = self.0.receive()?;
+        let message = wire::messages(&datagram).next().ok_or(io::ErrorKind::InvalidData)?;
+        match (message.kind == wire::TYPE_ERROR).then(|| message.error()) {
+            Some(libc::ENOENT) => Ok(None),
+            Some(number) => Err(io::Error::from_raw_os_error(number)),
+            None => Ok(wire::attribute(message.attributes(), ORIGINAL).and_then(read_tuple).map(|(_, _, to)| to)),
+        }
+    }
 }
 
 /// The protocol, where from, where to.

@@ -1,4 +1,4 @@
-//! The annotations of ingress-nginx that are understood. Each other one is reported, and none becomes configuration text.
+//! The annotations of ingress-nginx that are understood. Each other one is [reported](crate::unsupported), and none becomes configuration text.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,19 +10,50 @@ use ipnet::IpNet;
 use keelson_client::ObjectKey;
 
 use crate::meta::{Problem, comma_separated};
+use crate::middleware::{COMPRESS, Canary, Middleware};
 use crate::rule::{BasicAuth, Cookie, Edit, Protocol, Redirect, Rewrite, Settings, Timeouts};
+use crate::unsupported::{self, NGINX};
 
-const PREFIX: &str = "nginx.ingress.kubernetes.io/";
-/// An Ingress with one of these is not served if it cannot be honoured: its backend may rely on it.
-const PROTECTIONS: [&str; 8] = [
+/// An Ingress is closed while one of these is wrong: requests would reach its backend, or a part of it, that are not meant to.
+const PROTECTIONS: [&str; 18] = [
     "auth-type",
     "auth-secret",
     "auth-secret-type",
     "auth-url",
+    "auth-method",
+    "auth-snippet",
+    "auth-proxy-set-headers",
+    "auth-response-headers",
     "auth-tls-secret",
+    "auth-tls-verify-client",
+    "auth-tls-verify-depth",
+    "auth-tls-match-cn",
     "allowlist-source-range",
     "whitelist-source-range",
     "denylist-source-range",
+    "permanent-redirect",
+    "temporal-redirect",
+    "rewrite-target",
+];
+/// Charts write an empty value for what is not set. For these it is a mistake.
+const NEVER_EMPTY: [&str; 6] = [
+    "auth-type",
+    "auth-secret",
+    "auth-secret-type",
+    "allowlist-source-range",
+    "whitelist-source-range",
+    "denylist-source-range",
+];
+/// Sizes of nginx's buffers and pools, which the gateway does not have.
+const TUNING: [&str; 8] = [
+    "client-body-buffer-size",
+    "proxy-buffer-size",
+    "proxy-buffers-number",
+    "proxy-busy-buffers-size",
+    "proxy-max-temp-file-size",
+    "auth-keepalive",
+    "auth-keepalive-requests",
+    "auth-keepalive-timeout",
 ];
 const MOST_RANGES: usize = 1000;
 
@@ -30,38 +61,66 @@ const MOST_RANGES: usize = 1000;
 pub(crate) struct Annotations {
     pub settings: Settings,
     pub protocol: Option<Protocol>,
+    pub middleware: Middleware,
     pub use_regex: bool,
+    /// As it is written, also if it is wrong.
+    pub rewrite_target: Option<String>,
     pub passthrough: bool,
-    pub canary: bool,
+    pub canary: Option<Canary>,
+    /// The other Ingresses of its hosts are closed too.
+    pub closes_hosts: bool,
     /// None redirects the hosts that have a certificate.
     pub https_redirect: Option<bool>,
 }
 
 /// Takes annotations away as they are read, so that the unknown ones remain.
-struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     left: BTreeMap<&'a str, &'a str>,
     problems: &'a mut Vec<Problem>,
     closed: bool,
+    closes_hosts: bool,
 }
 
 impl Reader<'_> {
-    fn take<T>(&mut self, name: &str, expected: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    pub fn has(&self, name: &str) -> bool {
+        self.left.contains_key(name)
+    }
+
+    pub fn take<T>(&mut self, name: &str, expected: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
         let parsed = parse(self.left.remove(name)?);
         if parsed.is_none() {
-            self.report("InvalidAnnotation", name, &format!("is invalid: expected {expected}"));
+            let protects = PROTECTIONS.contains(&name);
+            self.closed |= protects;
+            self.closes_hosts |= protects && name.starts_with("auth-tls-");
+            let effect = if protects { "All requests get 503 until that is corrected" } else { "It is ignored" };
+            let message = format!("The annotation {NGINX}{name} is invalid: expected {expected}. {effect}");
+            self.problems.push(Problem::new(if protects { "InvalidProtection" } else { "InvalidAnnotation" }, message));
         }
         parsed
     }
 
-    fn report(&mut self, reason: &'static str, name: &str, what: &str) {
-        let protects = PROTECTIONS.contains(&name);
-        self.closed |= protects;
-        let effect = if protects { "All requests get 503 until that is corrected" } else { "It is ignored" };
-        self.problems.push(Problem::new(reason, format!("The annotation {PREFIX}{name} {what}. {effect}")));
+    pub fn one_of(&mut self, name: &str, words: &[&'static str]) -> Option<&'static str> {
+        self.take(name, &words.join(" or "), |text| words.iter().copied().find(|word| *word == text))
     }
 
-    fn flag(&mut self, name: &str) -> Option<bool> {
-        self.take(name, "true or false", |text| text.to_ascii_lowercase().parse().ok())
+    pub fn number(&mut self, name: &str) -> Option<u32> {
+        self.take(name, "a number", |text| text.parse().ok())
+    }
+
+    pub fn secret(&mut self, name: &str, namespace: &str) -> Option<ObjectKey> {
+        self.take(name, "the name of a Secret in the Ingress's namespace", |name| {
+            let (owner, name) = name.split_once('/').unwrap_or((namespace, name));
+            (owner == namespace && !name.is_empty()).then(|| ObjectKey::new(namespace, name))
+        })
+    }
+
+    pub fn flag(&mut self, name: &str) -> Option<bool> {
+        // As Go's strconv.ParseBool.
+        self.take(name, "true or false", |text| match &*text.to_ascii_lowercase() {
+            "true" | "t" | "1" => Some(true),
+            "false" | "f" | "0" => Some(false),
+            _ => None,
+        })
     }
 
     fn seconds(&mut self, name: &str) -> Option<Duration> {
@@ -69,7 +128,7 @@ impl Reader<'_> {
         self.take(name, "a number of seconds", parse).map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    fn ranges(&mut self, name: &str) -> Option<Vec<IpNet>> {
+    pub fn ranges(&mut self, name: &str) -> Option<Vec<IpNet>> {
         let range = |text: &str| text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
         self.take(name, "up to 1,000 addresses or CIDR ranges, separated by commas", |list| {
             comma_separated(list).map(range).collect::<Option<Vec<_>>>().filter(|all| all.len() <= MOST_RANGES)
@@ -89,22 +148,19 @@ impl Reader<'_> {
     }
 
     fn basic_auth(&mut self, namespace: &str) -> Option<BasicAuth> {
-        self.take("auth-type", "basic", |text| (text == "basic").then_some(()))?;
-        self.take("auth-secret-type", "auth-file", |text| (text == "auth-file").then_some(()));
+        self.one_of("auth-type", &["basic"])?;
+        self.one_of("auth-secret-type", &["auth-file"]);
         let challenge = self.take("auth-realm", "text without quotes", |realm| {
             HeaderValue::try_from(format!("Basic realm=\"{realm}\"")).ok().filter(|_| !realm.contains(['"', '\\']))
         });
         self.left.entry("auth-secret").or_default();
-        let secret = self.take("auth-secret", "the name of a Secret in the Ingress's namespace", |name| {
-            let (owner, name) = name.split_once('/').unwrap_or((namespace, name));
-            (owner == namespace && !name.is_empty()).then(|| ObjectKey::new(namespace, name))
-        })?;
+        let secret = self.secret("auth-secret", namespace)?;
         Some(BasicAuth { secret, challenge: challenge.unwrap_or(HeaderValue::from_static("Basic realm=\"\"")) })
     }
 
     fn affinity(&mut self) -> Option<Cookie> {
-        self.take("affinity", "cookie", |text| (text == "cookie").then_some(()))?;
-        self.take("affinity-mode", "persistent", |text| (text == "persistent").then_some(()));
+        self.one_of("affinity", &["cookie"])?;
+        self.one_of("affinity-mode", &["persistent"]);
         let name = self.take("session-cookie-name", "a cookie's name", |name| {
             HeaderName::try_from(name).is_ok().then(|| name.to_owned())
         });
@@ -115,8 +171,7 @@ impl Reader<'_> {
         if let Some(age) = self.seconds("session-cookie-max-age").or(self.seconds("session-cookie-expires")) {
             attributes += &format!("; Max-Age={}", age.as_secs());
         }
-        let same_site = |text: &str| ["None", "Lax", "Strict"].into_iter().find(|known| *known == text);
-        if let Some(same_site) = self.take("session-cookie-samesite", "None, Lax or Strict", same_site) {
+        if let Some(same_site) = self.one_of("session-cookie-samesite", &["None", "Lax", "Strict"]) {
             attributes += &format!("; SameSite={same_site}");
         }
         if self.flag("session-cookie-secure") == Some(true) {
@@ -153,17 +208,17 @@ fn protocol(text: &str) -> Option<Protocol> {
     Some(Protocol { http2: index >= 2, tls: index % 2 == 1 })
 }
 
-/// None if there are none.
+/// None if none has an effect.
 pub(crate) fn read(
     namespace: &str,
     all: &BTreeMap<String, String>,
     problems: &mut Vec<Problem>,
 ) -> Option<Annotations> {
-    let ours = all.iter().filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.trim())));
-    let mut reader = Reader { left: ours.collect(), problems, closed: false };
-    if reader.left.is_empty() {
-        return None;
-    }
+    let ours = all.iter().filter_map(|(name, value)| Some((name.strip_prefix(NGINX)?, value.trim())));
+    let mut reader = Reader { left: ours.collect(), problems, closed: false, closes_hosts: false };
+    reader.left.retain(|name, value| (!value.is_empty() || NEVER_EMPTY.contains(name)) && !TUNING.contains(name));
+    let has_none = reader.left.is_empty();
+    let rewrite_target = reader.left.get("rewrite-target").map(|target| (*target).to_owned());
     let protocol = reader.take("backend-protocol", "HTTP, HTTPS, GRPC or GRPCS", protocol);
     let default = if protocol.is_some_and(|it| it.http2) { Timeouts::long() } else { Timeouts::default() };
     let read_timeout = reader.seconds("proxy-read-timeout");
@@ -171,7 +226,7 @@ pub(crate) fn read(
         allowed: reader.ranges("allowlist-source-range").or(reader.ranges("whitelist-source-range")),
         denied: reader.ranges("denylist-source-range").unwrap_or_default(),
         basic_auth: reader.basic_auth(namespace),
-        app_root: reader.take("app-root", "a path", path_value),
+        app_root: reader.take("app-root", "a path", path_value).filter(|root| root != "/"),
         max_body_bytes: reader.take("proxy-body-size", "a size such as 8m", size).filter(|size| *size > 0),
         timeouts: Timeouts {
             connect: reader.seconds("proxy-connect-timeout").unwrap_or(default.connect),
@@ -193,20 +248,35 @@ pub(crate) fn read(
     let prefix = reader.take("x-forwarded-prefix", "a path", path_value);
     filters.request.extend(prefix.map(|prefix| Edit::Set(HeaderName::from_static("x-forwarded-prefix"), prefix)));
 
-    let use_regex = reader.flag("use-regex") == Some(true) || filters.path.is_some();
+    // Paths that were meant as regular expressions must not be left to other rules because of a mistake here.
+    let use_regex = reader.has("use-regex") && reader.flag("use-regex") != Some(false);
     let passthrough = reader.flag("ssl-passthrough") == Some(true);
-    let canary = reader.flag("canary") == Some(true);
+    let canary = Canary::read(&mut reader);
+    let compresses = all.get(COMPRESS).is_some_and(|value| value.trim() == "true");
+    let middleware = Middleware { compresses, ..Middleware::read(&mut reader, namespace) };
     let never = reader.flag("ssl-redirect").filter(|redirects| !redirects);
     let https_redirect = reader.flag("force-ssl-redirect").filter(|forced| *forced).or(never);
-    // Bodies are always streamed, which is what `off` asks for.
-    for name in ["proxy-buffering", "proxy-request-buffering"] {
-        reader.take(name, "off", |text| (text == "off").then_some(()));
-    }
-    for name in std::mem::take(&mut reader.left).into_keys() {
-        reader.report("UnsupportedAnnotation", name, "is not supported");
-    }
-    settings.closed = reader.closed;
-    Some(Annotations { settings, protocol, use_regex, passthrough, canary, https_redirect })
+    // This is what the gateway always does.
+    reader.one_of("proxy-buffering", &["off"]);
+    reader.one_of("proxy-http-version", &["1.1"]);
+    reader.one_of("preserve-trailing-slash", &["true"]);
+    let rest = unsupported::check(all, |name| !reader.left.contains_key(name));
+    settings.closed = reader.closed || rest.closes;
+    let (https_redirect, closes_hosts) =
+        (https_redirect.or(rest.needs_https.then_some(true)), reader.closes_hosts || rest.closes_hosts);
+    reader.problems.extend(rest.problems);
+    let matters = !has_none || rest.closes || rest.needs_https || compresses;
+    matters.then_some(Annotations {
+        settings,
+        protocol,
+        middleware,
+        use_regex,
+        rewrite_target,
+        passthrough,
+        canary,
+        closes_hosts,
+        https_redirect,
+    })
 }
 
 #[cfg(test)]
@@ -216,7 +286,7 @@ mod tests {
     use super::*;
 
     fn of(pairs: &[(&str, &str)]) -> (Settings, Vec<&'static str>) {
-        let all = pairs.iter().map(|(name, value)| (format!("{PREFIX}{name}"), (*value).to_owned())).collect();
+        let all = pairs.iter().map(|(name, value)| (format!("{NGINX}{name}"), (*value).to_owned())).collect();
         let mut problems = Vec::new();
         let settings = read("shop", &all, &mut problems).expect("there are some").settings;
         (settings, problems.iter().map(|problem| problem.reason).collect())
@@ -226,14 +296,21 @@ mod tests {
     fn a_protection_that_cannot_be_given_closes_the_ingress() {
         for pairs in [
             &[("whitelist-source-range", "10.0.0.0/8,oops")][..],
-            &[("auth-url", "http://auth")],
+            &[("auth-url", "auth:9091")],
+            &[("auth-url", "http://auth"), ("auth-snippet", "if ($arg_a) { return 401; }")],
+            &[("auth-url", "http://auth"), ("auth-proxy-set-headers", "groups")],
+            &[("auth-url", "http://auth"), ("auth-response-headers", "Remote User")],
+            &[("auth-tls-secret", "other/ca")],
+            &[("auth-tls-verify-client", "on")],
+            &[("auth-tls-secret", "ca"), ("auth-tls-match-cn", "(")],
             &[("auth-type", "digest"), ("auth-secret", "users")],
             &[("auth-type", "basic")],
             &[("auth-type", "basic"), ("auth-secret", "other/users")],
         ] {
             assert!(of(pairs).0.closed, "{pairs:?}");
         }
-        let (settings, reasons) = of(&[("server-snippet", "x"), ("proxy-body-size", "8M"), ("app-root", "/a\r\nb: c")]);
+        let (settings, reasons) =
+            of(&[("server-snippet", "gzip on;"), ("proxy-body-size", "8M"), ("app-root", "/a\r\nb: c")]);
         assert_eq!((settings.closed, settings.max_body_bytes), (false, Some(8 << 20)));
         assert_eq!(reasons, ["InvalidAnnotation", "UnsupportedAnnotation"]);
     }
@@ -243,9 +320,9 @@ mod tests {
 
         #[test]
         fn any_value_is_used_or_reported(value in "(/|\\$|1|9{20}|m|é|\n|;|http://){0,6}") {
-            let (settings, reasons) = of(&[("rewrite-target", &value), ("permanent-redirect", &value), ("app-root", &value)]);
-            let used = [settings.filters.path.is_some(), settings.filters.redirect.is_some(), settings.app_root.is_some()];
-            prop_assert_eq!(used.into_iter().filter(|used| *used).count() + reasons.len(), 3);
+            let (settings, reasons) = of(&[("rewrite-target", &value), ("permanent-redirect", &value), ("x-forwarded-prefix", &value), ("use-regex", "true")]);
+            let used = [settings.filters.path.is_some(), settings.filters.redirect.is_some(), !settings.filters.request.is_empty()];
+            prop_assert_eq!(used.into_iter().filter(|used| *used).count() + reasons.len(), if value.trim().is_empty() { 0 } else { 3 });
             prop_assert!(size(&value).is_none() || value.starts_with(char::is_numeric));
         }
     }

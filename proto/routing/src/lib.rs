@@ -6,18 +6,29 @@
 #![forbid(unsafe_code)]
 
 mod annotations;
+#[doc(hidden)]
+pub mod backend_tls;
+#[doc(hidden)]
+pub mod budget;
 pub mod certificate;
+#[doc(hidden)]
+pub mod forward;
 pub mod gateway;
+mod hosts;
 pub mod htpasswd;
 pub mod ingress;
 pub mod meta;
+#[doc(hidden)]
+pub mod middleware;
 pub mod path;
 pub mod plan;
 pub mod published;
 pub mod route;
 pub mod rule;
+mod snippets;
 pub mod sources;
 pub mod table;
+mod unsupported;
 
 /// An IngressClass or a GatewayClass that names this controller is served, whatever its own name is.
 pub const CONTROLLER: &str = "keelson.dev/gateway";
@@ -28,5 +39,6 @@ pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 pub const ACME: &str = "keelson.dev/acme";
 /// On an Ingress or a Gateway: the other namespaces that may use its hosts, or `*`.
 pub const SHARE_HOSTS: &str = "keelson.dev/share-hosts-with";
-/// On a GatewayClass: each of its Gateways gets a Service of this type, and with it an address of its own.
+/// On a GatewayClass: each of its Gateways gets a Service of this type, and with it an address of its own. An IngressClass gets one
+/// for all its Ingresses.
 pub const SERVICE_TYPE: &str = "keelson.dev/service-type";

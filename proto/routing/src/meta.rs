@@ -1,5 +1,7 @@
 //! What is kept of every object's metadata, and how a mistake in an object is described.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_client::{ObjectKey, key_of};
@@ -33,10 +35,16 @@ impl From<&ObjectMeta> for Meta {
 
 impl Meta {
     pub fn reference(&self, kind: Kind) -> ObjectReference {
-        let group = if kind == Kind::Ingress { "networking.k8s.io" } else { GATEWAY_GROUP };
+        self.reference_as(kind.name())
+    }
+
+    /// For any kind of Ingress or of Gateway API. Internal.
+    #[doc(hidden)]
+    pub fn reference_as(&self, kind: &str) -> ObjectReference {
+        let group = if kind.starts_with("Ingress") { "networking.k8s.io" } else { GATEWAY_GROUP };
         ObjectReference {
             api_version: Some(format!("{group}/v1")),
-            kind: Some(kind.name().to_owned()),
+            kind: Some(kind.to_owned()),
             namespace: Some(self.key.namespace.to_string()),
             name: Some(self.key.name.to_string()),
             uid: Some(self.uid.to_string()),
@@ -149,8 +157,13 @@ pub(crate) fn comma_separated(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-pub(crate) fn shares(meta: &ObjectMeta) -> Vec<String> {
+pub(crate) fn shares(meta: &ObjectMeta) -> Arc<[String]> {
     comma_separated(annotation(meta, crate::SHARE_HOSTS).unwrap_or_default()).map(str::to_owned).collect()
+}
+
+/// Whether a list of [`crate::SHARE_HOSTS`] has the namespace.
+pub(crate) fn includes(shares: &[String], namespace: &str) -> bool {
+    shares.iter().any(|it| it == "*" || it == namespace)
 }
 
 /// Empty for anything but a string.
@@ -165,4 +178,10 @@ pub fn items(value: &Value) -> &[Value] {
 
 pub(crate) fn port(value: &Value) -> Option<u16> {
     value.as_u64()?.try_into().ok()
+}
+
+/// Whether it has one of the annotations for which cert-manager makes a Certificate.
+pub(crate) fn names_issuer(meta: &ObjectMeta) -> bool {
+    ["cert-manager.io/issuer", "cert-manager.io/cluster-issuer"].iter().any(|key| annotation(meta, key).is_some())
+        || annotation(meta, "kubernetes.io/tls-acme") == Some("true")
 }

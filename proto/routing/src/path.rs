@@ -64,14 +64,15 @@ fn resolve_dots(raw: &str) -> String {
     format!("/{}", kept.join("/"))
 }
 
-pub(crate) fn decode(path: &str) -> String {
-    let mut decoded = String::with_capacity(path.len());
-    for character in percent_decode_str(path).decode_utf8_lossy().chars() {
-        if character != '/' || !decoded.ends_with('/') {
-            decoded.push(character);
-        }
-    }
+/// Decoded and without repeated slashes. A path need not be UTF-8, and what is sent on must keep its bytes.
+pub(crate) fn bytes(path: &str) -> Vec<u8> {
+    let mut decoded = Vec::from_iter(percent_decode_str(path));
+    decoded.dedup_by(|one, other| *one == b'/' && *other == b'/');
     decoded
+}
+
+pub(crate) fn decode(path: &str) -> String {
+    String::from_utf8(bytes(path)).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 
 fn has_dots(decoded: &str) -> bool {

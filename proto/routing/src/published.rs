@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
+use crate::forward::{ListenerPort, Transport};
 use crate::meta::annotation;
 
 pub const NAMESPACE: &str = "kube-system";
@@ -22,12 +23,24 @@ pub const STATE_SECRET: &str = "keelson-gateway";
 pub const STATE_KEY: &str = "state.json";
 /// On a Node: its [`Ports`] as JSON.
 pub const PORTS: &str = "keelson.dev/gateway-ports";
+/// The same for UDP. Internal.
+#[doc(hidden)]
+pub const UDP_PORTS: &str = "keelson.dev/gateway-udp-ports";
+/// A key beside [`STATE_KEY`], by which the controller says that the servers let nodes watch [`LATER_RESOURCES`]. Internal.
+#[doc(hidden)]
+pub const ALL_RESOURCES_KEY: &str = "all-resources";
+/// Those that the first release with a gateway did not know. A watch that is forbidden would keep a node from serving anything.
+#[doc(hidden)]
+pub const LATER_RESOURCES: [&str; 4] = ["backendtlspolicies", "listenersets", "tcproutes", "udproutes"];
 pub const OPEN: &str = "Open";
 
 /// The version in which each resource of Gateway API is read.
 pub type Versions = BTreeMap<String, String>;
 /// [`OPEN`], or why the port is not.
 pub type Ports = BTreeMap<u16, String>;
+/// The same for TCP and UDP. Internal.
+#[doc(hidden)]
+pub type AllPorts = BTreeMap<ListenerPort, String>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -41,7 +54,19 @@ pub struct State {
 }
 
 pub fn ports_of(node: &Node) -> Ports {
-    annotation(&node.metadata, PORTS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    annotated_ports(node, PORTS)
+}
+
+fn annotated_ports(node: &Node, key: &str) -> Ports {
+    annotation(&node.metadata, key).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+}
+
+/// Internal.
+#[doc(hidden)]
+pub fn all_ports_of(node: &Node) -> AllPorts {
+    let of =
+        |transport, key| annotated_ports(node, key).into_iter().map(move |(port, state)| ((transport, port), state));
+    of(Transport::Tcp, PORTS).chain(of(Transport::Udp, UDP_PORTS)).collect()
 }
 
 /// Of the Service that gives a Gateway an address of its own.

@@ -5,17 +5,21 @@ use std::time::Duration;
 
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, StatusCode, header};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_claims::{Record, Since, names};
 use keelson_client::ObjectKey;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::gateway::core_reference;
-use crate::meta::{self, Document, Kind, Meta, Origin, Problem, Status, items, text};
+use crate::budget::Regexes;
+use crate::gateway::{LISTENER_SET, SET_PREFIX, core_reference};
+use crate::meta::{self, Document, Kind, Meta, Origin, Problem, Status, annotation, items, text};
+use crate::middleware::{COMPRESS, Cors, Middleware, Mirror};
 use crate::rule::{
-    Edit, Filters, Matcher, PathMatch, Port, Protocol, Redirect, Regexes, Rewrite, Rule, Settings, Target, TextMatch,
-    Timeouts, Weighted,
+    Edit, Filters, Matcher, PathMatch, Port, Protocol, Redirect, Rewrite, Rule, Settings, Target, TextMatch, Timeouts,
+    Weighted,
 };
-use crate::{GATEWAY_GROUP, cached};
+use crate::{GATEWAY_GROUP, cached, unsupported};
 
 cached!(Route);
 
@@ -27,7 +31,14 @@ pub struct Route {
     pub parents: Vec<Parent>,
     pub rules: Vec<Arc<Rule>>,
     pub status: Status,
-    pub(crate) hostnames: Vec<Arc<str>>,
+    /// Each with when it was claimed. A route without hostnames has the empty one.
+    pub(crate) hostnames: Vec<(Arc<str>, Since)>,
+    /// When each of the parents was named.
+    pub(crate) parents_since: Vec<Since>,
+    /// When each of the rules was made, if the route has no hostnames.
+    pub(crate) rules_since: Vec<Since>,
+    /// Of each of the rules.
+    pub(crate) middlewares: Vec<Option<Arc<Middleware>>>,
     pub(crate) rejected: Option<Problem>,
     pub(crate) unresolved: Option<Problem>,
 }
@@ -41,27 +52,97 @@ pub struct Parent {
     pub port: Option<u16>,
 }
 
+impl Parent {
+    /// The kind and the name, as the route has them. Internal.
+    #[doc(hidden)]
+    pub fn written(&self) -> (&'static str, &str) {
+        let name = &*self.gateway.name;
+        name.strip_prefix(SET_PREFIX).map_or((Kind::Gateway.name(), name), |name| (LISTENER_SET, name))
+    }
+}
+
+/// The Gateways and ListenerSets that a route names, and since when.
+pub(crate) fn parents(spec: &Value, namespace: &str, record: &Record) -> (Vec<Parent>, Vec<Since>) {
+    let read = |parent: &Value| {
+        let prefix = match (parent["group"].as_str().unwrap_or(GATEWAY_GROUP), parent["kind"].as_str()) {
+            (GATEWAY_GROUP, None | Some("Gateway")) => "",
+            (GATEWAY_GROUP, Some(LISTENER_SET)) => SET_PREFIX,
+            _ => return None,
+        };
+        let name = format!("{prefix}{}", parent["name"].as_str().filter(|name| !name.contains('/'))?);
+        let own = Parent {
+            gateway: ObjectKey::new(parent["namespace"].as_str().unwrap_or(namespace), &name),
+            names_namespace: parent["namespace"].is_string(),
+            section: parent["sectionName"].as_str().map(str::to_owned),
+            port: meta::port(&parent["port"]),
+        };
+        Some((own, record.since(&names::parent(parent))))
+    };
+    items(&spec["parentRefs"]).iter().filter_map(read).unzip()
+}
+
+fn target(reference: &Value, namespace: &str, protocol: Option<Protocol>) -> Option<Target> {
+    let port = Port::Number(meta::port(&reference["port"])?);
+    Some(Target { service: core_reference(reference, "Service", namespace)?, port, protocol })
+}
+
+pub(crate) fn weighted(backend: &Value, namespace: &str, protocol: Option<Protocol>) -> Weighted {
+    let weight = backend["weight"].as_u64().and_then(|weight| weight.try_into().ok()).unwrap_or(1);
+    Weighted { weight, target: target(backend, namespace, protocol), filters: None }
+}
+
+pub(crate) fn invalid_kind() -> Problem {
+    Problem::new("InvalidKind", "Only a port of a Service can be a backend")
+}
+
+/// What a route's annotations ask another controller for.
+pub(crate) fn unsupported_protection(metadata: &ObjectMeta) -> Option<Problem> {
+    let asked = unsupported::check(metadata.annotations.as_ref()?, |_| false);
+    asked.problems.into_iter().next().filter(|_| asked.closes)
+}
+
+impl Route {
+    /// Those of its backends and of its mirrors. Internal.
+    #[doc(hidden)]
+    pub fn targets(&self) -> impl Iterator<Item = &Target> {
+        let mirrors = self.middlewares.iter().flatten().flat_map(|it| &it.mirrors).map(|mirror| &mirror.target);
+        self.rules.iter().flat_map(|rule| &rule.backends).flat_map(|backend| &backend.target).chain(mirrors)
+    }
+}
+
 impl From<Document> for Route {
     fn from(Document { kind, metadata, spec, status }: Document) -> Route {
         let meta = Meta::from(&metadata);
         let kind = [Kind::GrpcRoute, Kind::TlsRoute].into_iter().find(|known| known.name() == kind);
         let origin = Arc::new(Origin { kind: kind.unwrap_or(Kind::HttpRoute), key: meta.key.clone() });
-        let is_gateway = |parent: &&Value| {
-            parent["group"].as_str().unwrap_or(GATEWAY_GROUP) == GATEWAY_GROUP
-                && parent["kind"].as_str().unwrap_or("Gateway") == "Gateway"
+        let record = Record::of(&metadata);
+        let (parents, parents_since) = parents(&spec, &meta.key.namespace, &record);
+        let hostnames = Some(items(&spec["hostnames"])).filter(|all| !all.is_empty()).unwrap_or(&[Value::Null]);
+        let hostnames = hostnames.iter().map(|host| (text(host).into(), record.since(&names::host(text(host)))));
+        let mut reader = Reader {
+            origin: &origin,
+            regexes: Regexes::default(),
+            record: &record,
+            compresses: annotation(&metadata, COMPRESS) == Some("true"),
+            rules: Vec::new(),
+            middlewares: Vec::new(),
+            rules_since: Vec::new(),
+            unresolved: None,
         };
-        let parents = items(&spec["parentRefs"]).iter().filter(is_gateway).map(|parent| Parent {
-            gateway: ObjectKey::new(parent["namespace"].as_str().unwrap_or(&meta.key.namespace), text(&parent["name"])),
-            names_namespace: parent["namespace"].is_string(),
-            section: parent["sectionName"].as_str().map(str::to_owned),
-            port: meta::port(&parent["port"]),
+        let rejected = unsupported_protection(&metadata).or_else(|| {
+            let message = items(&spec["rules"]).iter().try_for_each(|rule| reader.rule(rule)).err()?;
+            Some(Problem::new("UnsupportedValue", format!("{message}. The route's requests get an error")))
         });
-        let mut reader = Reader { origin: &origin, regexes: Regexes::default(), rules: Vec::new(), unresolved: None };
-        let read = items(&spec["rules"]).iter().try_for_each(|rule| reader.rule(rule));
+        if rejected.is_some() {
+            reader.close(items(&spec["rules"]));
+        }
         Route {
-            parents: parents.collect(),
-            hostnames: items(&spec["hostnames"]).iter().map(|host| text(host).into()).collect(),
-            rejected: read.err().map(|message| Problem::new("UnsupportedValue", message)),
+            parents,
+            hostnames: hostnames.collect(),
+            parents_since,
+            rules_since: reader.rules_since,
+            middlewares: reader.middlewares,
+            rejected,
             unresolved: reader.unresolved,
             rules: reader.rules,
             status: Status(status),
@@ -74,7 +155,11 @@ impl From<Document> for Route {
 struct Reader<'a> {
     origin: &'a Arc<Origin>,
     regexes: Regexes,
+    record: &'a Record,
+    compresses: bool,
     rules: Vec<Arc<Rule>>,
+    middlewares: Vec<Option<Arc<Middleware>>>,
+    rules_since: Vec<Since>,
     unresolved: Option<Problem>,
 }
 
@@ -89,27 +174,71 @@ impl Reader<'_> {
         let is_long = self.origin.kind == Kind::GrpcRoute || given.iter().any(Option::is_some);
         let mut timeouts = if is_long { Timeouts::long() } else { Timeouts::default() };
         timeouts.total = given.into_iter().flatten().filter(|timeout| !timeout.is_zero()).min();
-        let settings = Arc::new(Settings { filters: filters(&rule["filters"])?, timeouts, ..Settings::default() });
-        let matches = Some(items(&rule["matches"])).filter(|all| !all.is_empty()).unwrap_or(&[Value::Null]);
-        for one in matches {
+        let (mut middleware, mut others) =
+            (Middleware { compresses: self.compresses, ..Middleware::default() }, Vec::new());
+        for filter in items(&rule["filters"]) {
+            match text(&filter["type"]) {
+                "CORS" => middleware.cors = Some(Arc::new(Cors::of_filter(&filter["cors"])?)),
+                "RequestMirror" => middleware.mirrors.extend(self.mirror(&filter["requestMirror"])),
+                _ => others.push(filter),
+            }
+        }
+        let middleware = middleware.shared();
+        let settings = Arc::new(Settings { filters: filters(others)?, timeouts, ..Settings::default() });
+        for one in matches(rule) {
             let (origin, matcher) = (self.origin.clone(), self.matcher(one)?);
             self.rules.push(Arc::new(Rule { origin, matcher, backends: backends.clone(), settings: settings.clone() }));
+            self.middlewares.push(middleware.clone());
+            self.rules_since.push(self.record.since(&names::route_match(one)));
         }
         Ok(())
     }
 
-    fn backend(&mut self, backend: &Value) -> Result<Weighted, String> {
-        let protocol = (self.origin.kind == Kind::GrpcRoute).then_some(Protocol { http2: true, tls: false });
-        let service = core_reference(backend, "Service", &self.origin.key.namespace);
-        let port = meta::port(&backend["port"]).map(Port::Number);
-        let target = service.zip(port).map(|(service, port)| Target { service, port, protocol });
-        if target.is_none() {
-            self.unresolved = Some(Problem::new("InvalidKind", "Only a port of a Service can be a backend"));
+    /// A route that is not accepted still takes its requests, so that they do not fall to a route without its filters.
+    fn close(&mut self, rules: &[Value]) {
+        (self.regexes, self.rules, self.middlewares, self.rules_since) = Default::default();
+        for one in rules.iter().flat_map(matches) {
+            let (origin, matcher) = (self.origin.clone(), self.matcher(one).unwrap_or_else(|_| self.wider(one)));
+            self.rules.push(Rule::without_backend(origin, matcher));
+            self.middlewares.push(None);
+            self.rules_since.push(self.record.since(&names::route_match(one)));
         }
-        let own = &backend["filters"];
-        let filters = if items(own).is_empty() { None } else { Some(Arc::new(filters(own)?)) };
-        let weight = backend["weight"].as_u64().and_then(|weight| weight.try_into().ok()).unwrap_or(1);
-        Ok(Weighted { weight, target, filters })
+    }
+
+    /// Takes all that a match with a mistake could mean, and goes before the rules that the match would go before.
+    fn wider(&mut self, one: &Value) -> Matcher {
+        let of_path = serde_json::json!({ "path": one["path"], "method": one["method"] });
+        let mut matcher = self.matcher(&of_path).unwrap_or_else(|_| match self.origin.kind {
+            Kind::GrpcRoute => Matcher::resembling(&format!("/{}/", text(&one["method"]["service"]))),
+            _ => Matcher::resembling(text(&one["path"]["value"])),
+        });
+        matcher.length += 1;
+        matcher
+    }
+
+    fn protocol(&self) -> Option<Protocol> {
+        (self.origin.kind == Kind::GrpcRoute).then_some(Protocol { http2: true, tls: false })
+    }
+
+    fn backend(&mut self, backend: &Value) -> Result<Weighted, String> {
+        let (weighted, own) =
+            (weighted(backend, &self.origin.key.namespace, self.protocol()), items(&backend["filters"]));
+        if weighted.target.is_none() {
+            self.unresolved = Some(invalid_kind());
+        }
+        let filters = if own.is_empty() { None } else { Some(Arc::new(filters(own)?)) };
+        Ok(Weighted { filters, ..weighted })
+    }
+
+    /// One that leads nowhere is left out, and the route is served without it.
+    fn mirror(&mut self, filter: &Value) -> Option<Mirror> {
+        let Some(target) = target(&filter["backendRef"], &self.origin.key.namespace, self.protocol()) else {
+            self.unresolved = Some(invalid_kind());
+            return None;
+        };
+        let fraction = &filter["fraction"];
+        let part = filter["percent"].as_f64().or(fraction["numerator"].as_f64()).unwrap_or(100.0);
+        Some(Mirror { target, share: part / fraction["denominator"].as_f64().unwrap_or(100.0) })
     }
 
     fn matcher(&mut self, one: &Value) -> Result<Matcher, String> {
@@ -160,9 +289,14 @@ impl Reader<'_> {
     }
 }
 
-fn filters(list: &Value) -> Result<Filters, String> {
+/// A rule without any takes all requests.
+fn matches(rule: &Value) -> &[Value] {
+    Some(items(&rule["matches"])).filter(|all| !all.is_empty()).unwrap_or(&[Value::Null])
+}
+
+fn filters<'a>(list: impl IntoIterator<Item = &'a Value>) -> Result<Filters, String> {
     let mut filters = Filters::default();
-    for filter in items(list) {
+    for filter in list {
         match text(&filter["type"]) {
             "RequestHeaderModifier" => filters.request = edits(&filter["requestHeaderModifier"])?,
             "ResponseHeaderModifier" => filters.response = edits(&filter["responseHeaderModifier"])?,
@@ -182,6 +316,9 @@ fn filters(list: &Value) -> Result<Filters, String> {
                     path: rewrite(&new["path"])?,
                 });
             }
+            other @ ("CORS" | "RequestMirror") => {
+                return Err(format!("The filter {other} is for a rule, not for a backend"));
+            }
             other => return Err(format!("The filter {other} is not supported")),
         }
     }
@@ -198,13 +335,15 @@ fn rewrite(path: &Value) -> Result<Option<Rewrite>, String> {
     Ok(Some(make(new.to_owned())))
 }
 
+/// With the others, a tenant could make the two ends of a connection disagree on where a message ends.
+pub(crate) fn may_be_edited(name: &HeaderName) -> bool {
+    ![header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE].contains(name)
+}
+
 fn edits(modifier: &Value) -> Result<Vec<Edit>, String> {
-    // With these, a route could make the two ends of a connection disagree on where a message ends.
     let name = |name: &Value| match header_name(name)? {
-        name @ (header::CONTENT_LENGTH | header::TRANSFER_ENCODING | header::CONNECTION | header::UPGRADE) => {
-            Err(format!("The header {name} cannot be changed"))
-        }
-        name => Ok(name),
+        name if may_be_edited(&name) => Ok(name),
+        name => Err(format!("The header {name} cannot be changed")),
     };
     let value = |entry: &Value| {
         HeaderValue::try_from(text(&entry["value"])).map_err(|_| format!("The value of {} is invalid", entry["name"]))

@@ -9,15 +9,17 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use ipnet::IpNet;
 use keelson_client::ObjectKey;
-use regex::bytes::{Regex, RegexBuilder};
 
+use crate::budget::{Budget, Expression};
 use crate::meta::Origin;
 use crate::path::{self, Path};
 
 /// For what may be silent for long and be well: a response that has begun, and a gRPC stream.
 pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
-const REGEXES_OF_AN_OBJECT: usize = 100;
-const REGEX_BYTES: usize = 64 << 10;
+/// No URI is longer. A template may name a group any number of times.
+const LONGEST_REWRITTEN: usize = 64 << 10;
+/// Bytes that are compared in one step of a [`Budget`].
+const COMPARED: usize = 64;
 
 #[derive(Clone, Debug)]
 pub struct Rule {
@@ -61,6 +63,8 @@ pub struct Matcher {
     pub(crate) path: PathMatch,
     /// Of the path as it was written: the longer one goes first.
     pub(crate) length: usize,
+    /// The path as it was written, if it is a regular expression of an Ingress. Of two of one length, the greater goes first.
+    pub(crate) pattern: Option<Arc<str>>,
     pub(crate) method: Option<Method>,
     pub(crate) headers: Vec<(HeaderName, TextMatch)>,
     pub(crate) query: Vec<(String, TextMatch)>,
@@ -73,27 +77,29 @@ pub(crate) enum PathMatch {
     Prefix(Box<str>),
     /// Any path that begins so.
     Start(Box<str>),
-    Regex(Regex),
+    Regex(Expression),
+    /// Any path that begins so, in either case.
+    StartInAnyCase(Box<str>),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum TextMatch {
     Exact(String),
-    Regex(Regex),
+    Regex(Expression),
 }
 
 impl TextMatch {
-    fn matches(&self, value: &[u8]) -> bool {
+    pub(crate) fn matches(&self, value: &[u8], budget: &mut Budget) -> Option<bool> {
         match self {
-            TextMatch::Exact(exact) => exact.as_bytes() == value,
-            TextMatch::Regex(regex) => regex.is_match(value),
+            TextMatch::Exact(exact) => budget.spend(1 + exact.len() / COMPARED).map(|()| exact.as_bytes() == value),
+            TextMatch::Regex(regex) => regex.is_match(value, budget),
         }
     }
 }
 
 impl Matcher {
     pub(crate) fn new(path: PathMatch, length: usize) -> Matcher {
-        Matcher { path, length, method: None, headers: Vec::new(), query: Vec::new() }
+        Matcher { path, length, pattern: None, method: None, headers: Vec::new(), query: Vec::new() }
     }
 
     pub(crate) fn exact(path: &str) -> Matcher {
@@ -110,53 +116,95 @@ impl Matcher {
         Matcher::new(PathMatch::Prefix("".into()), 0)
     }
 
+    /// Stands in for a regular expression that cannot be compiled: it takes all paths that the expression could mean.
+    pub(crate) fn resembling(pattern: &str) -> Matcher {
+        let pattern = pattern.trim_start_matches('^');
+        let is_literal = |it: char| it.is_ascii_alphanumeric() || "/-_~".contains(it);
+        let (mut start, rest) = pattern.split_at(pattern.find(|it| !is_literal(it)).unwrap_or(pattern.len()));
+        if rest.starts_with(['?', '*', '{']) {
+            start = &start[..start.len().saturating_sub(1)];
+        }
+        // An alternative may begin anyhow, unless it is plainly within a group. Escapes and classes can hide parentheses.
+        let mut depth = 0;
+        let has_alternative = rest.chars().any(|it| {
+            depth += i32::from(it == '(') - i32::from(it == ')');
+            it == '|' && (depth <= 0 || rest.contains(['\\', '[']))
+        });
+        Matcher::new(PathMatch::StartInAnyCase(if has_alternative { "" } else { start }.into()), pattern.len() + 1)
+    }
+
     /// The order of Gateway API, which agrees with that of Ingress: the least goes first.
     pub(crate) fn precedence(&self) -> impl Ord + use<> {
         let is_exact = matches!(self.path, PathMatch::Exact(_));
-        Reverse((is_exact, self.length, self.method.is_some(), self.headers.len(), self.query.len()))
+        Reverse((
+            is_exact,
+            self.length,
+            self.method.is_some(),
+            self.headers.len(),
+            self.query.len(),
+            self.pattern.clone(),
+        ))
     }
 
-    pub(crate) fn matches(&self, path: &str, request: &Parts) -> bool {
+    /// None if the budget does not suffice.
+    fn matches(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
+        budget.spend(1 + self.length.min(path.len()) / COMPARED)?;
         let has_path = match &self.path {
             PathMatch::Exact(exact) => path == &**exact,
             PathMatch::Prefix(prefix) => after_segments(path, prefix).is_some(),
             PathMatch::Start(start) => path.starts_with(&**start),
-            PathMatch::Regex(regex) => regex.is_match(path.as_bytes()),
+            PathMatch::Regex(regex) => regex.is_match(path.as_bytes(), budget)?,
+            PathMatch::StartInAnyCase(start) => {
+                path.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))
+            }
         };
-        let has_header = |(name, wanted): &(HeaderName, TextMatch)| {
-            request.headers.get_all(name).iter().any(|value| wanted.matches(value.as_bytes()))
-        };
-        let has_parameter = |(name, wanted): &(String, TextMatch)| {
-            let mut pairs = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
-            pairs.find(|(key, _)| key == name).is_some_and(|(_, value)| wanted.matches(value.as_bytes()))
-        };
-        has_path
-            && self.method.as_ref().is_none_or(|method| *method == request.method)
-            && self.headers.iter().all(has_header)
-            && self.query.iter().all(has_parameter)
+        if !has_path || self.method.as_ref().is_some_and(|method| *method != request.method) {
+            return Some(false);
+        }
+        'headers: for (name, wanted) in &self.headers {
+            for value in request.headers.get_all(name) {
+                if wanted.matches(value.as_bytes(), budget)? {
+                    continue 'headers;
+                }
+            }
+            return Some(false);
+        }
+        let query = request.uri.query().unwrap_or_default().as_bytes();
+        for (name, wanted) in &self.query {
+            budget.spend(query.len())?;
+            match form_urlencoded::parse(query).find(|(key, _)| key == name) {
+                Some((_, value)) if wanted.matches(value.as_bytes(), budget)? => {}
+                _ => return Some(false),
+            }
+        }
+        Some(true)
+    }
+}
+
+impl Rule {
+    /// Of a route that is not accepted: it has no backend, so its requests get an error.
+    pub(crate) fn without_backend(origin: Arc<Origin>, matcher: Matcher) -> Arc<Rule> {
+        Arc::new(Rule { origin, matcher, backends: Vec::new(), settings: Arc::default() })
+    }
+
+    /// The same, but all its requests get an error.
+    pub(crate) fn closed(&self) -> Arc<Rule> {
+        Arc::new(Rule { settings: Arc::new(Settings { closed: true, ..Settings::default() }), ..self.clone() })
+    }
+
+    /// Whether it takes the request. If so, the budget has also paid for its rewrite. None if the budget does not suffice.
+    pub(crate) fn takes(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
+        let matches = self.matcher.matches(path, request, budget)?;
+        if let (true, Some(Rewrite::Template(template))) = (matches, &self.settings.filters.path) {
+            let to_capture = if let PathMatch::Regex(it) = &self.matcher.path { it.steps_to_capture(path) } else { 0 };
+            budget.spend(to_capture.saturating_add(template.len()))?;
+        }
+        Some(matches)
     }
 }
 
 fn after_segments<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
     path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Compiles the regular expressions of one object, within limits on their number and size. Matching takes linear time.
-#[derive(Default)]
-pub(crate) struct Regexes(usize);
-
-impl Regexes {
-    pub fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
-        self.0 += 1;
-        if self.0 > REGEXES_OF_AN_OBJECT {
-            return Err(format!("an object may have {REGEXES_OF_AN_OBJECT} regular expressions"));
-        }
-        let mut builder = RegexBuilder::new(pattern);
-        builder.unicode(false).dot_matches_new_line(true).size_limit(REGEX_BYTES).dfa_size_limit(REGEX_BYTES);
-        builder.build().map_err(|error| {
-            format!("invalid regular expression: {}", error.to_string().lines().last().unwrap_or_default())
-        })
-    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -259,16 +307,16 @@ pub enum Rewrite {
 }
 
 impl Rewrite {
-    /// The new path, perhaps with a query. None if it would have `..` in it.
+    /// The new path, perhaps with a query. None if it would have `..` in it, or be too long.
     pub fn apply(&self, matcher: &Matcher, path: &Path<'_>) -> Option<String> {
         let mut new = match (self, &matcher.path) {
             (Rewrite::Prefix(new), PathMatch::Prefix(old)) => {
-                let encoded = || path::encode(path.matched.get(old.len()..).unwrap_or_default().as_bytes(), false);
+                let encoded = || path::encode(path::bytes(&path.sent).get(old.len()..).unwrap_or_default(), false);
                 let rest = after_segments(&path.sent, old).map_or_else(encoded, str::to_owned);
                 format!("{}{rest}", new.trim_end_matches('/'))
             }
             (Rewrite::Full(new) | Rewrite::Prefix(new), _) => new.clone(),
-            (Rewrite::Template(template), matcher) => expand(template, matcher, &path.matched),
+            (Rewrite::Template(template), matcher) => expand(template, matcher, &path::bytes(&path.sent))?,
         };
         if !new.starts_with('/') {
             new.insert(0, '/');
@@ -277,8 +325,8 @@ impl Rewrite {
     }
 }
 
-fn expand(template: &str, matcher: &PathMatch, path: &str) -> String {
-    let groups = if let PathMatch::Regex(regex) = matcher { regex.captures(path.as_bytes()) } else { None };
+fn expand(template: &str, matcher: &PathMatch, path: &[u8]) -> Option<String> {
+    let groups = if let PathMatch::Regex(it) = matcher { it.regex.captures(path) } else { None };
     let mut pieces = template.split('$');
     let mut expanded = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -287,13 +335,17 @@ fn expand(template: &str, matcher: &PathMatch, path: &str) -> String {
             expanded += &path::encode(group.as_bytes(), expanded.contains('?'));
         }
         expanded += rest;
+        if expanded.len() > LONGEST_REWRITTEN {
+            return None;
+        }
     }
-    expanded
+    Some(expanded)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::Regexes;
 
     #[test]
     fn rewrites_keep_the_encoding_and_never_climb() {
@@ -303,8 +355,11 @@ mod tests {
         for (matcher, rewrite, raw, expected) in [
             (regex("^/api(/|$)(.*)"), template("/$2"), "/api/a%20b%3F", Some("/a%20b%3F")),
             (regex("^/api(/|$)(.*)"), template("/$2"), "/api", Some("/")),
+            (regex("^/api(/|$)(.*)"), template("/$2"), "/api/caf%E9", Some("/caf%E9")),
+            (Matcher::prefix("/old"), prefix("/new"), "/%6fld/caf%E9", Some("/new/caf%E9")),
             (regex("^/u/(.*)"), template("/user?name=$1"), "/u/a&admin=1", Some("/user?name=a%26admin%3D1")),
             (regex("^/app(.*)"), template("/static/$1"), "/app../secret", None),
+            (regex("^/(.*)"), template(&"$1".repeat(20_000)), "/long", None),
             (Matcher::prefix("/old/"), prefix("/new/"), "/old/a%2Fb", Some("/new/a%2Fb")),
             (Matcher::prefix("/old"), prefix("/"), "/old", Some("/")),
             (Matcher::prefix("/old"), prefix("/new"), "//%6fld/a", Some("/new/a")),

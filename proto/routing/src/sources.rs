@@ -8,6 +8,8 @@ use keelson_client::{Cached, Client, Resource};
 use keelson_process::Shutdown;
 
 use crate::GATEWAY_GROUP;
+use crate::backend_tls::Policy;
+use crate::forward::{PortRoute, Transport};
 use crate::gateway::{Gateway, GatewayClass, Namespace, ReferenceGrant};
 use crate::ingress::{Ingress, IngressClass};
 use crate::meta::Kind;
@@ -86,10 +88,23 @@ pub struct Sources {
 struct GatewayApi {
     classes: Watch<GatewayClass>,
     gateways: Watch<Gateway>,
+    sets: Option<Watch<Gateway>>,
     routes: Vec<Watch<Route>>,
+    port_routes: Vec<Watch<PortRoute>>,
+    policies: Option<Watch<Policy>>,
     grants: Option<Watch<ReferenceGrant>>,
     namespaces: Watch<Namespace>,
     services: Watch<Service>,
+}
+
+/// Internal.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct Watched {
+    /// The ListenerSets follow its Gateways.
+    pub objects: Objects,
+    pub port_routes: Vec<Arc<PortRoute>>,
+    pub policies: Vec<Arc<Policy>>,
 }
 
 impl Sources {
@@ -123,19 +138,29 @@ impl Sources {
             objects.gateways = all(&api.gateways)?;
             objects.namespaces = all(&api.namespaces)?;
             objects.services = all(&api.services)?;
-            for routes in &api.routes {
-                objects.routes.extend(all(routes)?);
-            }
-            if let Some(grants) = &api.grants {
-                objects.grants = all(grants)?;
-            }
+            (objects.routes, objects.grants) = (all_of(&api.routes)?, all_of(&api.grants)?);
         }
         Some(objects)
+    }
+
+    /// The same, with all kinds. Internal.
+    #[doc(hidden)]
+    pub fn watched(&self) -> Option<Watched> {
+        let mut watched = Watched { objects: self.objects()?, ..Watched::default() };
+        if let Some(api) = &self.gateway_api {
+            watched.objects.gateways.extend(all_of(&api.sets)?);
+            (watched.port_routes, watched.policies) = (all_of(&api.port_routes)?, all_of(&api.policies)?);
+        }
+        Some(watched)
     }
 }
 
 fn all<K: Cached>(informer: &Informer<K>) -> Option<Vec<Arc<K>>> {
     informer.has_synced().then(|| informer.store().values().cloned().collect())
+}
+
+fn all_of<'a, K: Cached>(watches: impl IntoIterator<Item = &'a Watch<K>>) -> Option<Vec<Arc<K>>> {
+    Some(watches.into_iter().map(|watch| all(watch)).collect::<Option<Vec<_>>>()?.concat())
 }
 
 /// None if its CustomResourceDefinition is not there.
@@ -153,7 +178,11 @@ impl GatewayApi {
         let resource = |name| gateway_resource(versions, name);
         let (classes, gateways) = (resource("gatewayclasses")?, resource("gateways")?);
         let routes = [Kind::HttpRoute, Kind::GrpcRoute, Kind::TlsRoute].map(|kind| resource(kind.resource()));
+        let port_routes = Transport::ALL.map(|transport| resource(transport.resource()));
         Some(GatewayApi {
+            sets: resource("listenersets").map(|sets| watcher.watch(&sets, InformerOptions::default())),
+            port_routes: port_routes.iter().flatten().map(|it| watcher.watch(it, InformerOptions::default())).collect(),
+            policies: resource("backendtlspolicies").map(|it| watcher.watch(&it, InformerOptions::default())),
             classes: watcher.watch(&classes, InformerOptions::default()),
             gateways: watcher.watch(&gateways, InformerOptions::default()),
             routes: routes.iter().flatten().map(|routes| watcher.watch(routes, InformerOptions::default())).collect(),

@@ -19,6 +19,8 @@ use crate::table::Table;
 
 const NAMESPACE: &str = "bench-gateway";
 const HOST: &str = "bench.test";
+/// Each request for it is first put to the backend, as to a server for sign-on.
+const SIGNED_ON: &str = "/signed-on";
 const BACKEND_PORT: u16 = 8080;
 const CONNECTIONS: usize = 64;
 const CHANGES: usize = 20;
@@ -38,7 +40,9 @@ pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds:
     let made = rcgen::generate_simple_self_signed([HOST.to_owned()])?;
     let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
     let files = (node.file("tls.crt", &chain)?, node.file("tls.key", &key)?);
-    let _backend = node.nginx("backend", "0", &format!("server {{ listen {backend}; return 200 'hello\\n'; }}"))?;
+    // nginx closes the connection of a sign-on whose response has a body.
+    let locations = "location / { return 200 'hello\\n'; } location /check { return 204; }";
+    let _backend = node.nginx("backend", "0", &format!("server {{ listen {backend}; {locations} }}"))?;
 
     drop(super::api::namespace(server, NAMESPACE).await?);
     let mut connection = server.connect().await?;
@@ -48,10 +52,15 @@ pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds:
     let mut secured = ingress(HOST);
     secured["spec"]["tls"] = json!([{ "secretName": "web" }]);
     secured["metadata"]["annotations"] = json!({ "nginx.ingress.kubernetes.io/ssl-redirect": "false" });
+    let mut guarded = secured.clone();
+    guarded["metadata"]["name"] = "guarded".into();
+    guarded["metadata"]["annotations"]["nginx.ingress.kubernetes.io/auth-url"] = "http://web/check".into();
+    guarded["spec"]["rules"][0]["http"]["paths"][0]["path"] = SIGNED_ON.into();
     for (api, resource, object) in [
         ("api/v1", "secrets", json!({ "metadata": metadata, "stringData": { "tls.crt": chain, "tls.key": key } })),
         ("api/v1", "services", json!({ "metadata": metadata, "spec": { "ports": [{ "port": 80 }] } })),
         ("apis/discovery.k8s.io/v1", "endpointslices", slice),
+        ("apis/networking.k8s.io/v1", "ingresses", guarded),
         ("apis/networking.k8s.io/v1", "ingresses", secured),
     ] {
         connection.call(Method::POST, &format!("/{api}/namespaces/{NAMESPACE}/{resource}"), object.to_string()).await?;
@@ -91,7 +100,7 @@ async fn many_routes(
     );
     eventually("all Ingresses have an address", || {
         let count = cluster.kubectl()?.run(&last)?.split_whitespace().count();
-        if count > routes { Ok(()) } else { Err(format!("{count} have").into()) }
+        if count > routes + 1 { Ok(()) } else { Err(format!("{count} have").into()) }
     })?;
     let (mut connection, mut times) = (server.connect().await?, Vec::new());
     for number in routes..routes + CHANGES {
@@ -132,7 +141,10 @@ fn nginx_proxy(backend: &str, (chain, key): &(String, String)) -> String {
     format!(
         "upstream web {{ server {backend}; keepalive 256; keepalive_requests 100000000; }}
          server {{ listen 8081; listen 8441 ssl; ssl_protocols TLSv1.3; ssl_certificate {chain}; ssl_certificate_key {key};
-             location / {{ proxy_pass http://web; proxy_http_version 1.1; {headers} }} }}"
+             proxy_http_version 1.1; {headers}
+             location / {{ proxy_pass http://web; }}
+             location {SIGNED_ON} {{ auth_request /check; proxy_pass http://web; }}
+             location = /check {{ internal; proxy_pass_request_body off; proxy_pass http://web; }} }}"
     )
 }
 
@@ -140,8 +152,13 @@ fn traefik_routes(backend: &str, (chain, key): &(String, String)) -> Value {
     let router = |entry: &str| json!({ "rule": format!("Host(`{HOST}`)"), "service": "web", "entryPoints": [entry] });
     let mut secure = router("tls");
     secure["tls"] = json!({});
+    let mut guarded = router("plain");
+    (guarded["rule"], guarded["middlewares"]) =
+        (format!("Host(`{HOST}`) && PathPrefix(`{SIGNED_ON}`)").into(), json!(["check"]));
+    let middlewares = json!({ "check": { "forwardAuth": { "address": format!("http://{backend}/check") } } });
     let services = json!({ "web": { "loadBalancer": { "servers": [{ "url": format!("http://{backend}") }] } } });
-    json!({ "http": { "routers": { "plain": router("plain"), "tls": secure }, "services": services },
+    json!({ "http": { "routers": { "plain": router("plain"), "tls": secure, "guarded": guarded },
+        "middlewares": middlewares, "services": services },
         "tls": { "certificates": [{ "certFile": chain, "keyFile": key }] } })
 }
 
@@ -198,9 +215,11 @@ impl Node<'_> {
 
     fn load(&self, proxy: &str, pid: i32, ports: [u16; 2], seconds: u64, table: &mut Table) -> Result<()> {
         self.until_served(ports[0], HOST)?;
-        for (scheme, port) in ["http", "https"].into_iter().zip(ports) {
-            let mut words =
-                self.words("0", &format!("wrk --latency -t1 -c{CONNECTIONS} -d{seconds} {scheme}://127.0.0.1:{port}/"));
+        for (scheme, port, path) in [("http", ports[0], "/"), ("https", ports[1], "/"), ("http", ports[0], SIGNED_ON)] {
+            let mut words = self.words(
+                "0",
+                &format!("wrk --latency -t1 -c{CONNECTIONS} -d{seconds} {scheme}://127.0.0.1:{port}{path}"),
+            );
             words.extend(["-H".to_owned(), format!("Host: {HOST}")]);
             let (before, report) = (cpu_seconds(pid)?, run("nsenter", &words, None)?.stdout);
             let word = |marker: &str, index: usize| {
@@ -212,7 +231,7 @@ impl Node<'_> {
             let (rate, megabytes) = (rate.parse::<f64>()?, resident(pid)? as f64 / 1024.0);
             let result =
                 format!("{rate:.0} requests/s, p99 {p99}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB");
-            table.add(format!("{proxy}, {scheme}, {CONNECTIONS} connections"), result);
+            table.add(format!("{proxy}, {scheme} {path}, {CONNECTIONS} connections"), result);
         }
         Ok(())
     }

@@ -19,6 +19,9 @@ use frame::{Frame, Reader};
 
 use crate::texts;
 
+/// The size to which `frame` cuts long data, as in the API server.
+const PIECE: usize = 32 << 10;
+
 fn frames<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<Error>) {
     let (mut reader, mut frames) = (Reader::new(), Vec::new());
     for piece in pieces {

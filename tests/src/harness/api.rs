@@ -11,12 +11,13 @@ use keelson_process::identity::TlsFiles;
 use rustls_pki_types::ServerName;
 use serde_json::Value;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::Result;
 use super::http::{Answer, begin, exchange};
 
 /// Where the objects stand that tests look at: a kind as kubectl takes it, its API, and whether it lives in namespaces.
-const PLACES: [(&str, &str, bool); 10] = [
+const PLACES: [(&str, &str, bool); 12] = [
     ("configmap", "/api/v1", true),
     ("deployment", "/apis/apps/v1", true),
     ("endpointslice", "/apis/discovery.k8s.io/v1", true),
@@ -25,6 +26,8 @@ const PLACES: [(&str, &str, bool); 10] = [
     ("persistentvolume", "/api/v1", false),
     ("persistentvolumeclaim", "/api/v1", true),
     ("pod", "/api/v1", true),
+    ("resourcequota", "/api/v1", true),
+    ("secret", "/api/v1", true),
     ("service", "/api/v1", true),
     ("serviceaccount", "/api/v1", true),
 ];
@@ -66,6 +69,14 @@ impl Api {
         stream.set_read_timeout(self.patience)?;
         stream.set_nodelay(true)?;
         Ok(StreamOwned::new(tls, stream))
+    }
+
+    pub(crate) async fn connect_for_http2(&self) -> Result<TlsStream<tokio::net::TcpStream>> {
+        let mut tls = ClientConfig::clone(&self.tls);
+        tls.alpn_protocols = vec![b"h2".to_vec()];
+        let stream = tokio::net::TcpStream::connect(&self.address).await?;
+        stream.set_nodelay(true)?;
+        Ok(TlsConnector::from(Arc::new(tls)).connect(stream.peer_addr()?.ip().into(), stream).await?)
     }
 
     /// What a GET answers, in the words of `kubectl get`: `pod web`, `pods --selector=app=web`.

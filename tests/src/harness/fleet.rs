@@ -219,9 +219,10 @@ impl Machine {
     pub fn starting(&self, words: &str) -> Result<String> {
         let (keelson, root, resolver) =
             (super::program("keelson")?, self.cluster.root().display(), self.cluster.resolver());
+        let [eviction, images] = super::MINDS_NO_FULL_DISK;
         Ok(format!(
             "'{}' {words} --root={root} --flag=nodeagent=--resolv-conf={1} --flag=nodeproxy=--resolv-conf={1} \
-             '--flag=nodeagent=--eviction-hard=nodefs.available<1%' --flag=nodeagent=--image-gc-high-threshold=100",
+             '--flag={eviction}' --flag={images}",
             keelson.display(),
             resolver.display()
         ))

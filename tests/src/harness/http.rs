@@ -59,8 +59,11 @@ pub fn begin<Stream: Read + Write>(
         answer.headers.push((name.to_lowercase(), value.trim().to_owned()));
     }
     let has_chunks = answer.header("transfer-encoding") == Some("chunked");
-    let left =
-        if has_chunks { 0 } else { answer.header("content-length").ok_or("an answer tells its length")?.parse()? };
+    let left = if has_chunks || method == "HEAD" {
+        0
+    } else {
+        answer.header("content-length").ok_or("an answer tells its length")?.parse()?
+    };
     Ok((answer, Body { reader, left, has_chunks }))
 }
 

@@ -24,7 +24,16 @@ impl JsonServer {
 
     /// `answer` gets the path and the body of a request. Its error becomes a 500.
     pub fn start(answer: impl Fn(&str, &Value) -> Result<Value> + Send + 'static) -> Result<Self> {
-        let identity = rcgen::generate_simple_self_signed([Self::NAME.to_owned()])?;
+        Self::named(Self::NAME, answer)
+    }
+
+    /// The same with a certificate for its address, as a webhook's URL needs it.
+    pub(crate) fn start_at_address(answer: impl Fn(&str, &Value) -> Result<Value> + Send + 'static) -> Result<Self> {
+        Self::named("127.0.0.1", answer)
+    }
+
+    fn named(name: &str, answer: impl Fn(&str, &Value) -> Result<Value> + Send + 'static) -> Result<Self> {
+        let identity = rcgen::generate_simple_self_signed([name.to_owned()])?;
         let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
         let tls = ServerConfig::builder_with_provider(crypto::aws_lc_rs::default_provider().into())
             .with_safe_default_protocol_versions()?

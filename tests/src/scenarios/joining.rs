@@ -2,8 +2,8 @@
 
 use super::{World, life_cycle};
 use crate::harness::{
-    Cluster, MACHINE, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own,
-    on_the_machine_beside, run,
+    Cluster, MACHINE, MINDS_NO_FULL_DISK, Network, Result, Scenario, Shape, catching, eventually,
+    on_a_machine_of_its_own, on_the_machine_beside, run,
 };
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("a-machine-joins", joining)];
@@ -33,8 +33,10 @@ fn story(world: &mut World) -> Result<()> {
     let directory = tempfile::Builder::new().prefix("keelson-e2e-").tempdir_in("/tmp")?;
     let mut second = Cluster::at(directory.path())?;
     on_the_machine_beside(|| {
+        let for_disk = MINDS_NO_FULL_DISK.map(|flag| format!("--flag={flag}"));
         let join = |token: &str, name: &str| {
-            second.keelson("join", &[server.to_owned(), format!("--token={token}"), format!("--name={name}")])
+            let own = [server.to_owned(), format!("--token={token}"), format!("--name={name}")];
+            second.keelson("join", &[&own[..], &for_disk].concat())
         };
         let refusals = [
             (token.replace(&token[..8], "00000000"), "second", "has expired"),
@@ -46,7 +48,10 @@ fn story(world: &mut World) -> Result<()> {
             assert!(refused.contains(why), "{name}: {refused}");
         }
         join(token, "second")?;
-        second.keelson("up", &[format!("--flag={}", insecure())])?;
+        // These replace the agent's flags of the join.
+        second.keelson("up", &[&[format!("--flag={}", insecure())][..], &for_disk].concat())?;
+        let agent = std::fs::read_to_string(format!("/proc/{}/cmdline", second.pid_of("nodeagent-second")?))?;
+        assert!(agent.contains("nodefs.available<1%"), "a rather full disk would evict its pods: {agent}");
         assert!(second.keelson("status", &[])?.stdout.contains("nodeagent-second"));
         Ok(())
     })?;

@@ -1,5 +1,6 @@
 //! What a user does, and what may happen meanwhile: each file one story.
 
+mod acme;
 mod admission_policies;
 mod applications;
 mod asking;
@@ -10,6 +11,7 @@ mod conformance;
 mod disks;
 mod explain;
 mod faults;
+mod gateway_api;
 mod history;
 mod host_ports;
 mod in_cluster;
@@ -20,6 +22,7 @@ mod kubectl;
 mod leaving;
 mod life_cycle;
 mod lost_quorum;
+mod marks;
 mod names;
 mod network;
 mod network_policy;
@@ -35,6 +38,7 @@ mod sharing;
 mod steady;
 mod storage;
 mod store_power;
+mod tenfold;
 mod tutorial;
 mod walk;
 mod workloads;
@@ -55,6 +59,7 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(leaving::SCENARIOS);
     on_the_cluster.extend(host_ports::SCENARIOS);
     on_the_cluster.extend(ingress::SCENARIOS);
+    on_the_cluster.extend(gateway_api::SCENARIOS);
     on_the_cluster.extend(names::SCENARIOS);
     on_the_cluster.extend(in_cluster::SCENARIOS);
     on_the_cluster.extend(scraping::SCENARIOS);
@@ -82,12 +87,14 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.push(other_plugins::SCENARIO);
     scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(years::SCENARIOS);
-    scenarios.push(history::APART);
+    scenarios.extend(history::APART);
     scenarios.extend(disks::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
     scenarios.extend(steady::SCENARIOS);
     scenarios.extend(configuration::SCENARIOS);
     scenarios.extend(explain::SCENARIOS);
+    scenarios.push(marks::SCENARIO);
+    scenarios.push(acme::SCENARIO);
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
@@ -102,9 +109,10 @@ pub fn long() -> Vec<Scenario<World>> {
         .into_iter()
         .chain(history::LONG)
         .chain(explain::LONG)
+        .chain(acme::LONG)
         .chain(steady::LONG)
         .chain(incarnations::LONG)
-        .chain([store_power::LONG])
+        .chain([store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
         .collect()
 }

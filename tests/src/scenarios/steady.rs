@@ -12,8 +12,8 @@ use serde_json::json;
 use super::servers::means::{self, until};
 use super::{World, names};
 use crate::harness::{
-    Attempt, Background, Kubectl, Load, Network, Result, Scenario, Shape, catching, eventually, eventually_within,
-    on_a_machine_of_its_own, program, run,
+    Attempt, Background, Kubectl, Load, MemoryCap, Network, Result, Scenario, Shape, catching, eventually,
+    eventually_within, on_a_machine_of_its_own, program, run,
 };
 
 pub const SCENARIOS: [Scenario<World>; 1] =
@@ -30,7 +30,7 @@ const CONTROL_PLANE: [&str; 4] = ["raftstore-member-1", "apiserver", "controller
 const NODE: [&str; 4] = ["nodeagent-node-1", "nodeproxy-node-1", GATEWAY, "supervisor"];
 const GATEWAY: &str = "gateway-node-1";
 
-fn on_one_node(members: u8, story: fn(&mut World) -> Result<()>) -> Result<()> {
+pub fn on_one_node(members: u8, story: fn(&mut World) -> Result<()>) -> Result<()> {
     on_a_machine_of_its_own(|| {
         let mut world = World::of(Shape { nodes: 1, members, network: Network::Host })?;
         let whole = |world: &mut World| {
@@ -313,21 +313,14 @@ fn at_rest(world: &mut World) -> Result<()> {
 /// The control plane, containerd, the agent, the proxy and ten pods that serve requests, all in one cgroup with a memory limit.
 fn small_node(world: &mut World) -> Result<()> {
     let limit = number_from("SMALL_NODE_MB", 256)? << 20;
-    let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
-    let (hierarchy, limit_file, usage_file, events_file) = match is_unified {
-        true => ("/sys/fs/cgroup", "memory.max", "memory.current", "memory.events"),
-        false => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "memory.oom_control"),
-    };
-    // The pods' cgroups are below this one anyway.
-    let group = Path::new(hierarchy).join(format!("keelson{}", world.cluster.slot()?));
+    let slot = world.cluster.slot()?;
     world.cluster.keelson("down", &["--grace-period=0".to_owned()])?;
-    std::fs::create_dir_all(group.join("system"))?;
-    std::fs::write(group.join(limit_file), limit.to_string())?;
+    let cap = MemoryCap::of_cluster(slot, limit)?;
     // Pages of the binaries count for whoever reads them first.
     for binary in ["keelson", "raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy"] {
         run("dd", &[format!("if={}", program(binary)?.display()), "iflag=nocache".into(), "count=0".into()], None)?;
     }
-    let words = [group.join("system/cgroup.procs"), program("keelson")?, world.cluster.root().to_owned()];
+    let words = [cap.processes(), program("keelson")?, world.cluster.root().to_owned()];
     let [procs, keelson, root] = words.map(|path| path.display().to_string());
     let up = run("sh", &["-c", r#"echo $$ >"$0" && exec "$1" up --root "$2""#, &procs, &keelson, &root], None)?;
     assert!(up.succeeded(), "{}{}", up.stdout, up.stderr);
@@ -342,13 +335,8 @@ fn small_node(world: &mut World) -> Result<()> {
         assert!(fetched.succeeded(), "{request}: {}", fetched.stderr);
     }
     assert_undisturbed(world, &kubectl, &before, 10)?;
-    let read = |file: &str| std::fs::read_to_string(group.join(file));
-    assert!(read(events_file)?.lines().any(|line| line == "oom_kill 0"), "{}", read(events_file)?);
-    let used = read(usage_file)?.trim().parse::<u64>()?;
-    let anonymous = read("memory.stat")?;
-    let anonymous =
-        anonymous.lines().find_map(|line| line.strip_prefix(if is_unified { "anon " } else { "total_rss " }));
-    let anonymous: u64 = anonymous.ok_or("memory.stat lacks anonymous memory")?.parse()?;
+    assert!(cap.killed_nothing()?);
+    let (used, anonymous) = (cap.used()?, cap.used_without_file_cache()?);
     println!(
         "{} pods served; {} of {} MB used, {} MB not file cache",
         requests.len(),

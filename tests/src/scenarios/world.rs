@@ -144,13 +144,9 @@ fn web(version: &str) -> Result<Image> {
 }
 
 /// Flags of the clusters under test. The test's registry speaks plain HTTP, as every registry on a private network may that
-/// the nodes are told of; and a machine whose disk is rather full is no reason to keep pods away,
-/// or to remove images that a test has brought.
+/// the nodes are told of.
 pub fn test_flags() -> Vec<String> {
     let registries: Vec<_> = (0..64).map(|slot| format!("172.29.{slot}.1:5000,172.29.{slot}.1:5001")).collect();
-    vec![
-        format!("nodeagent=--insecure-registry={}", registries.join(",")),
-        "nodeagent=--eviction-hard=memory.available<100Mi,nodefs.available<1%".to_owned(),
-        "nodeagent=--image-gc-high-threshold=100".to_owned(),
-    ]
+    let insecure = format!("nodeagent=--insecure-registry={}", registries.join(","));
+    [insecure].into_iter().chain(crate::harness::MINDS_NO_FULL_DISK.map(str::to_owned)).collect()
 }

@@ -70,7 +70,8 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 11] = [
+    let allowed: [(&str, &[&str]); 12] = [
+        ("keelson-claims", &[]),
         ("keelson-files", &[]),
         ("keelson-formats", &[]),
         ("keelson-cel", &["keelson-formats"]),
@@ -84,7 +85,7 @@ fn the_crates_under_proto_are_layered() {
             &["keelson-formats", "keelson-wire", "keelson-objects", "keelson-process", "keelson-questions"],
         ),
         ("keelson-failover", &["keelson-process"]),
-        ("keelson-routing", &["keelson-client", "keelson-objects", "keelson-process"]),
+        ("keelson-routing", &["keelson-claims", "keelson-client", "keelson-objects", "keelson-process"]),
     ];
     for (package, may) in allowed {
         for needed in &dependencies[package] {
@@ -132,4 +133,11 @@ fn every_dependency_is_declared_once_in_the_workspace() {
             }
         }
     }
+}
+
+/// A feature of actix-web or actix-http would bring it back, and with it RUSTSEC-2026-0258.
+#[test]
+fn nothing_depends_on_the_old_h2() {
+    let lock = std::fs::read_to_string(top().join("Cargo.lock")).expect("the lock file");
+    assert!(lock.contains("name = \"h2\"\n") && !lock.contains("name = \"h2\"\nversion = \"0.3."));
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::super::asked::{admission_request, converted};
 use crate::fields::Fields;
 use crate::pipeline::Attributes;
+use crate::reach::Webhook;
 use crate::registry::Kind;
 
 /// What a webhook that answered in order has said.
@@ -48,7 +49,7 @@ pub async fn question(
 /// # Errors
 /// What is wrong with it, in upstream's words.
 pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change: bool) -> Result<Answer, String> {
-    let review: Value = serde_json::from_slice(body)
+    let review = Webhook::parse(body)
         .map_err(|error| format!("failed to call webhook: couldn't get version/kind; json parse error: {error}"))?;
     let invalid = |what: String| Err(format!("received invalid webhook response: {what}"));
     if !review.sub("response").is_object() {

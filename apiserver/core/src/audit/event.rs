@@ -6,11 +6,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use keelson_objects::time;
+use keelson_objects::{status::StatusError, time};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::confidential::{self, Holds};
 use super::policy::{API_VERSION, Detail, Level, Stage};
 use crate::request_info::RequestInfo;
 use crate::user::User;
@@ -44,6 +45,9 @@ pub(super) struct Event {
     pub response_object: Option<Box<RawValue>>,
     received: String,
     annotations: BTreeMap<String, String>,
+    holds: Option<Holds>,
+    /// The request was authorized, and has reached the pipeline.
+    pub is_executing: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -172,6 +176,8 @@ impl Event {
             response_object: None,
             received: time::micro(Timestamp::now()),
             annotations: BTreeMap::new(),
+            holds: Holds::of(info),
+            is_executing: false,
         }
     }
 
@@ -182,8 +188,17 @@ impl Event {
         }
     }
 
+    /// Whether the error's message would put into the log what the event leaves out. Any step of a write may quote a Secret: a
+    /// decoder, a rule, a webhook.
+    pub fn withholds(&self, error: &StatusError) -> bool {
+        let is_write = !matches!(&*self.verb, "get" | "list" | "watch");
+        let is_confidential = self.holds.is_some() && self.is_executing;
+        is_write && (is_confidential || (self.request_object.is_none() && confidential::quotes_body(error)))
+    }
+
     /// An object as the event holds it. None: it is too large, and the event says so.
     pub fn embed(&mut self, mut object: Value) -> Option<Box<RawValue>> {
+        confidential::hide(&mut object, self.holds);
         if self.detail.omit_managed_fields {
             let items = object.get_mut("items").and_then(Value::as_array_mut);
             items.into_iter().flatten().for_each(remove_managed_fields);

@@ -4,6 +4,7 @@
 //! record costs the evaluation of the policy and nothing else.
 
 mod backends;
+mod confidential;
 mod event;
 mod flags;
 mod log;
@@ -23,7 +24,7 @@ pub use event::Origin;
 pub use flags::Flags;
 use policy::Policy;
 pub use record::{Record, Scope, annotate};
-pub(crate) use record::{identify, request_object, response_object};
+pub(crate) use record::{executing, identify, request_object, response_object};
 
 use crate::config_file;
 use crate::request_info::RequestInfo;

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::backends::Backends;
+use super::confidential::NO_MESSAGE;
 use super::event::{Event, OBJECT_LIMIT, ResponseStatus, limited};
 use super::policy::{Level, Stage};
 use crate::user::User;
@@ -66,6 +67,11 @@ pub(crate) fn identify(object: &Value) {
     });
 }
 
+/// From here on, an error may quote the request's body or a stored object.
+pub(crate) fn executing() {
+    with_event(|event| event.is_executing = true);
+}
+
 /// Records the request's body, if the policy asks for it.
 pub(crate) fn request_object(decode: impl FnOnce() -> Option<Value>) {
     with_event(|event| {
@@ -106,8 +112,12 @@ impl Record {
     }
 
     pub fn failed(&self, error: &StatusError) {
-        let (mut event, status) = (self.event.lock(), error.status().to_value());
-        let (message, reason, code) = (limited(&error.status().message), status["reason"].clone(), error.code());
+        let (mut event, mut status) = (self.event.lock(), error.status().clone());
+        if event.withholds(error) {
+            (status.message, status.details) = (NO_MESSAGE.to_owned(), None);
+        }
+        let (message, status) = (limited(&status.message), status.to_value());
+        let (reason, code) = (status["reason"].clone(), error.code());
         event.status = Some(ResponseStatus { status: "Failure", message, reason, code, ..ResponseStatus::default() });
         if event.detail.level == Level::RequestResponse {
             event.response_object = event.embed(status);

@@ -1,16 +1,31 @@
 //! What a node is shown of the pods of other nodes.
 //!
 //! Its proxy lists all pods for NetworkPolicies. It gets what those need (labels, addresses, ports and phase) and nothing that may
-//! be confidential: no environment, arguments, images, volumes or annotations.
+//! be confidential: no environment, arguments, images, volumes or annotations. Its writes are worked out on the same view, so that
+//! no error, `test` or dry run tells it more. That also holds for the Events of others, which it may patch and which quote pods.
 
 use std::sync::Arc;
 
-use keelson_objects::status::StatusError;
+use keelson_objects::{selector::field, status::StatusError};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{Change, Entry, Event, WatchItem, decode};
+use crate::fields::Fields;
 use crate::registry::Kind;
+use crate::user::User;
+
+/// The selectable fields that the view has. By any other, a node could confirm a guess.
+const SELECTABLE: [&str; 8] = [
+    "metadata.name",
+    "metadata.namespace",
+    "spec.host",
+    "spec.hostNetwork",
+    "spec.nodeName",
+    "status.phase",
+    "status.podIP",
+    "status.podIPs",
+];
 
 /// A struct of these members, each of which is left out where the pod has none.
 macro_rules! kept {
@@ -46,8 +61,41 @@ kept!(Spec {
 kept!(Container { name "name": &'a RawValue, ports "ports": &'a RawValue });
 kept!(Status { phase "phase": &'a RawValue, ip "podIP": &'a RawValue, ips "podIPs": &'a RawValue });
 
+/// The node whose view the user has of this kind. None: whoever may read such an object sees all of it.
+pub(crate) fn viewer<'u>(user: &'u User, kind: &Kind) -> Option<&'u str> {
+    user.node().filter(|_| kind.group.is_empty() && kind.resource == "pods")
+}
+
+/// What a write of this user is worked out on. None: the whole object.
+pub(crate) fn for_write(user: &User, kind: &Kind, entry: &Entry) -> Result<Option<Arc<Entry>>, StatusError> {
+    let Some(node) = user.node().filter(|_| kind.group.is_empty()) else { return Ok(None) };
+    let is_whole = match &*kind.resource {
+        "pods" => runs_on(kind, entry, node),
+        "events" => {
+            let event = entry.value()?;
+            event.sub("source").text("host") == node || event.text("reportingInstance") == node
+        }
+        _ => true,
+    };
+    if is_whole { Ok(None) } else { reduced(kind, entry).map(Some) }
+}
+
+/// # Errors
+/// 403 if the selector asks about a field of other nodes' pods that the view lacks.
+pub(crate) fn check_selector(pods: &Kind, selector: &str, node: &str) -> Result<(), StatusError> {
+    let selector = field::parse(selector).map_err(|error| StatusError::bad_request(error.to_string()))?;
+    match selector.terms().iter().find(|term| !SELECTABLE.contains(&term.field.as_str())) {
+        Some(term) if selector.required("spec.nodeName") != Some(node) => {
+            let why = format!("node {node:?} can select by {} only with spec.nodeName set to itself", term.field);
+            Err(StatusError::forbidden(&pods.as_group_resource(), "", why))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn runs_on(pods: &Kind, pod: &Entry, node: &str) -> bool {
-    pod.field(pods, "spec.nodeName") == Some(node)
+    // A pod that is not scheduled has the empty name for its node.
+    !node.is_empty() && pod.field(pods, "spec.nodeName") == Some(node)
 }
 
 fn reduced(pods: &Kind, pod: &Entry) -> Result<Arc<Entry>, StatusError> {

@@ -38,6 +38,11 @@ impl Caller {
     pub async fn require(&self, access: RequestInfo<'_>) -> Result<(), StatusError> {
         let namespace = namespace_of(access.verb, (access.group, access.resource), access.namespace, &access.name);
         let info = RequestInfo { namespace, ..access.clone() };
+        // These handlers read whole objects, and a node sees most pods only in part.
+        if self.user.node().is_some() && access.group.is_empty() && access.resource == "pods" {
+            let why = "a node reads pods only through the Kubernetes API";
+            return Err(authorization::forbidden(&info.attributes(&self.user), why));
+        }
         let outcome = self.cluster.evaluate(&self.user, &info).await;
         if outcome.is_allowed() {
             return Ok(());

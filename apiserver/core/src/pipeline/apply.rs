@@ -36,7 +36,10 @@ impl Pipeline {
             let (namespace, name) = (&request.namespace, &request.name);
             // What the cache had at an earlier attempt may be gone.
             let is_known = attempts == 1 && self.cache.get(&kind, namespace, name).is_some();
-            if request.subresource.is_empty() && !is_known && self.exact(&kind, namespace, name).await?.is_none() {
+            if request.subresource.is_empty()
+                && !is_known
+                && self.exact(&request.user, &kind, namespace, name).await?.is_none()
+            {
                 let uid = meta::uid(&config);
                 if !uid.is_empty() {
                     let why = format!(

@@ -24,6 +24,8 @@ pub const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/strategic-merge-patch+json", APPLY];
 /// Warnings that one answer carries.
 pub(super) const WARNINGS: usize = 100;
+/// What an error about a Secret says where that about another kind quotes the body. Clients write errors to their logs.
+pub(super) const REDACTED: &str = "<secret contents redacted>";
 
 /// A body after syntax and before schema.
 pub(super) struct Syntax {
@@ -37,7 +39,7 @@ pub(super) fn syntax(body: &Body, expected: &str) -> Result<Syntax, StatusError>
     let unrecognized = |error: &dyn std::fmt::Display| {
         StatusError::bad_request(format!(
             "the object provided is unrecognized (must be of type {expected}): {error} ({})",
-            summary(&body.bytes)
+            if expected == "Secret" { REDACTED.to_owned() } else { summary(&body.bytes) }
         ))
     };
     match body.content_type.as_str() {
@@ -101,6 +103,10 @@ impl<'a> Expected<'a> {
             (group, version, name) if name != kind.kind => Expected { group, version, kind: name, form: None },
             _ => Expected::of(kind),
         }
+    }
+
+    pub fn is_secret(&self) -> bool {
+        self.group.is_empty() && self.kind == "Secret"
     }
 
     pub fn api_version(&self) -> String {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 
-use super::{Answer, Content, Pipeline, Request, delete_options::delete_options, read::selection};
+use super::{Answer, Content, Pipeline, Request, delete_options::delete_options};
 
 /// Deletes that are under way at once for one request.
 const CONCURRENT: usize = 32;
@@ -13,7 +13,7 @@ const CONCURRENT: usize = 32;
 impl Pipeline {
     pub(super) async fn delete_collection(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let delete = delete_options(request)?;
-        let listing = self.cache.list(&self.store, &request.kind, &selection(request)?, &request.options).await?;
+        let listing = self.listing(request).await?;
         let deletes = stream::iter(listing.entries.clone()).map(|entry| {
             let delete = &delete;
             async move {

@@ -128,11 +128,12 @@ impl Pipeline {
             let company = self.company(request, Subject::created(&name, &mut object), context).await?;
             companions.extend(company.companions);
             if request.options.dry_run {
-                if self.current(kind, &request.namespace, &name).await?.is_some() {
+                if self.current(&request.user, kind, &request.namespace, &name).await?.is_some() {
                     return Err(StatusError::already_exists(&resource, &name));
                 }
                 return Ok(encode(&object));
             }
+            keelson_claims::record::stamp(&mut object, None, time::now());
             let place = (request.namespace.as_str(), name.as_str());
             match self.commit(request, kind, place, None, Some(&object), companions).await? {
                 Written::Done { json } => {

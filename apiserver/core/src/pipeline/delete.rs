@@ -76,7 +76,8 @@ impl Pipeline {
         let cluster = self.cluster();
         let now = time::now_seconds();
         let mut warnings = kind.strategy.warnings_of_delete(options);
-        let current = self.current(kind, namespace, name).await?.ok_or_else(missing)?;
+        let current = self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+        current.require_whole(request)?;
         let (mut nothing, old) = (Value::Null, current.value.clone());
         self.admit(request, Subject::deleted(name, &mut nothing, &old), &cluster, &mut warnings, &now).await?;
         self.admit_final(request, Subject::deleted(name, &mut nothing, &old), &cluster, &mut warnings, &now).await?;
@@ -103,7 +104,7 @@ impl Pipeline {
                 if current.exact {
                     return Err(error);
                 }
-                current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
             let planned = plan(kind, &current.value, options, &now);
@@ -117,7 +118,7 @@ impl Pipeline {
             let (value, companions) = match &planned {
                 Plan::Leave if current.exact => return Ok(Answer::bytes(200, current.json)),
                 Plan::Leave => {
-                    current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     continue;
                 }
                 Plan::Mark(object) => (Some(object), Vec::new()),
@@ -139,7 +140,7 @@ impl Pipeline {
     /// What the server itself deletes, whatever admission plugins would say.
     pub(super) async fn remove(&self, request: &Request) -> Result<(), StatusError> {
         let (namespace, name) = (request.namespace.as_str(), request.name.as_str());
-        let Some(current) = self.current(&request.kind, namespace, name).await? else { return Ok(()) };
+        let Some(current) = self.current(&request.user, &request.kind, namespace, name).await? else { return Ok(()) };
         match self.delete_admitted(request, name, &delete_options(request)?, current).await {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),

@@ -109,6 +109,7 @@ pub(super) fn keep_from_old(object: &mut Value, old: &Value) {
         }
     }
     metadata.shift_remove("selfLink");
+    keelson_claims::record::keep(object, old);
 }
 
 /// Counts a change outside metadata, and outside a status that has an endpoint of its own.

@@ -93,6 +93,7 @@ impl Pipeline {
 
     /// A request that a listener has authorized and given its seats.
     pub async fn serve(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+        audit::executing();
         if !request.body.bytes.is_empty() {
             audit::request_object(|| codec::for_audit(&request.body));
         }

@@ -31,7 +31,7 @@ impl Pipeline {
     ) -> Result<Bytes, StatusError> {
         let resource: GroupResource<'_> = kind.as_group_resource();
         let missing = || StatusError::not_found(&resource, name);
-        let mut current = self.current(kind, namespace, name).await?.ok_or_else(missing)?;
+        let mut current = self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
         for _ in 0..ATTEMPTS {
             // No rule reads who owns the fields, and that is half of a pod: it is moved, not copied.
             let keeps_owners = request.subresource != "status";
@@ -41,7 +41,7 @@ impl Pipeline {
                 if current.exact {
                     return Err(error);
                 }
-                current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
             if equal(&object, &current.value) {
@@ -49,7 +49,7 @@ impl Pipeline {
                     return Ok(current.json);
                 }
                 // Somebody may have changed it since the cache saw it.
-                current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
             if let Some((owners, place)) = owners.zip(ownership::place(&mut object).filter(|place| place.is_null())) {
@@ -73,7 +73,9 @@ impl Pipeline {
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
-                Written::Companion => current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?,
+                Written::Companion => {
+                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?
+                }
             }
         }
         Err(StatusError::stale(&resource, name))

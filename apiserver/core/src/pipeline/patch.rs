@@ -65,9 +65,13 @@ impl Patch<'_> {
     pub fn apply(&self, object: &Value, expected: Expected<'_>) -> Result<(Value, Vec<String>), StatusError> {
         let mode = codec::mode(&self.request.options.field_validation)?;
         let mut object = self.patched(object, expected)?;
+        let is_secret = expected.is_secret();
         let refuse = |why: String| {
             let patch = &self.request.body.bytes;
-            let shown = String::from_utf8_lossy(&patch[..patch.len().min(SHOWN)]);
+            let shown = match is_secret {
+                true => codec::REDACTED.into(),
+                false => String::from_utf8_lossy(&patch[..patch.len().min(SHOWN)]),
+            };
             StatusError::invalid("", "", "", &[FieldError::invalid(&Path::new("patch"), shown, why)])
         };
         codec::set_kind(&mut object, expected).map_err(|error| refuse(error.to_string()))?;
@@ -98,12 +102,15 @@ impl Patch<'_> {
             },
         };
         applied.map_err(|error| match error {
+            // It quotes the part of the patch that is at fault.
+            patch::Error::Malformed(_) if expected.is_secret() && matches!(self.of, Type::Strategic) => {
+                StatusError::bad_request("the strategic merge patch has an invalid directive, or lacks a merge key")
+            }
             patch::Error::Malformed(text) => StatusError::bad_request(text),
             patch::Error::TooManyOperations(_) => StatusError::request_entity_too_large(error),
             patch::Error::Unsupported => StatusError::unsupported_media_type(PATCH_TYPES_WITHOUT_SCHEMA),
-            patch::Error::Inapplicable(reason) | patch::Error::TestFailed(reason) => {
+            patch::Error::Inapplicable(_) | patch::Error::TestFailed(_) => {
                 // Upstream does not tell the client which operation it was, and clients know the text by heart.
-                tracing::debug!(reason, "a JSON patch does not apply");
                 let mut status = StatusError::invalid("", "", "", &[]).into_status();
                 status.message = "the server rejected our request due to an error in our request".to_owned();
                 status.details = Some(Details::default());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use keelson_objects::status::StatusError;
 
 use super::{Answer, Content, Pipeline, Request};
-use crate::cache::{Selection, converted, node_view};
+use crate::cache::{Listing, Selection, converted, node_view};
 
 impl Pipeline {
     pub(super) async fn get(&self, request: &Request) -> Result<Answer, StatusError> {
@@ -22,7 +22,7 @@ impl Pipeline {
         let snapshot = self.cache.snapshot(&request.kind);
         snapshot.require_object(&request.kind, &request.namespace, &request.name)?;
         let mut entry = snapshot.get(&request.kind.relative_key(&request.namespace, &request.name));
-        if let (Some(entry), Some(node)) = (&mut entry, node_reading_pods(request)) {
+        if let (Some(entry), Some(node)) = (&mut entry, node_view::viewer(&request.user, &request.kind)) {
             *entry = node_view::of_entry(&request.kind, entry, node)?;
         }
         match entry {
@@ -35,22 +35,26 @@ impl Pipeline {
     }
 
     pub(super) async fn list(&self, request: &Request) -> Result<Answer, StatusError> {
-        let options = &request.options;
-        validate_versions(options, false)?;
-        let mut listing = self.cache.list(&self.store, &request.kind, &selection(request)?, options).await?;
-        if let Some(node) = node_reading_pods(request) {
+        validate_versions(&request.options, false)?;
+        Ok(Answer { code: 200, content: Content::List(self.listing(request).await?), warnings: Vec::new() })
+    }
+
+    /// What the request selects, as its user sees it.
+    pub(super) async fn listing(&self, request: &Request) -> Result<Listing, StatusError> {
+        let mut listing = self.cache.list(&self.store, &request.kind, &selection(request)?, &request.options).await?;
+        if let Some(node) = node_view::viewer(&request.user, &request.kind) {
             for entry in &mut listing.entries {
                 *entry = node_view::of_entry(&request.kind, entry, node)?;
             }
         }
-        Ok(Answer { code: 200, content: Content::List(listing), warnings: Vec::new() })
+        Ok(listing)
     }
 
     pub(super) async fn watch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let options = &request.options;
         validate_versions(options, true)?;
         let mut stream = self.cache.watch(&self.store, &request.kind, selection(request)?, options).await?;
-        if let Some(node) = node_reading_pods(request) {
+        if let Some(node) = node_view::viewer(&request.user, &request.kind) {
             stream.show_as_to_node(node);
         }
         Ok(Answer { code: 200, content: Content::Watch(Box::new(stream)), warnings: Vec::new() })
@@ -59,14 +63,13 @@ impl Pipeline {
 
 /// The objects that a list, a watch or a deletecollection is about. One that carries a name was authorized for that name, and is
 /// about no other object.
-pub(super) fn selection(request: &Request) -> Result<Selection, StatusError> {
+fn selection(request: &Request) -> Result<Selection, StatusError> {
     let Request { kind, namespace, name, options, .. } = request;
     let selection = Selection::parse(kind, namespace, &options.label_selector, &options.field_selector)?;
+    if let Some(node) = node_view::viewer(&request.user, kind) {
+        node_view::check_selector(kind, &options.field_selector, node)?;
+    }
     Ok(if name.is_empty() { selection } else { selection.named(name) })
-}
-
-fn node_reading_pods(request: &Request) -> Option<&str> {
-    request.user.node().filter(|_| request.kind.group.is_empty() && request.kind.resource == "pods")
 }
 
 /// Upstream's ValidateListOptions, for what both ports can ask.

@@ -61,7 +61,7 @@ impl Pipeline {
         let patch = if request.verb == Verb::Patch { Some(Patch::decode(request)?) } else { None };
         inner.verb = Verb::Update;
         for attempt in 1.. {
-            let current = self.exact(&inner.kind, namespace, name).await?;
+            let current = self.exact(&request.user, &inner.kind, namespace, name).await?;
             let old = current.map(|current| translation.shown(kind, current.value));
             let (mut object, warnings) = match (&patch, &old) {
                 (None, _) => self.decode_object(request)?,

@@ -55,7 +55,7 @@ impl Pipeline {
         let may_create = request.subresource.is_empty() && kind.strategy.allow_create_on_update();
         let may_be_unconditional = kind.strategy.allow_unconditional_update();
         if is_unconditional && (may_create || !may_be_unconditional) {
-            let is_there = self.current(&kind, &request.namespace, &request.name).await?.is_some();
+            let is_there = self.current(&request.user, &kind, &request.namespace, &request.name).await?.is_some();
             if !is_there && may_create {
                 return self.create_object(request, object, warnings).await;
             }
@@ -83,7 +83,7 @@ impl Pipeline {
         let missing = || StatusError::not_found(&kind.as_group_resource(), name);
         let cluster = self.cluster();
         let now = time::now_seconds();
-        let mut current = self.current(kind, namespace, name).await?.ok_or_else(missing)?;
+        let mut current = self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
         for _ in 0..ATTEMPTS {
             let wanted = match &mut wish {
                 Wish::Made(make) => make(&current),
@@ -94,7 +94,7 @@ impl Pipeline {
             let (mut object, mut warnings) = match wanted {
                 // What looks wrong on a cached object may be right on the newest.
                 Err(_) if !current.exact => {
-                    current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     continue;
                 }
                 made => made?,
@@ -104,7 +104,7 @@ impl Pipeline {
                 if current.exact {
                     return Err(StatusError::stale(&kind.as_group_resource(), name));
                 }
-                current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
             let uid = meta::uid(&object);
@@ -118,7 +118,7 @@ impl Pipeline {
             if judged.is_err() || (codec::is_unchanged(kind, &object, &current.value) && !current.is_outdated) {
                 let newest = match current.exact {
                     true => None,
-                    false => Some(self.exact(kind, namespace, name).await?.ok_or_else(missing)?),
+                    false => Some(self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?),
                 };
                 match newest.filter(|newest| newest.revision != current.revision || newest.is_outdated) {
                     Some(newest) => current = newest,
@@ -134,7 +134,7 @@ impl Pipeline {
             let subject = Subject::updated(name, &mut object, &current.value);
             let company = match self.company(request, subject, &context).await {
                 Err(error) if !current.exact => {
-                    let newest = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                    let newest = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     if newest.revision == current.revision {
                         return Err(error);
                     }
@@ -156,7 +156,7 @@ impl Pipeline {
                 Written::Changed(None) => return Err(missing()),
                 Written::Companion => {
                     self.cache.caught_up(&self.store).await?;
-                    current = self.exact(kind, namespace, name).await?.ok_or_else(missing)?;
+                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 }
             }
         }
@@ -175,6 +175,7 @@ impl Pipeline {
         object: &mut Value,
         warnings: &mut Vec<String>,
     ) -> Result<(), StatusError> {
+        current.require_whole(request)?;
         let kind = &request.kind;
         let old = &current.value;
         metadata::fill_namespace(object, request)?;
@@ -260,6 +261,7 @@ impl Pipeline {
         if matches!(style, Style::Main | Style::Scale(_)) {
             companions.extend(self.companions(context, object, Some(&current.value)).await?);
         }
+        keelson_claims::record::stamp(object, Some(&current.value), time::now());
         self.commit(request, kind, place, Some(current), Some(object), companions).await
     }
 }

@@ -8,21 +8,25 @@ use serde_json::Value;
 
 use super::{Pipeline, Request, author, essential::is_essential, trace};
 use crate::{
-    cache::{self, Entry, converted},
-    registry::Kind,
+    cache::{self, Entry, converted, node_view},
+    registry::{Kind, Verb},
     storage::{Companion, Outcome, Stored, Write, author::Author},
+    user::User,
 };
 
 /// How often the Lease of a guard may turn out to be renewed meanwhile.
 const GUARD_ATTEMPTS: usize = 5;
 
-/// An object as it was read, for a write that depends on it.
+/// An object as it was read, for a write that depends on it. It is the only way in which a write gets at the stored object, and
+/// holds only what the writer may see.
 pub(super) struct Current {
     /// With its resourceVersion.
     pub value: Value,
     pub revision: i64,
     pub json: Bytes,
     trace: Option<String>,
+    /// The writer sees only a part of the object, and so cannot change it.
+    is_partial: bool,
     /// Read from the store just now; the cache's may be some milliseconds old.
     pub exact: bool,
     /// Stored in a version or under an encryption key that is not used for writes any more: an update rewrites it even unchanged.
@@ -53,25 +57,31 @@ impl Pipeline {
     /// The object to base a write on: the cached one, or the store's when the cache has none.
     pub(super) async fn current(
         &self,
+        user: &User,
         kind: &Arc<Kind>,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Current>, StatusError> {
-        match self.cache.get(kind, namespace, name) {
-            Some(entry) => Ok(Some(Current::cached(kind, entry).await?)),
-            None => self.exact(kind, namespace, name).await,
+        if let Some(entry) = self.cache.get(kind, namespace, name) {
+            let current = Current::cached(user, kind, entry).await?;
+            // A pod may have been bound to the node a moment ago.
+            if !current.is_partial {
+                return Ok(Some(current));
+            }
         }
+        self.exact(user, kind, namespace, name).await
     }
 
     /// The object as the store has it now.
     pub(super) async fn exact(
         &self,
+        user: &User,
         kind: &Arc<Kind>,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Current>, StatusError> {
         let (stored, _, is_stale) = self.store.get_with_staleness(&kind.storage_key(namespace, name)).await?;
-        let current = Current::stored(kind, namespace, name, stored).await?;
+        let current = Current::stored(user, kind, namespace, name, stored).await?;
         Ok(current.map(|current| Current { is_outdated: current.is_outdated || is_stale, ..current }))
     }
 
@@ -85,6 +95,7 @@ impl Pipeline {
         value: Option<&Value>,
         companions: Vec<Companion>,
     ) -> Result<Written, StatusError> {
+        before.map_or(Ok(()), |before| before.require_whole(request))?;
         let expected = before.map_or(0, |before| before.revision);
         let (old, old_trace) = (before.map(|before| &before.value), before.and_then(|before| before.trace.as_deref()));
         let trace = value.filter(|_| kind.traced).and_then(|value| trace::of(request, value, old, old_trace));
@@ -127,7 +138,7 @@ impl Pipeline {
                 Outcome::Refused { current, guard_failed, companion_failed } => {
                     let present = current.as_ref().map_or(0, |stored| stored.revision);
                     if present != expected {
-                        let current = Current::stored(kind, namespace, name, current).await?;
+                        let current = Current::stored(&request.user, kind, namespace, name, current).await?;
                         return Ok(Written::Changed(current));
                     }
                     if guard_failed {
@@ -166,9 +177,26 @@ impl Pipeline {
 }
 
 impl Current {
-    async fn cached(kind: &Kind, entry: Arc<Entry>) -> Result<Current, StatusError> {
-        let entry = converted::one(kind, entry).await?;
+    /// # Errors
+    /// 403 in the words of NodeRestriction, whether or not that plugin is enabled.
+    pub(super) fn require_whole(&self, request: &Request) -> Result<(), StatusError> {
+        let Some(node) = request.user.node().filter(|_| self.is_partial) else { return Ok(()) };
+        let allowed = match request.verb {
+            _ if request.kind.resource == "events" => "change events that it has reported itself",
+            Verb::Delete | Verb::DeleteCollection => "delete pods with spec.nodeName set to itself",
+            _ if request.subresource == "status" => "update pod status for pods with spec.nodeName set to itself",
+            _ => "change pods with spec.nodeName set to itself",
+        };
+        let why = format!("node {node:?} can only {allowed}");
+        Err(StatusError::forbidden(&request.kind.as_group_resource(), &request.name, why))
+    }
+
+    async fn cached(user: &User, kind: &Kind, entry: Arc<Entry>) -> Result<Current, StatusError> {
+        let part = node_view::for_write(user, kind, &entry)?;
+        let is_partial = part.is_some();
+        let entry = converted::one(kind, part.unwrap_or(entry)).await?;
         Ok(Current {
+            is_partial,
             value: entry.value()?,
             revision: entry.revision(),
             json: entry.to_json(),
@@ -179,6 +207,7 @@ impl Current {
     }
 
     async fn stored(
+        user: &User,
         kind: &Kind,
         namespace: &str,
         name: &str,
@@ -189,6 +218,6 @@ impl Current {
         let entry = cache::decode(kind, &key, &stored.value, stored.revision)
             .map_err(|error| StatusError::internal(format!("stored object {key} cannot be read: {error}")))?;
         let is_outdated = kind.form.as_ref().is_some_and(|form| form.is_outdated(&stored.value));
-        Ok(Some(Current { exact: true, is_outdated, ..Current::cached(kind, Arc::new(entry)).await? }))
+        Ok(Some(Current { exact: true, is_outdated, ..Current::cached(user, kind, Arc::new(entry)).await? }))
     }
 }

@@ -13,6 +13,8 @@ use crate::fields::Fields;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+/// What an agent may send ahead of a client that does not read. A namespace may have hundreds of streams on each node.
+const STREAM_WINDOW: u32 = 512 << 10;
 
 /// A connection of its own to the agent of `node`: streams are few and long, and none waits behind another.
 pub async fn agent(cluster: &Cluster, node: &str) -> Result<NodeClient<Channel>, StatusError> {
@@ -40,6 +42,7 @@ pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusErr
         .map_err(StatusError::internal)?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE)
+        .initial_stream_window_size(STREAM_WINDOW)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
     endpoint

@@ -6,13 +6,12 @@ use std::time::Duration;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{HeaderValue, Request, header};
-use http_body_util::{BodyExt, Limited};
 use keelson_formats::host::without_brackets;
 use keelson_process::identity::{TlsMaterial, Trust};
 use serde_json::Value;
 use url::{Position, Url};
 
-use super::webhook::LARGEST_ANSWER;
+use super::webhook::receive;
 use super::{Access, Client, Destination, body, complaint, in_words};
 use crate::config_file::{self, Error};
 use crate::fields::Fields;
@@ -109,9 +108,7 @@ impl ConfiguredWebhook {
         }
         let request = request.body(body(json)).map_err(|error| error.to_string())?;
         let response = self.client.send(request).await.map_err(|error| in_words(&error))?;
-        let code = response.status().as_u16();
-        let body = Limited::new(response.into_body(), LARGEST_ANSWER).collect().await;
-        Ok((code, body.map_err(|error| in_words(error.as_ref()))?.to_bytes()))
+        receive(response).await
     }
 }
 

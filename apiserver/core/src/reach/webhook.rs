@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use http::{Request, header};
-use http_body_util::{BodyExt, Limited};
+use http::{Request, Response, header};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use keelson_formats::host::without_brackets;
+use keelson_formats::json::{Limits, ParseError, parse_json};
 use keelson_objects::status::StatusError;
 use keelson_process::identity::Trust;
 use serde_json::Value;
@@ -17,7 +19,9 @@ use crate::fields::Fields;
 
 const HTTPS: u16 = 443;
 /// More than the largest patch of the largest object.
-pub(super) const LARGEST_ANSWER: usize = 16 << 20;
+const LARGEST_ANSWER: usize = 16 << 20;
+/// More than the largest object has. Parsed, the values that fit into a response would take over half a gigabyte.
+const MOST_VALUES: usize = 800_000;
 /// How much of an error page is told.
 const SHOWN: usize = 1024;
 
@@ -80,9 +84,27 @@ impl Webhook {
             .body(body(review))
             .map_err(|error| error.to_string())?;
         let response = client.send(request).await.map_err(|error| in_words(&error))?;
-        let code = response.status().as_u16();
-        let answer = Limited::new(response.into_body(), LARGEST_ANSWER).collect().await;
-        Ok((code, answer.map_err(|error| in_words(error.as_ref()))?.to_bytes()))
+        receive(response).await
+    }
+
+    /// Reads a response, or the patch in one. Internal to the API server.
+    #[doc(hidden)]
+    pub fn parse(json: &[u8]) -> Result<Value, ParseError> {
+        // A review has some levels above its objects.
+        let limits = Limits { depth: Limits::default().depth + 8, bytes: LARGEST_ANSWER, values: MOST_VALUES };
+        parse_json(json, &limits).map(|parsed| parsed.value)
+    }
+}
+
+/// Its code and its body.
+pub(super) async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), String> {
+    let code = response.status().as_u16();
+    match Limited::new(response.into_body(), LARGEST_ANSWER).collect().await {
+        Ok(body) => Ok((code, body.to_bytes())),
+        Err(error) if error.is::<LengthLimitError>() => {
+            Err(format!("the response is larger than {} MiB", LARGEST_ANSWER >> 20))
+        }
+        Err(error) => Err(in_words(error.as_ref())),
     }
 }
 

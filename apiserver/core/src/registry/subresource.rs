@@ -82,7 +82,10 @@ pub trait Exchange: Send + Sync + 'static {
 
 #[async_trait(?Send)]
 pub trait Connect: 'static + Send + Sync {
-    /// Answers the HTTP request itself. An `Err` becomes a Status body.
+    /// Responds to the HTTP request itself. An `Err` becomes a Status body.
+    ///
+    /// The REST listener converts from and to these types. After a response with the status 101, `payload` is what the client
+    /// sends, and the response's body goes to the client as it is.
     async fn connect(
         &self,
         cluster: &Cluster,

@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
@@ -12,14 +11,13 @@ use serde_json::{Value, json};
 use super::effects::Type;
 use crate::fields::{Fields, FieldsMut};
 use crate::objects::{CLAIMS, PODS, Ref, Resource};
-use crate::pipeline::{Content, Request, conform};
+use crate::pipeline::{Request, conform};
 use crate::quota::charge::{Purchase, charge, count};
 use crate::registry::Kind;
-use crate::user::User;
-use crate::view::{View, parsed};
+use crate::view::{Sender, View, parsed};
 
-/// As long as a webhook may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// The pods of a StatefulSet all differ, so remembering each is of no use.
+const KNOWN_BYTES: usize = 64 << 10;
 const QUOTAS: Resource = ("", "resourcequotas");
 
 pub struct Admission<'a> {
@@ -40,15 +38,12 @@ impl<'a> Admission<'a> {
     }
 
     /// The object as a dry run of the request leaves it. `object` stands in where the dry run needs what the plan itself creates.
-    pub fn dry_run(&self, mut request: Request, object: &Value) -> Result<Value, StatusError> {
-        request.options.dry_run = true;
-        let (cluster, kind) = (self.view.caller.cluster.clone(), request.kind.clone());
-        let failure =
-            match self.view.wait(TIMEOUT, async move { cluster.call(request).await }).map(|answer| answer.content) {
-                Ok(Content::Object(json)) => return serde_json::from_slice(&json).map_err(StatusError::internal),
-                Ok(_) => return Err(StatusError::internal("the response to a write is no object")),
-                Err(failure) => failure,
-            };
+    pub fn dry_run(&self, sender: Sender, request: Request, object: &Value) -> Result<Value, StatusError> {
+        let kind = request.kind.clone();
+        let failure = match self.view.dry_run(sender, request) {
+            Ok(object) => return Ok(object),
+            Err(failure) => failure,
+        };
         let message = &failure.status().message;
         let is_lacking = |own: &&Ref| match own.kind.as_str() {
             "Namespace" => message.contains(&format!("namespaces \"{}\" not found", own.name)),
@@ -68,13 +63,13 @@ impl<'a> Admission<'a> {
         if kind.kind == "Pod" {
             let name = object.sub("spec").text("priorityClassName");
             let class = self.created.get(&Ref::new("PriorityClass", "", name)).cloned();
-            let class = class.or_else(|| self.view.get_unchecked(("scheduling.k8s.io", "priorityclasses"), "", name));
+            let class = class.or_else(|| self.view.outline(("scheduling.k8s.io", "priorityclasses"), "", name));
             object.object("spec").put("priority", class.and_then(|class| class.int("value")));
         }
         if kind.kind == "PersistentVolumeClaim" {
-            let classes = self.view.entries_unchecked(("storage.k8s.io", "storageclasses"), "");
-            let default = parsed(&classes)
-                .find(|class| meta::annotation(class, keelson_objects::storage::DEFAULT_CLASS) == Some("true"));
+            let mut classes = self.view.outlines(("storage.k8s.io", "storageclasses"), "");
+            let default =
+                classes.find(|class| meta::annotation(class, keelson_objects::storage::DEFAULT_CLASS) == Some("true"));
             object.object("spec").put_if_absent("storageClassName", default.as_ref().map(meta::name));
         }
         Ok(object)
@@ -83,10 +78,12 @@ impl<'a> Admission<'a> {
     /// A pod or a claim as it would be stored if a controller created it now.
     pub fn admit(&mut self, object: &Value) -> Result<Value, Rejection> {
         let resource = if meta::kind(object) == "Pod" { PODS } else { CLAIMS };
-        let kind =
-            self.view.caller.kind(resource.0, resource.1).map_err(|error| (Type::Rejected, error.to_string()))?;
+        let kind = self.view.kind(resource).map_err(|error| (Type::Rejected, error.to_string()))?;
         let key = object.to_string();
         if !self.known.contains_key(&key) {
+            if self.known.keys().map(String::len).sum::<usize>() > KNOWN_BYTES {
+                self.known.clear();
+            }
             let admitted = self.as_controller(&kind, object).map_err(|error| error.status().message.clone());
             self.known.insert(key.clone(), admitted);
         }
@@ -95,15 +92,13 @@ impl<'a> Admission<'a> {
     }
 
     fn as_controller(&self, kind: &Arc<Kind>, object: &Value) -> Result<Value, StatusError> {
-        let mut request = Request::to_create(kind, meta::namespace(object), "", object);
-        request.user = Arc::new(User::new("system:kube-controller-manager", &[User::AUTHENTICATED]));
-        request.options.dry_run = true;
-        match self.dry_run(request.clone(), object) {
+        let request = Request::to_create(kind, meta::namespace(object), "", object);
+        match self.dry_run(Sender::Controller, request.clone(), object) {
             // Both are found out last, when all else is well, and both are the plan's own to decide.
             Err(failure) if failure.is_already_exists() || failure.status().message.contains(" quota: ") => {
-                let (cluster, mut object) = (self.view.caller.cluster.clone(), object.clone());
+                let mut object = object.clone();
                 conform(kind, "", &mut object)?;
-                self.view.wait(TIMEOUT, async move { cluster.admit(&request, &mut object).await.map(|_| object) })
+                self.view.admitted(request, object)
             }
             outcome => outcome,
         }
@@ -112,7 +107,7 @@ impl<'a> Admission<'a> {
     fn quotas(&mut self, namespace: &str) -> &mut Vec<Value> {
         self.quotas
             .entry(namespace.to_owned())
-            .or_insert_with(|| parsed(&self.view.entries_unchecked(QUOTAS, namespace)).collect())
+            .or_insert_with(|| self.view.memory.keep(self.view.outlines(QUOTAS, namespace)))
     }
 
     pub fn charge(&mut self, kind: &Kind, object: &Value) -> Result<(), Rejection> {
@@ -132,7 +127,7 @@ impl<'a> Admission<'a> {
     }
 
     pub fn refund(&mut self, pod: &Value) {
-        let Ok(kind) = self.view.caller.kind(PODS.0, PODS.1) else { return };
+        let Ok(kind) = self.view.kind(PODS) else { return };
         let purchase = Purchase { kind: &kind, object: pod, old: None, now: self.view.now };
         self.quotas(meta::namespace(pod)).iter_mut().for_each(|quota| count(quota, &purchase, false));
     }
@@ -143,8 +138,8 @@ impl<'a> Admission<'a> {
         let used: Value = quota.sub("spec").entries("hard").map(|(name, _)| (name.to_owned(), json!("0"))).collect();
         quota.put("status", json!({ "hard": hard, "used": used }));
         for resource in [PODS, CLAIMS] {
-            let Ok(kind) = self.view.caller.kind(resource.0, resource.1) else { continue };
-            for object in parsed(&self.view.entries_unchecked(resource, &this.namespace)) {
+            let Ok(kind) = self.view.kind(resource) else { continue };
+            for object in parsed(&self.view.entries(resource, &this.namespace)) {
                 count(&mut quota, &Purchase { kind: &kind, object: &object, old: None, now: self.view.now }, true);
             }
         }

@@ -13,16 +13,14 @@ use crate::fields::{Fields, FieldsMut, is_empty, same};
 use crate::objects::{Ref, group_and_kind};
 use crate::registry::{Kind, Verb};
 use crate::request::{APPLY, Body, Request};
-use crate::request_info::RequestInfo;
+use crate::view::Sender;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 pub fn apply(world: &mut World, namespace: &str, objects: Vec<Value>) {
-    for mut object in objects {
-        let (group, version) = meta::split_api_version(meta::api_version(&object));
-        let kind =
-            world.view.caller.cluster.registry().present().find_kind(group, version, meta::kind(&object)).cloned();
-        let Some(kind) = kind else {
+    let memory = &world.view.memory;
+    for mut object in objects.into_iter().take_while(|_| memory.check().is_ok()) {
+        let Some(kind) = world.view.kind_of(&object) else {
             let is_defined = world
                 .admission
                 .created
@@ -65,9 +63,7 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<(), Status
     {
         return Err(StatusError::bad_request("an object needs a name and a namespace, each without a slash"));
     }
-    view.require(RequestInfo::get(&kind.group, &kind.resource, &this.namespace, &this.name))?;
-    let stored =
-        view.caller.cluster.cache().get(kind, &this.namespace, &this.name).map(|entry| entry.value()).transpose()?;
+    let stored = view.stored(kind, &this.namespace, &this.name)?;
     let last: Option<Value> =
         stored.as_ref().and_then(|stored| serde_json::from_str(meta::annotation(stored, LAST_APPLIED)?).ok());
     let (verb, name, content_type, body) = match (&stored, last) {
@@ -79,20 +75,23 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<(), Status
     };
     let mut request = Request::own(verb, kind, &this.namespace, name);
     request.body = Body { bytes: body.to_string().into(), content_type: content_type.to_owned() };
-    request.user = view.caller.user.clone();
     (request.options.field_manager, request.options.field_validation) = ("kubectl".to_owned(), "Strict".to_owned());
     request.options.force = content_type == APPLY;
-    let result = world.admission.dry_run(request, object)?;
+    let result = world.admission.dry_run(Sender::Caller, request, object)?;
+    view.memory.take(&result, 1)?;
     if stored.as_ref().is_some_and(|stored| same(&essence(stored), &essence(&result))) {
         world.report(Effect::new(Type::Unchanged, this, ""));
         return Ok(());
+    }
+    if group_and_kind(&result) == ("networking.k8s.io", "Ingress") {
+        world.report(Effect::new(Type::Unforeseen, this.clone(), "whether another namespace has one of its hosts"));
     }
     if group_and_kind(&result) == ("", "Pod") && stored.is_none() {
         if let Err((r#type, why)) = world.admission.charge(kind, &result) {
             world.report(Effect::new(r#type, this, why));
             return Ok(());
         }
-        world.add_pod(result.clone(), None);
+        world.add_pod(result.clone(), None)?;
     } else if is_workload(&result) {
         let tracked = Tracked { is_rolling: true, ..Tracked::read(view, result.clone()) };
         world.workloads.insert(meta::uid(&result).to_owned(), tracked);

@@ -1,7 +1,6 @@
 //! `plan delete`: as `kubectl delete`, with dependents collected in the background.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
@@ -12,12 +11,11 @@ use super::effects::{Effect, Type};
 use super::world::{End, TIMEOUT, World};
 use super::{nodes, pods};
 use crate::advisers::Adviser;
-use crate::cache::Entry;
-use crate::fields::Fields;
+use crate::fields::{Fields, FieldsMut};
 use crate::objects::{
     CLAIMS, EVENTS, PODS, Ref, VOLUMES, claims_of, group_and_kind, has_ended, listed, mentions, node_of, phase,
 };
-use crate::view::{Lookup, View, parsed};
+use crate::view::{Lookup, Sealed, View, parsed};
 
 const MOST_OBJECTS: usize = 50_000;
 /// The cluster's own controllers remove them.
@@ -37,11 +35,12 @@ pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
     let content = match group_and_kind(&object) {
         ("", "Namespace") => everything(view, meta::name(&object)),
         ("apiextensions.k8s.io", "CustomResourceDefinition") => {
-            view.entries_unchecked((object.sub("spec").text("group"), object.at(&["spec", "names"]).text("plural")), "")
+            view.sealed((object.sub("spec").text("group"), object.at(&["spec", "names"]).text("plural")), "")
         }
         _ => Vec::new(),
     };
-    deleted.extend(parsed(within_limit(&content)?));
+    deleted
+        .extend(view.memory.keep(within_limit(&content)?.iter().filter_map(|sealed| view.open(sealed)).map(abridged)));
     if meta::kind(&object) == "Node" {
         deleted.extend(nodes::residents(world, &object)?);
         nodes::report_losses(world, &object);
@@ -76,38 +75,44 @@ fn within_limit<Item>(items: &[Item]) -> Result<&[Item], StatusError> {
     (items.len() <= MOST_OBJECTS).then_some(items).ok_or_else(too_many)
 }
 
+/// What [`remove`] and the garbage collector read of an object.
+fn abridged(mut object: Value) -> Value {
+    match meta::kind(&object) {
+        "Pod" => pods::abridge(&mut object),
+        "PersistentVolumeClaim" | "PersistentVolume" | "StatefulSet" => {}
+        _ => {
+            object =
+                json!({ "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": object["metadata"] })
+        }
+    }
+    ["managedFields", "annotations"].iter().for_each(|field| drop(object.object("metadata").remove_field(field)));
+    object
+}
+
 /// Of a namespace, or of the cluster. Events are left out.
-fn everything(view: &View, namespace: &str) -> Vec<Arc<Entry>> {
+fn everything(view: &View, namespace: &str) -> Vec<Sealed> {
     let kinds = view.kinds();
     let resources = kinds
         .iter()
         .filter(|kind| kind.namespaced() || namespace.is_empty())
         .map(|kind| (&*kind.group, &*kind.resource));
-    resources
-        .filter(|resource| *resource != EVENTS)
-        .flat_map(|resource| view.entries_unchecked(resource, namespace))
-        .collect()
+    resources.filter(|resource| *resource != EVENTS).flat_map(|resource| view.sealed(resource, namespace)).collect()
 }
 
 /// Finds what names the deleted objects, directly or not, and lets the garbage collector decide about that.
 fn collected(view: &View, namespace: &str, deleted: &[Value]) -> Result<Vec<Value>, StatusError> {
-    const UID: &[u8] = br#""uid":""#;
     let uids = |objects: &[Value]| objects.iter().map(|object| meta::uid(object).to_owned()).collect::<Vec<_>>();
     let mut others = everything(view, namespace);
-    others.retain(|entry| mentions(entry, r#""ownerReferences""#));
+    others.retain(Sealed::has_owners);
     let (mut known, mut candidates): (HashSet<String>, Vec<Value>) = (HashSet::from_iter(uids(deleted)), Vec::new());
     loop {
-        let names_known = |entry: &mut Arc<Entry>| {
-            let json = entry.to_json();
-            let values = memchr::memmem::find_iter(&json, UID)
-                .filter_map(|at| json[at + UID.len()..].split(|byte| *byte == b'"').next());
-            values.filter_map(|uid| std::str::from_utf8(uid).ok()).any(|uid| known.contains(uid))
-        };
-        let found: Vec<_> = others.extract_if(.., names_known).collect();
+        let found: Vec<_> = others.extract_if(.., |other| other.has_uid(|uid| known.contains(uid))).collect();
         if found.is_empty() {
             break;
         }
-        candidates.extend(parsed(within_limit(&found)?).filter(|object| known.insert(meta::uid(object).to_owned())));
+        let found = within_limit(&found)?.iter().filter_map(|sealed| view.open(sealed));
+        let new = found.filter(|object| known.insert(meta::uid(object).to_owned()));
+        candidates.extend(view.memory.keep(new.map(abridged)));
     }
     if within_limit(&candidates)?.is_empty() {
         return Ok(candidates);
@@ -134,7 +139,7 @@ fn remove(world: &mut World, object: &Value, message: &str) {
         "Pod"
             if nodes::belongs_to_node(object)
                 && view
-                    .get_unchecked(("", "nodes"), "", node_of(object))
+                    .outline(("", "nodes"), "", node_of(object))
                     .is_some_and(|node| world.gone.contains(meta::uid(&node))) =>
         {
             world.remove(object);
@@ -170,9 +175,13 @@ fn remove(world: &mut World, object: &Value, message: &str) {
                 ));
             }
         }
+        ("networking.k8s.io", "Ingress") | ("gateway.networking.k8s.io", "Gateway" | "ListenerSet") => {
+            let message = "whether another namespace then gets its hosts, unless they are reserved";
+            world.report(Effect::of(Type::Unforeseen, object, message));
+        }
         ("apps", "StatefulSet") => {
             let claims = view.selected(CLAIMS, &this.namespace, &crate::view::selector_of(object));
-            let kept: Vec<Value> = parsed(&claims).filter(|claim| !world.gone.contains(meta::uid(claim))).collect();
+            let kept = view.memory.hold(parsed(&claims).filter(|claim| !world.gone.contains(meta::uid(claim))));
             kept.iter().for_each(|claim| {
                 world.report(Effect::of(Type::Stays, claim, format!("{this} leaves its claims, with their data")))
             });

@@ -12,14 +12,16 @@ mod pods;
 mod workloads;
 mod world;
 
+use apiserver_core::turns::Turns;
 use bytes::Bytes;
+use keelson_objects::schema::{Limits, parse_json};
 use keelson_objects::status::StatusError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
-use super::{Explain, view};
+use super::Explain;
+use super::view::{self, View};
 use crate::caller::Caller;
 use effects::Effect;
 use world::World;
@@ -62,22 +64,11 @@ pub struct Report {
 
 pub async fn plan(caller: Caller, explain: &Explain, runtime: &Handle, body: Bytes) -> Result<Report, StatusError> {
     /// The scheduler keeps one simulation.
-    static TURNS: Semaphore = Semaphore::const_new(1);
-    let action: Action =
-        serde_json::from_slice(&body).map_err(|error| StatusError::bad_request(format!("this is no plan: {error}")))?;
-    let subject = match &action {
-        Action::Drain { node, .. } | Action::Lose { node } => {
-            caller.get(&*caller.kind("", "nodes")?, "", node).await?.value()?
-        }
-        Action::Delete { group, resource, namespace, name } => {
-            caller.get(&*caller.kind(group, resource)?, namespace, name).await?.value()?
-        }
-        Action::Apply { objects, .. } if objects.len() > MOST_APPLIED => {
-            return Err(StatusError::bad_request(format!("a plan takes at most {MOST_APPLIED} objects")));
-        }
-        Action::Apply { .. } => Value::Null,
-    };
-    view::run(&TURNS, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
+    static TURNS: Turns = Turns::new(1);
+    let turn = TURNS.take(&caller.user).await;
+    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
+        let action = read(view, &body)?;
+        let subject = subject(view, &action)?;
         let mut world = World::new(view);
         match action {
             Action::Drain { surge, .. } => nodes::drain(&mut world, subject, surge)?,
@@ -90,4 +81,27 @@ pub async fn plan(caller: Caller, explain: &Explain, runtime: &Handle, body: Byt
         Ok(Report { stuck: effects.iter().any(|effect| effect.stuck), effects, notes: view.notes() })
     })
     .await
+}
+
+fn read(view: &View, body: &[u8]) -> Result<Action, StatusError> {
+    let no_plan = |error: &dyn std::fmt::Display| StatusError::bad_request(format!("this is no plan: {error}"));
+    // Two levels lie above each object.
+    let limits = Limits { depth: Limits::default().depth + 2, ..Limits::default() };
+    let parsed = parse_json(body, &limits).map_err(|error| no_plan(&error))?.value;
+    view.memory.take(&parsed, 1)?;
+    serde_json::from_value(parsed).map_err(|error| no_plan(&error))
+}
+
+/// The object that the action names, if it names one.
+fn subject(view: &View, action: &Action) -> Result<Value, StatusError> {
+    let (group, resource, namespace, name) = match action {
+        Action::Drain { node, .. } | Action::Lose { node } => ("", "nodes", "", node),
+        Action::Delete { group, resource, namespace, name } => (&**group, &**resource, &**namespace, name),
+        Action::Apply { objects, .. } if objects.len() > MOST_APPLIED => {
+            return Err(StatusError::bad_request(format!("a plan takes at most {MOST_APPLIED} objects")));
+        }
+        Action::Apply { .. } => return Ok(Value::Null),
+    };
+    let kind = view.kind((group, resource))?;
+    view.stored(&kind, namespace, name)?.ok_or_else(|| StatusError::not_found(&kind.as_group_resource(), name))
 }

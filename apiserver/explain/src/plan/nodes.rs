@@ -16,13 +16,12 @@ use crate::objects::{
     NODES, PODS, Ref, SERVER_LABEL, VOLUMES, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
 };
 use crate::request_info::RequestInfo;
-use crate::subresources::eviction::surge::{self, Surge};
 use crate::view::parsed;
 
 /// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
 pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
     world.view.require(RequestInfo::list(PODS.0, PODS.1, ""))?;
-    let mut pods = world.view.pods_on_unchecked(meta::name(node));
+    let mut pods = world.view.pods_on(meta::name(node));
     pods.retain(|pod| !has_ended(pod) && !is_leaving(pod));
     Ok(pods)
 }
@@ -60,8 +59,7 @@ pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), Sta
 
 /// Has replacements started for the pods whose eviction waits for one. Returns the pods that may be evicted then.
 fn replace_first(world: &mut World, pods: Vec<Value>, is_requested: bool) -> Result<Vec<Value>, StatusError> {
-    let cluster = world.view.caller.cluster.clone();
-    let waits = |pod: &Value| is_ready(pod) && matches!(surge::decide(&cluster, pod, is_requested), Surge::Wait(_));
+    let waits = |pod: &Value| is_ready(pod) && world.view.surges(pod, is_requested);
     let (surging, mut free): (Vec<Value>, Vec<Value>) = pods.into_iter().partition(waits);
     if surging.is_empty() {
         return Ok(free);

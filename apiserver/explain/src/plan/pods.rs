@@ -49,3 +49,25 @@ pub fn make_ready(pod: &mut Value, node: &str, now: &str) {
         json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": now }] }),
     );
 }
+
+/// Leaves out what matters only once the pod runs, which is most of a large one. No controller, quota or scheduler reads it.
+pub fn abridge(pod: &mut Value) {
+    const OF_CONTAINER: [&str; 10] = [
+        "args",
+        "command",
+        "env",
+        "envFrom",
+        "lifecycle",
+        "livenessProbe",
+        "readinessProbe",
+        "securityContext",
+        "startupProbe",
+        "volumeMounts",
+    ];
+    pod.object("metadata").remove_field("managedFields");
+    for list in ["/spec/initContainers", "/spec/containers"] {
+        for container in pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            OF_CONTAINER.iter().for_each(|field| drop(container.remove_field(field)));
+        }
+    }
+}

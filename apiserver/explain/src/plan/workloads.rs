@@ -26,7 +26,7 @@ pub struct Tracked {
     pub preempted: usize,
 }
 
-/// What planners read of a pod or a node. Reading only this much is several times faster than reading all.
+/// What planners read of a pod. Reading only this much is several times faster than reading all.
 #[derive(Serialize, Deserialize)]
 struct Outline {
     metadata: Metadata,
@@ -47,7 +47,7 @@ macro_rules! fields {
 }
 
 fields!(Metadata: name, namespace, uid, labels, annotations, owner_references, finalizers, creation_timestamp, deletion_timestamp);
-fields!(Spec: node_name, affinity, taints);
+fields!(Spec: node_name, affinity);
 fields!(Status: phase, conditions, start_time);
 
 fn outline(entry: &Entry) -> Option<Value> {
@@ -65,7 +65,7 @@ pub fn is_workload(object: &Value) -> bool {
 
 /// The workload whose controller decides about a pod or a ReplicaSet.
 pub fn owner_of(view: &View, object: &Value) -> Option<Value> {
-    let (owner, _) = view.controller_unchecked(object).filter(|(owner, _)| is_workload(owner) && !is_leaving(owner))?;
+    let owner = view.controller_outline(object).filter(|owner| is_workload(owner) && !is_leaving(owner))?;
     let above = (meta::kind(&owner) == "ReplicaSet").then(|| owner_of(view, &owner)).flatten();
     Some(above.unwrap_or(owner))
 }
@@ -74,22 +74,22 @@ impl Tracked {
     pub fn read(view: &View, owner: Value) -> Tracked {
         let kind = meta::kind(&owner);
         let parts = match kind {
-            "Deployment" => parsed(&view.owned_unchecked(REPLICA_SETS, &owner)).collect(),
+            "Deployment" => view.memory.keep(parsed(&view.parts(REPLICA_SETS, &owner))),
             "StatefulSet" | "DaemonSet" => {
-                parsed(&view.owned_unchecked(("apps", "controllerrevisions"), &owner)).collect()
+                view.memory.keep(parsed(&view.parts(("apps", "controllerrevisions"), &owner)))
             }
             _ => Vec::new(),
         };
         let parents = if kind == "Deployment" { &parts[..] } else { std::slice::from_ref(&owner) };
-        let pods = parents.iter().flat_map(|parent| view.owned_unchecked(PODS, parent));
+        let pods = parents.iter().flat_map(|parent| view.owned(PODS, parent));
         // A Job's failure policy reads the containers' statuses. Other pods that are leaving will have gone.
         let pods = match kind {
-            "Job" => pods.filter_map(|pod| pod.value().ok()).collect(),
-            _ => pods.filter_map(|pod| outline(&pod)).filter(|pod| !is_leaving(pod)).collect(),
+            "Job" => view.memory.keep(pods.filter_map(|pod| pod.value().ok())),
+            _ => view.memory.keep(pods.filter_map(|pod| outline(&pod)).filter(|pod| !is_leaving(pod))),
         };
-        let nodes = if kind == "DaemonSet" { view.entries_unchecked(NODES, "") } else { Vec::new() };
-        let nodes = nodes.iter().filter_map(|node| outline(node));
-        let nodes = nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })).collect();
+        let nodes = (kind == "DaemonSet").then(|| view.outlines(NODES, "")).into_iter().flatten();
+        let nodes =
+            view.memory.keep(nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })));
         let is_rolling = matches!(kind, "StatefulSet" | "DaemonSet");
         let workload = Workload { owner, parts, pods, nodes };
         Tracked {

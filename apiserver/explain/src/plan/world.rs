@@ -212,7 +212,7 @@ impl<'a> World<'a> {
     }
 
     /// A pod that admission has let in.
-    pub fn add_pod(&mut self, mut pod: Value, owner: Option<String>) {
+    pub fn add_pod(&mut self, mut pod: Value, owner: Option<String>) -> Result<(), StatusError> {
         self.pods_made += 1;
         if !meta::generate_name(&pod).is_empty() {
             let name = format!("{}{NEW}{}", meta::generate_name(&pod), self.pods_made);
@@ -227,18 +227,23 @@ impl<'a> World<'a> {
                 .admission
                 .admit(&nameless)
                 .map_or_else(|_| claim.sub("spec").clone(), |admitted| admitted.sub("spec").clone());
-            self.put(json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim.sub("metadata"), "spec": spec }));
+            let claim = json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim.sub("metadata"), "spec": spec });
+            self.view.memory.take(&claim, 1)?;
+            self.put(claim);
         }
         let is_absent = |(resource, object): &(_, Ref)| {
             let is_there = self
                 .view
-                .get_unchecked(*resource, &object.namespace, &object.name)
+                .outline(*resource, &object.namespace, &object.name)
                 .is_some_and(|it| !self.gone.contains(meta::uid(&it)));
             !is_there
                 && !self.admission.created.contains_key(object)
                 && self.view.may_read(*resource, &object.namespace, &object.name)
         };
         let lacks = pods::required(&pod).into_iter().find(is_absent).map(|(_, object)| object);
+        pods::abridge(&mut pod);
+        // Here, in its workload, and in the scheduler.
+        self.view.memory.take(&pod, 3)?;
         if let Some(tracked) = owner.as_ref().and_then(|owner| self.workloads.get_mut(owner)) {
             tracked.add(pod.clone());
         }
@@ -252,6 +257,7 @@ impl<'a> World<'a> {
         if !node.is_empty() {
             self.take(Decision { pod: key, outcome: Outcome::Placed { node, equals: 0, victims: Vec::new() } });
         }
+        Ok(())
     }
 
     /// Goes round until nobody has anything left to do.
@@ -269,28 +275,25 @@ impl<'a> World<'a> {
     fn reconcile(&mut self) -> Result<(), StatusError> {
         let due: Vec<String> =
             self.workloads.iter().filter(|(_, tracked)| tracked.is_due).map(|(uid, _)| uid.clone()).collect();
-        if due.is_empty() {
-            return Ok(());
-        }
-        // They are lent to the question, since they may have thousands of pods.
-        let lent =
-            self.workloads.values_mut().filter(|it| it.is_due).map(|tracked| std::mem::take(&mut tracked.workload));
-        let question = controllers::Question::Reconcile(lent.collect());
-        let steps: Vec<Step> = self.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
-        if let controllers::Question::Reconcile(lent) = question {
-            for (tracked, workload) in self.workloads.values_mut().filter(|it| it.is_due).zip(lent) {
-                (tracked.workload, tracked.is_due, tracked.rejection) = (workload, false, None);
+        // One at a time: each reply may have a mebibyte of new pods.
+        for uid in due {
+            let Some(tracked) = self.workloads.get_mut(&uid) else { continue };
+            // It is lent to the question, since it may have thousands of pods.
+            let question = controllers::Question::Reconcile(vec![std::mem::take(&mut tracked.workload)]);
+            let steps: Vec<Step> = self.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
+            if let controllers::Question::Reconcile(mut lent) = question {
+                (tracked.workload, tracked.is_due, tracked.rejection) = (lent.pop().unwrap_or_default(), false, None);
             }
+            steps.into_iter().try_for_each(|step| self.carry_out(&uid, step))?;
         }
-        due.iter().zip(steps).try_for_each(|(uid, step)| self.carry_out(uid, step))
+        Ok(())
     }
 
     fn carry_out(&mut self, uid: &str, step: Step) -> Result<(), StatusError> {
         let Some(tracked) = self.workloads.get_mut(uid) else { return Ok(()) };
         let owner = Ref::of(&tracked.workload.owner);
         tracked.failure = step.failure.or(tracked.failure.take());
-        // A controller creates only so many at a time.
-        tracked.is_rolling |= step.parts.is_some() || step.create.len() > 100;
+        tracked.is_rolling |= step.parts.is_some();
         tracked.is_due |= step.parts.is_some();
         tracked.workload.parts = step.parts.unwrap_or(std::mem::take(&mut tracked.workload.parts));
         for name in step.delete {
@@ -298,37 +301,39 @@ impl<'a> World<'a> {
                 .new_pods
                 .get(&PodKey { namespace: owner.namespace.clone(), name: name.clone() })
                 .map(|new| new.pod.clone());
-            if let Some(pod) = new.or_else(|| self.view.get_unchecked(PODS, &owner.namespace, &name)) {
+            if let Some(pod) = new.or_else(|| self.view.outline(PODS, &owner.namespace, &name)) {
                 self.end_pod(&pod, End::Deleted, "its controller deletes it");
             }
             self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.forget(&name));
         }
+        let has_created = !step.create.is_empty();
         for object in step.create {
             if self.pods_made >= MOST_NEW_PODS {
                 return Err(StatusError::bad_request(format!("a plan follows at most {MOST_NEW_PODS} new pods")));
             }
             let (this, is_pod) = (Ref::of(&object), meta::kind(&object) == "Pod");
             let stored = || {
-                self.view
-                    .get_unchecked(CLAIMS, &this.namespace, &this.name)
-                    .filter(|it| !self.gone.contains(meta::uid(it)))
+                self.view.outline(CLAIMS, &this.namespace, &this.name).filter(|it| !self.gone.contains(meta::uid(it)))
             };
             if !is_pod && (self.admission.created.contains_key(&this) || stored().is_some()) {
                 continue;
             }
             match self.admission.admit(&object) {
-                Ok(pod) if is_pod => self.add_pod(pod, Some(uid.to_owned())),
+                Ok(pod) if is_pod => self.add_pod(pod, Some(uid.to_owned()))?,
                 Ok(claim) => {
                     self.report(Effect::new(Type::Created, this.clone(), format!("by {owner}")));
+                    self.view.memory.take(&claim, 2)?;
                     self.admission.created.insert(this, claim.clone());
                     self.put(claim);
                 }
                 Err(rejection) => {
                     self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.rejection = Some(rejection));
-                    break;
+                    return Ok(());
                 }
             }
         }
+        // A controller creates only so many at a time.
+        self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.is_due |= has_created);
         Ok(())
     }
 
@@ -344,10 +349,7 @@ impl<'a> World<'a> {
     }
 
     fn pod(&self, key: &PodKey) -> Option<Value> {
-        self.new_pods
-            .get(key)
-            .map(|new| new.pod.clone())
-            .or_else(|| self.view.get_unchecked(PODS, &key.namespace, &key.name))
+        self.new_pods.get(key).map(|new| new.pod.clone()).or_else(|| self.view.outline(PODS, &key.namespace, &key.name))
     }
 
     fn take(&mut self, Decision { pod: key, outcome }: Decision) {

@@ -64,10 +64,8 @@ pub fn between(
     };
     let has_selector = service.sub("spec").entries("selector").next().is_some();
     let selected = if has_selector { inquiry.selected(PODS, namespace, &selector_of(&service)) } else { Vec::new() };
-    let backends: Vec<Value> = parsed(&selected)
-        .filter(|pod| serves(&service, pod) && target_port(port, pod).is_some())
-        .take(MOST_BACKENDS)
-        .collect();
+    let backends = parsed(&selected).filter(|pod| serves(&service, pod) && target_port(port, pod).is_some());
+    let backends = inquiry.memory.hold(backends.take(MOST_BACKENDS));
     let Some(first) = backends.first() else {
         let finding = inquiry.follow(&service);
         inquiry.note("Without a ready pod behind the Service there is nothing for NetworkPolicies to decide about.");
@@ -109,13 +107,13 @@ pub fn between(
 fn name_resolution(inquiry: &Inquiry, source: &End) -> Result<Option<Cause>, StatusError> {
     let ports = json!([{ "name": "dns", "protocol": "UDP", "containerPort": 53 }]);
     let address = inquiry
-        .get_unchecked(SERVICES, "kube-system", "kube-dns")
+        .outline(SERVICES, "kube-system", "kube-dns")
         .map(|service| service.sub("spec").sub("clusterIP").clone());
     let pod = json!({
         "metadata": { "namespace": "kube-system", "labels": { "k8s-app": "kube-dns" } },
         "spec": { "containers": [{ "ports": ports }] }, "status": { "podIP": address },
     });
-    let namespace = inquiry.get_unchecked(NAMESPACES, "", "kube-system");
+    let namespace = inquiry.outline(NAMESPACES, "", "kube-system");
     let target = End { pod, namespace: Some(namespace.unwrap_or_default()) };
     let connection = Connection { source, target: &target, protocol: Protocol::Udp, protocol_name: "UDP", port: 53 };
     let Verdict::Denied(policies) = connection.verdict(inquiry, Direction::Egress)? else { return Ok(None) };

@@ -1,6 +1,7 @@
 //! The containers of a pod that has its node: images, configuration, crashes and probes.
 
 use keelson_objects::meta;
+use keelson_process::terminal::quoted;
 use serde_json::Value;
 
 use super::configuration;
@@ -257,9 +258,9 @@ impl Container<'_> {
         } else {
             let next = format!(
                 "see its whole log: kubectl logs -n {} {} -c {}{}",
-                meta::namespace(self.pod),
-                meta::name(self.pod),
-                self.name(),
+                quoted(meta::namespace(self.pod)),
+                quoted(meta::name(self.pod)),
+                quoted(self.name()),
                 if is_previous { " --previous" } else { "" }
             );
             self.own("Crashed", format!("{} exits with code {code}{again}", self.of_pod()), next)

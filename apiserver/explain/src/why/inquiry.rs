@@ -46,7 +46,10 @@ impl<'a> Inquiry<'a> {
             self.note("The request timed out before everything had been checked.");
             return Finding::default();
         }
-        if self.path.borrow().len() >= LONGEST_CHAIN || self.path.borrow().contains(&uid) {
+        if self.memory.check().is_err()
+            || self.path.borrow().len() >= LONGEST_CHAIN
+            || self.path.borrow().contains(&uid)
+        {
             return Finding::default();
         }
         self.path.borrow_mut().push(uid);
@@ -66,7 +69,7 @@ impl<'a> Inquiry<'a> {
     pub fn suspects(&self, mut pods: Vec<Arc<Entry>>) -> Vec<Value> {
         pods.retain(|pod| is_suspect(pod));
         pods.truncate(MOST_PODS);
-        let mut pods: Vec<Value> = parsed(&pods).collect();
+        let mut pods = self.memory.hold(parsed(&pods));
         pods.sort_by(|one, other| meta::creation_timestamp(other).cmp(meta::creation_timestamp(one)));
         pods
     }

@@ -5,6 +5,7 @@
 
 mod backups;
 mod batch;
+mod claims;
 mod configuration;
 mod connection;
 mod containers;
@@ -23,18 +24,18 @@ mod workloads;
 
 use std::time::Duration;
 
+use apiserver_core::turns::Turns;
 use keelson_objects::status::StatusError;
 use keelson_questions::PodKey;
 use keelson_questions::scheduler::{Question, Verdicts};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
+use super::Explain;
 use super::advisers::Adviser;
 use super::objects::{NODES, PODS, Ref, counted, group_and_kind, is_leaving};
-use super::view::{self, View};
-use super::{Explain, agent};
+use super::view::{self, View, agent};
 use crate::caller::{Caller, Parameters};
 use finding::{Cause, Evidence, Finding, merged};
 use inquiry::Inquiry;
@@ -66,12 +67,13 @@ pub async fn why(
     runtime: &Handle,
     parameters: Parameters,
 ) -> Result<Report, StatusError> {
-    static TURNS: Semaphore = Semaphore::const_new(4);
+    static TURNS: Turns = Turns::new(4);
+    let turn = TURNS.take(&caller.user).await;
     let object = match parameters.get("resource") {
         "" => None,
         _ => Some(parameters.object(&caller).await?.1.value()?),
     };
-    view::run(&TURNS, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
+    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
         let inquiry = Inquiry::new(view, diagnose);
         let (finding, allowed) = match (&object, parameters.get("to")) {
             (None, _) => (overview::everything(&inquiry, &parameters)?, None),
@@ -108,8 +110,8 @@ fn diagnose(inquiry: &Inquiry, object: &Value) -> Finding {
         }
         ("batch", "Job") => batch::job(inquiry, object),
         ("batch", "CronJob") => batch::cron_job(inquiry, object),
-        ("", "Service") => network::service(inquiry, object),
-        ("networking.k8s.io", "Ingress") => network::ingress(inquiry, object),
+        ("", "Service") => claims::of_service(object, network::service(inquiry, object)),
+        ("networking.k8s.io", "Ingress") => claims::of_ingress(inquiry, object, network::ingress(inquiry, object)),
         ("", "PersistentVolumeClaim") => storage::claim(inquiry, object),
         ("", "PersistentVolume") => storage::volume(inquiry, object),
         ("", "Node") => node::node(inquiry, object),

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use super::configuration::missing;
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
-use crate::agent;
 use crate::fields::Fields;
 use crate::objects::{
     DAEMON_SETS, DEPLOYMENTS, PODS, Ref, SECRETS, SERVICES, STATEFUL_SETS, containers, has_ended, is_leaving, is_ready,
     listed,
 };
+use crate::view::agent;
 use crate::view::{Lookup, parsed, selector_of};
 
 /// Seconds in which a load balancer has an address.
@@ -57,12 +57,12 @@ pub fn service(inquiry: &Inquiry, service: &Value) -> Finding {
         if warning.is_some() || inquiry.age(meta::creation_timestamp(service)) >= ADDRESS {
             let message =
                 format!("{this} has no external address: {}", warning.unwrap_or("no controller has given it one"));
-            causes.push(Cause::new(
-                "NoAddress",
-                this,
-                message,
-                "use a port that is free, or check the controller of its loadBalancerClass",
-            ));
+            let next = if warning.is_some_and(|text| text.contains("pool") || text.contains("To share it")) {
+                "ask for a free address, or have an administrator add some to the ConfigMap kube-system/load-balancer-pools"
+            } else {
+                "use a port that is free, or check the controller of its loadBalancerClass"
+            };
+            causes.push(Cause::new("NoAddress", this, message, next));
         }
     }
     Finding::new("has ready pods", causes)
@@ -92,7 +92,7 @@ fn selects_nothing(inquiry: &Inquiry, service: &Value) -> Vec<Cause> {
     let workloads = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS]
         .map(|resource| inquiry.entries_if_allowed(resource, &this.namespace))
         .concat();
-    let meant: Vec<Value> = parsed(&workloads).filter(|it| selector.matches(it.at(&["spec", "template"]))).collect();
+    let meant = inquiry.memory.hold(parsed(&workloads).filter(|it| selector.matches(it.at(&["spec", "template"]))));
     if !meant.is_empty() {
         return inquiry.causes_of(meant);
     }

@@ -2,6 +2,7 @@
 
 use keelson_objects::meta;
 use keelson_objects::storage::damage;
+use keelson_process::terminal::quoted;
 use serde_json::Value;
 
 use super::finding::{Cause, Finding};
@@ -30,8 +31,10 @@ pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
             "Unknown" => format!("{this} is NotReady: its agent has stopped reporting (noticed {since} ago)"),
             _ => format!("{this} is NotReady: no agent has reported for it"),
         };
-        let next =
-            format!("on that machine: keelson status; if it is gone for good: keelson node remove {}", this.name);
+        let next = format!(
+            "on that machine: keelson status; if it is gone for good: keelson node remove {}",
+            quoted(&this.name)
+        );
         return Finding::new("is NotReady", [Cause::new("NodeNotReady", this, message, next)]);
     }
     let pressed = |(kind, next): (&'static str, &str)| {
@@ -44,7 +47,7 @@ pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
     }
     let (left, of_drain) = drain(inquiry, &this);
     causes.extend(of_drain);
-    let uncordon = format!("when the work on it is done: kubectl uncordon {}", this.name);
+    let uncordon = format!("when the work on it is done: kubectl uncordon {}", quoted(&this.name));
     if causes.is_empty() {
         causes.push(
             Cause::new("Cordoned", this.clone(), format!("{this} is cordoned, so it gets no new pods"), uncordon)
@@ -56,12 +59,10 @@ pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
 
 /// How many pods a drain has yet to move, and what keeps them.
 fn drain(inquiry: &Inquiry, node: &Ref) -> (usize, Vec<Cause>) {
-    let mut pods = inquiry.pods_on_unchecked(&node.name);
+    let mut pods = inquiry.pods_on(&node.name);
     let belongs_to_node =
         |pod: &Value| meta::controller(pod).is_some_and(|owner| matches!(owner.text("kind"), "DaemonSet" | "Node"));
-    pods.retain(|pod| {
-        !belongs_to_node(pod) && (is_leaving(pod) || !has_ended(pod)) && inquiry.may_look(PODS, meta::namespace(pod))
-    });
+    pods.retain(|pod| !belongs_to_node(pod) && (is_leaving(pod) || !has_ended(pod)));
     let mut causes = Vec::new();
     for pod in &pods {
         if is_leaving(pod) {

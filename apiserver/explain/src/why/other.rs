@@ -86,7 +86,7 @@ pub fn by_conditions(inquiry: &Inquiry, object: &Value) -> Finding {
     owned.retain(|entry| mentions(entry, meta::uid(object)));
     let mut causes = inquiry.causes_of(parsed(&owned));
     // The Gateway API has them for each parent and listener.
-    let nested = ["parents", "listeners"].into_iter().flat_map(|list| status.items(list));
+    let nested = ["parents", "ancestors", "listeners"].into_iter().flat_map(|list| status.items(list));
     let conditions: Vec<&Value> = nested.chain([status]).flat_map(|status| status.items("conditions")).collect();
     for condition in &conditions {
         let (kind, value) = (condition.text("type"), condition.text("status"));
@@ -97,7 +97,7 @@ pub fn by_conditions(inquiry: &Inquiry, object: &Value) -> Finding {
                 "Condition",
                 this.clone(),
                 message,
-                "its controller has written this; that controller's log may say more",
+                "correct what the message names; the log of its controller may say more",
             ));
         }
     }

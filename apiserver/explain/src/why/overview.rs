@@ -48,6 +48,18 @@ const NAMESPACED: [(Resource, IsSuspect); 11] = [
     (("autoscaling", "horizontalpodautoscalers"), |entry| mentions(entry, r#""status":"False""#)),
 ];
 
+/// Of Gateway API. A team's roles often lack them, which is not worth a note.
+const ROUTING: [&str; 8] = [
+    "gateways",
+    "listenersets",
+    "httproutes",
+    "grpcroutes",
+    "tlsroutes",
+    "tcproutes",
+    "udproutes",
+    "backendtlspolicies",
+];
+
 /// The little that tells whether a node or a workload is well.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -130,6 +142,11 @@ fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
             followed.insert(Ref::of(&object));
         }
     }
+    for resource in ROUTING {
+        let mut entries = inquiry.entries_if_allowed(("gateway.networking.k8s.io", resource), namespace);
+        entries.retain(|entry| mentions(entry, r#""status":"False""#));
+        parsed(&entries).filter(|object| !is_leaving(object)).for_each(|object| follow(&object));
+    }
     let mut pods = inquiry.entries(PODS, namespace);
     let all_pods = pods.len();
     pods.retain(|pod| is_suspect(pod));
@@ -158,6 +175,7 @@ fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
         .for_each(follow);
     if namespace.is_empty() {
         causes.extend(super::backups::failing(inquiry));
+        causes.extend(super::claims::of_reservations(inquiry));
     }
     let state = match namespace {
         "" => {

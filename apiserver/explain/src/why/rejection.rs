@@ -1,6 +1,7 @@
 //! A controller could not create an object: which part of admission has rejected it, by the error that the controller recorded.
 
 use keelson_objects::meta;
+use keelson_process::terminal::quoted;
 use serde_json::Value;
 
 use super::configuration::missing;
@@ -88,7 +89,8 @@ pub fn causes(inquiry: &Inquiry, owner: &Value, recorded: &str) -> Vec<Cause> {
     } else if let Some(name) = between(error, "RuntimeClass \"", "\" not found") {
         missing(inquiry, ("node.k8s.io", "runtimeclasses"), Ref::new("RuntimeClass", "", name), &workload.to_string())
     } else if error.contains(" usage per ") || error.contains(" limit to request ratio ") {
-        let next = format!("keep the resources within the bounds: kubectl describe limitrange -n {namespace}");
+        let next =
+            format!("keep the resources within the bounds: kubectl describe limitrange -n {}", quoted(namespace));
         Cause::new("LimitRange", workload, format!("a LimitRange rejects {pods}: {error}"), next)
     } else {
         Cause::new("CreateFailed", workload, format!("{pods} cannot be created: {error}"), "correct the pod template")

@@ -2,6 +2,7 @@
 
 use keelson_objects::meta;
 use keelson_objects::storage::damage::{DATA_IS_GONE, DATA_LOST, DATA_PRESENT, RECOVER_VOLUME};
+use keelson_process::terminal::quoted;
 use serde_json::Value;
 
 use super::configuration::missing;
@@ -104,7 +105,7 @@ pub fn volume(inquiry: &Inquiry, volume: &Value) -> Finding {
         "Released" if volume.sub("spec").text("persistentVolumeReclaimPolicy") == "Retain" => {
             let next = format!(
                 r#"to offer it again with its data: kubectl patch pv {} -p '{{"spec":{{"claimRef":null}}}}'"#,
-                meta::name(volume)
+                quoted(meta::name(volume))
             );
             Some(
                 Cause::new("Released", this.clone(), format!("{this} is kept for a claim that was deleted"), next)

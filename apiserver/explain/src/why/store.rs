@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::finding::Cause;
-use crate::objects::{NODES, Ref};
+use crate::objects::Ref;
 use crate::storage::health::{Alarm, Health};
 use crate::view::View;
 
@@ -11,8 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Everybody learns of alarms, as from any write. Members are named only in an overview for who may list the nodes.
 pub fn causes(view: &View, is_overview: bool) -> Vec<Cause> {
-    let (store, names_members) = (view.caller.cluster.store().clone(), is_overview && view.may_list(NODES, ""));
-    match view.wait(TIMEOUT, async move { Ok(store.health(names_members).await) }) {
+    match view.store_health(is_overview, TIMEOUT) {
         Ok(Ok(health)) => of(&health),
         // Another implementation of etcd's API need not have its maintenance calls.
         Ok(Err(error)) if !error.is_transient() => Vec::new(),

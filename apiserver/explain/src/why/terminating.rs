@@ -114,13 +114,9 @@ pub fn leaving(inquiry: &Inquiry, namespace: &str, is_chosen: impl Fn((&str, &st
     let mut found = Vec::new();
     for kind in inquiry.kinds().iter().filter(|kind| kind.namespaced() || namespace.is_empty()) {
         let resource = (&*kind.group, &*kind.resource);
-        let mut entries = if is_chosen(resource) { inquiry.entries_unchecked(resource, namespace) } else { Vec::new() };
-        entries.retain(|entry| {
-            mentions(entry, r#""deletionTimestamp""#)
-                && mentions(entry, text)
-                && inquiry.may_list(resource, entry.namespace())
-        });
-        found.extend(parsed(&entries).filter(is_leaving).take(MOST_DEPENDENTS));
+        let texts = [r#""deletionTimestamp""#, text];
+        let entries = if is_chosen(resource) { inquiry.mentioning(resource, namespace, &texts) } else { Vec::new() };
+        found.extend(inquiry.memory.keep(parsed(&entries).filter(is_leaving).take(MOST_DEPENDENTS)));
     }
     found
 }

@@ -63,7 +63,7 @@ fn of_itself(inquiry: &Inquiry, workload: &Value) -> Option<Cause> {
 
 pub fn deployment(inquiry: &Inquiry, deployment: &Value) -> Finding {
     let this = Ref::of(deployment);
-    let mut sets: Vec<Value> = parsed(&inquiry.owned(REPLICA_SETS, deployment)).collect();
+    let mut sets = inquiry.memory.hold(parsed(&inquiry.owned(REPLICA_SETS, deployment)));
     let revision =
         |set: &Value| meta::annotation(set, "deployment.kubernetes.io/revision").and_then(|it| it.parse::<i64>().ok());
     sets.sort_by_key(|set| std::cmp::Reverse(revision(set)));

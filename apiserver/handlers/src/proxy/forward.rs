@@ -10,7 +10,6 @@ use keelson_objects::status::StatusError;
 use tokio_util::io::ReaderStream;
 
 use super::{body, headers, links::Place};
-use crate::presence::Client as Listener;
 use crate::reach::{self, Client, Destination};
 use crate::streams::websocket;
 
@@ -67,7 +66,7 @@ pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Re
     if response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
         return upgrade(response, rest).await;
     }
-    answer(http, response, rest, target).await
+    answer(http, response, target).await
 }
 
 fn begin(response: &Response<Incoming>) -> HttpResponseBuilder {
@@ -79,12 +78,7 @@ fn begin(response: &Response<Incoming>) -> HttpResponseBuilder {
     builder
 }
 
-async fn answer(
-    http: &HttpRequest,
-    response: Response<Incoming>,
-    rest: Option<Payload>,
-    target: Target,
-) -> Result<HttpResponse, StatusError> {
+async fn answer(http: &HttpRequest, response: Response<Incoming>, target: Target) -> Result<HttpResponse, StatusError> {
     let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
     if response.status().is_redirection() && location.is_some() && !target.may_redirect {
         let why = "the backend attempted to redirect this request, which is not permitted";
@@ -122,7 +116,7 @@ async fn answer(
     if let Some(length) = length {
         builder.no_chunking(length);
     }
-    Ok(builder.streaming(Listener::new(http, rest).while_present(pieces)))
+    Ok(builder.streaming(pieces))
 }
 
 /// From here on both sides speak whatever they have agreed on.

@@ -1,5 +1,7 @@
 //! Which headers pass, between the REST door's HTTP types and the client's.
 
+use std::collections::HashSet;
+
 use actix_web::http::header as door;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
@@ -24,7 +26,7 @@ pub fn onward(given: &door::HeaderMap, is_upgrade: bool) -> HeaderMap {
     for (name, value) in given {
         let text = name.as_str();
         let is_kept = is_upgrade && matches!(text, "connection" | "upgrade");
-        let is_own = OF_CONNECTION.contains(&text) || named.iter().any(|own| own == text);
+        let is_own = OF_CONNECTION.contains(&text) || named.contains(text);
         if (is_own && !is_kept) || OF_SENDER.iter().any(|prefix| text.starts_with(prefix)) {
             continue;
         }
@@ -37,7 +39,7 @@ pub fn onward(given: &door::HeaderMap, is_upgrade: bool) -> HeaderMap {
 }
 
 /// Headers that `Connection` names belong to the connection, too.
-fn connection_options(given: &door::HeaderMap) -> Vec<String> {
+fn connection_options(given: &door::HeaderMap) -> HashSet<String> {
     let values = given.get_all(door::CONNECTION).filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect()
 }

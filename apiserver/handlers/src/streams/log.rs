@@ -10,11 +10,11 @@ use futures::{StreamExt, TryStreamExt};
 use keelson_objects::status::StatusError;
 use keelson_wire::node::{LogChunk, LogsRequest};
 
+use super::messages::Content;
 use super::query::Query;
 use super::{container, target, websocket};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
-use crate::presence::Client;
 use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
@@ -60,13 +60,13 @@ impl Connect for Log {
         };
         let body = futures::stream::iter(first.map(Ok)).chain(stream).map(chunk);
         if websocket::is_wanted(&http) {
-            let (response, session, messages, protocol) = websocket::accept(&http, payload, PROTOCOLS)?;
+            let protocol = websocket::negotiate(&http, PROTOCOLS)?;
+            let (response, link) = websocket::link(&http, payload, protocol, Content::Stream)?;
             let in_base64 = protocol.starts_with("base64");
             let body = body.map_ok(move |data| if in_base64 { STANDARD.encode(&data).into() } else { data });
-            actix_web::rt::spawn(websocket::link(session, messages).pour(body.boxed_local(), in_base64));
+            actix_web::rt::spawn(link.pour(body.boxed_local(), in_base64));
             return Ok(response);
         }
-        let body = Client::new(&http, Some(payload)).while_present(body);
         Ok(HttpResponse::Ok().insert_header((header::CONTENT_TYPE, "text/plain")).streaming(body))
     }
 }

@@ -8,6 +8,7 @@ mod container;
 mod forwarder;
 pub mod link;
 mod log;
+mod messages;
 mod portforward;
 mod query;
 mod remote;
@@ -27,4 +28,6 @@ pub use crate::reach::agents::{agent, agent_place, node_name};
 pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
 
 /// Messages under way in one direction of one stream.
-const IN_FLIGHT: usize = 16;
+const IN_FLIGHT: usize = 4;
+/// What a client sends is cut into pieces of this size, since queues count messages. A multiple of four, so that base64 stays whole.
+const PIECE: usize = 32 << 10;

@@ -3,6 +3,8 @@
 //! The streams are SPDY's, bare or within a WebSocket as kubectl has them, or the channels of a WebSocket itself
 //! ([`Channels`]). [`Forwarder`] and [`Channels`] are the pure parts: messages in, what to send where out.
 
+use std::collections::VecDeque;
+
 use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::channels::Channels;
 use super::forwarder::{Action, Forwarder};
 use super::link::Link;
+use super::messages::Content;
 use super::query::Query;
 use super::spdy;
 use super::{IN_FLIGHT, target, websocket};
@@ -62,8 +65,8 @@ impl Connect for PortForward {
             let (response, connection, _) = spdy::accept(&http, payload, &["portforward.k8s.io"])?;
             (response, Link::from(connection))
         } else {
-            let (response, session, messages, _) = websocket::accept(&http, payload, PROTOCOLS)?;
-            (response, websocket::link(session, messages))
+            let content = if is_spdy { Content::Stream } else { Content::Channels };
+            websocket::link(&http, payload, websocket::negotiate(&http, PROTOCOLS)?, content)?
         };
         actix_web::rt::spawn(async move {
             let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
@@ -93,14 +96,22 @@ async fn carry(
     mut outputs: LocalBoxStream<'static, Result<PortForwardOutput, tonic::Status>>,
     client: &mut Link,
 ) -> Result<(), tonic::Status> {
-    let mut actions = streams.begin();
-    while perform(actions, &to_agent, client).await && !streams.are_over() {
+    // Outputs go on while these wait for the agent: a pod may read no more until it has been heard.
+    let (mut actions, mut pending) = (streams.begin(), VecDeque::new());
+    while perform(actions, &mut pending, client).await && !streams.are_over() {
         actions = tokio::select! {
+            permit = to_agent.reserve(), if !pending.is_empty() => {
+                // An agent that takes no more input may still say why.
+                if let (Some(input), Ok(permit)) = (pending.pop_front(), permit) {
+                    permit.send(input);
+                }
+                Vec::new()
+            },
             output = outputs.next() => match output {
                 Some(output) => streams.output(output?),
                 None => break,
             },
-            message = client.input.next() => match message {
+            message = client.input.next(), if pending.is_empty() => match message {
                 Some(message) => {
                     streams.message(&message).map_err(|error| tonic::Status::invalid_argument(error.to_string()))?
                 }
@@ -162,17 +173,18 @@ fn ports(query: &Query) -> Result<Vec<u16>, StatusError> {
     }
 }
 
-/// False when one of the two sides is gone.
-async fn perform(actions: Vec<Action>, to_agent: &mpsc::Sender<PortForwardInput>, client: &mut Link) -> bool {
+/// False when the client is gone.
+async fn perform(actions: Vec<Action>, for_agent: &mut VecDeque<PortForwardInput>, client: &mut Link) -> bool {
     for action in actions {
-        let done = match action {
-            Action::Client(frame) => client.output.send(frame, false).await.is_ok(),
-            Action::Agent(connection, input) => {
-                to_agent.send(PortForwardInput { connection, input: Some(input) }).await.is_ok()
+        match action {
+            Action::Client(frame) => {
+                if client.output.send(frame, false).await.is_err() {
+                    return false;
+                }
             }
-        };
-        if !done {
-            return false;
+            Action::Agent(connection, input) => {
+                for_agent.push_back(PortForwardInput { connection, input: Some(input) })
+            }
         }
     }
     true

@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::link::{Gone, Link};
+use super::messages::Content;
 use super::query::Query;
 use super::session::Dialect;
 use super::{IN_FLIGHT, container, session, spdy, target, websocket};
@@ -86,8 +87,9 @@ async fn run(
         });
         return Ok(response);
     }
-    let (response, session, messages, protocol) = websocket::accept(http, payload, session::PROTOCOLS)?;
-    let client = Client { link: websocket::link(session, messages), dialect: Dialect::of(protocol) };
+    let protocol = websocket::negotiate(http, session::PROTOCOLS)?;
+    let (response, link) = websocket::link(http, payload, protocol, Content::Channels)?;
+    let client = Client { link, dialect: Dialect::of(protocol) };
     actix_web::rt::spawn(relay(agent, start, client));
     Ok(response)
 }

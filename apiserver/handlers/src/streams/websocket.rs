@@ -1,8 +1,8 @@
 //! WebSocket handshakes with Kubernetes' subprotocols.
 
 use actix_web::http::header::{self, HeaderName, HeaderValue};
-use actix_web::{HttpRequest, HttpResponse, web};
-use actix_ws::{AggregatedMessage, CloseCode, CloseReason, MessageStream, Session};
+use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, web};
+use actix_ws::{CloseCode, CloseReason, MessageStream, Session};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,12 +11,11 @@ use futures::stream::{self, LocalBoxStream, StreamExt};
 use keelson_objects::status::StatusError;
 
 use super::link::{Gone, Link, Output};
+use super::messages::{Content, Error, LONGEST_MESSAGE, Message, Reader};
 
 const PROTOCOL: HeaderName = HeaderName::from_static("sec-websocket-protocol");
 /// A token takes the place of a subprotocol where a client, such as a browser, can set no headers; it is in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
-/// The longest message that is taken from a client.
-const LONGEST_MESSAGE: usize = 1024 * 1024;
 /// What a closing frame has room for (RFC 6455, section 5.5).
 const LONGEST_REASON: usize = 123;
 
@@ -41,18 +40,14 @@ pub fn bearer(http: &HttpRequest) -> Option<String> {
 
 /// Takes over the connection. `supported` is in order of preference; the client offers in its own. An empty one is for
 /// a client that offers none.
+///
+/// The stream of messages holds a whole frame before it checks its length. It is for clients that are trusted.
 pub fn accept(
     http: &HttpRequest,
     payload: web::Payload,
     supported: &[&'static str],
 ) -> Result<(HttpResponse, Session, MessageStream, &'static str), StatusError> {
-    let mut offers = offers(http);
-    offers.retain(|offer| !offer.starts_with(BEARER));
-    let Some(protocol) = choose(&offers, supported) else {
-        return Err(StatusError::bad_request(format!(
-            "unable to upgrade: the client offers the subprotocols {offers:?}, and this server speaks {supported:?}"
-        )));
-    };
+    let protocol = negotiate(http, supported)?;
     let (response, session, messages) = upgrade(http, payload, protocol)?;
     Ok((response, session, messages, protocol))
 }
@@ -60,8 +55,17 @@ pub fn accept(
 /// The same where subprotocols mean nothing. A browser that offers one, as it must beside a token, insists on an answer.
 pub fn accept_any(http: &HttpRequest, payload: web::Payload) -> Result<(HttpResponse, Link), StatusError> {
     let offer = offers(http).into_iter().find(|offer| !offer.starts_with(BEARER));
-    let (response, session, messages) = upgrade(http, payload, offer.unwrap_or_default())?;
-    Ok((response, link(session, messages)))
+    link(http, payload, offer.unwrap_or_default(), Content::Stream)
+}
+
+pub(super) fn negotiate(http: &HttpRequest, supported: &[&'static str]) -> Result<&'static str, StatusError> {
+    let mut offers = offers(http);
+    offers.retain(|offer| !offer.starts_with(BEARER));
+    choose(&offers, supported).ok_or_else(|| {
+        StatusError::bad_request(format!(
+            "unable to upgrade: the client offers the subprotocols {offers:?}, and this server speaks {supported:?}"
+        ))
+    })
 }
 
 fn upgrade(
@@ -74,25 +78,36 @@ fn upgrade(
     if !protocol.is_empty() {
         response.headers_mut().insert(PROTOCOL, HeaderValue::from_str(protocol).map_err(StatusError::internal)?);
     }
-    Ok((response, session, messages.max_frame_size(LONGEST_MESSAGE)))
+    Ok((response, session, messages.max_frame_size(LONGEST_MESSAGE as usize)))
 }
 
-pub(super) fn link(session: Session, messages: MessageStream) -> Link {
-    let both = (session.clone(), messages.aggregate_continuations());
-    let input = stream::unfold(both, |(mut session, mut messages)| async move {
-        let message = loop {
-            match messages.next().await?.ok()? {
-                AggregatedMessage::Binary(data) => break data,
-                // Some send everything as text, as upstream lets them.
-                AggregatedMessage::Text(text) => break text.into_bytes(),
-                AggregatedMessage::Ping(data) => session.pong(&data).await.ok()?,
-                AggregatedMessage::Pong(_) => {}
-                AggregatedMessage::Close(_) => return None,
+/// Takes over the connection. actix-ws only writes to it.
+pub(super) fn link(
+    http: &HttpRequest,
+    payload: web::Payload,
+    protocol: &str,
+    content: Content,
+) -> Result<(HttpResponse, Link), StatusError> {
+    let nothing = web::Payload::from_request(http, &mut dev::Payload::None).into_inner();
+    let (response, session, _) = upgrade(http, nothing.map_err(StatusError::internal)?, protocol)?;
+    let reading = (session.clone(), payload, Reader::new(content));
+    let input = stream::unfold(reading, |(mut session, mut payload, mut reader)| async move {
+        loop {
+            match reader.next() {
+                Ok(None) => reader.push(&payload.next().await?.ok()?),
+                Ok(Some(Message::Data(data))) => return Some((data, (session, payload, reader))),
+                Ok(Some(Message::Ping(data))) => session.pong(&data).await.ok()?,
+                Ok(Some(Message::Close)) => return None,
+                Err(error) => {
+                    let code = if error == Error::TooLong { CloseCode::Size } else { CloseCode::Protocol };
+                    // The client may be gone, which is as good an end as any.
+                    let _ = session.close(Some(CloseReason { code, description: Some(error.to_string()) })).await;
+                    return None;
+                }
             }
-        };
-        Some((message, (session, messages)))
+        }
     });
-    Link { input: input.fuse().boxed_local(), output: Box::new(session) }
+    Ok((response, Link { input: input.fuse().boxed_local(), output: Box::new(session) }))
 }
 
 #[async_trait(?Send)]

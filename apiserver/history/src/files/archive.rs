@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::block::{Draft, Head, Record};
-use super::segment::{Block, Body, EXTENSION, NewSegment, Segment, UNFINISHED};
+use super::segment::{Block, Body, EXTENSION, NewSegment, Segment, Start, UNFINISHED};
+use super::shares::{self, Namespaces};
 use super::timeline::Summary;
 use super::{Keys, View, key_files};
 
@@ -36,6 +37,7 @@ pub struct Position {
 pub struct Archive {
     pub directory: PathBuf,
     pub bounds: Bounds,
+    pub namespaces: Arc<dyn Namespaces>,
     /// Held while files change. It has the lock that keeps other processes out of the directory.
     writing: Mutex<Option<File>>,
     /// Never held across I/O.
@@ -53,10 +55,11 @@ struct State {
 }
 
 impl Archive {
-    pub fn new(directory: PathBuf, bounds: Bounds) -> Archive {
+    pub fn new(directory: PathBuf, bounds: Bounds, namespaces: Arc<dyn Namespaces>) -> Archive {
         Archive {
             directory,
             bounds,
+            namespaces,
             writing: Mutex::default(),
             state: Mutex::default(),
             is_checked: AtomicBool::new(false),
@@ -140,8 +143,10 @@ impl Archive {
 
     /// Adds the records of the revisions up to `through`. Returns whether it is time to [`flush`](Self::flush).
     pub fn append<'a>(&self, records: impl IntoIterator<Item = (Record, &'a [u8])>, through: i64, until: i64) -> bool {
-        let draft = &mut self.state.lock().draft;
-        records.into_iter().for_each(|(record, value)| draft.push(record, value));
+        let State { segments, draft, .. } = &mut *self.state.lock();
+        let left_out = segments.last().map(|last| &last.left_out).filter(|left_out| !left_out.is_empty());
+        let is_kept = |record: &Record| left_out.is_none_or(|it| !it.contains(self.namespaces.of_key(&record.key)));
+        records.into_iter().filter(|(record, _)| is_kept(record)).for_each(|(record, value)| draft.push(record, value));
         (draft.head.through, draft.head.until) = (through, until.max(draft.head.until));
         draft.is_full()
     }
@@ -238,38 +243,78 @@ impl Archive {
         self.state.lock().segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// Removes the oldest segments until the rest is within the bounds, with `reserved` bytes to spare. The newest stays.
+    /// Gives up the oldest part until the rest is within the bounds, with `reserved` bytes to spare for a snapshot. The newest
+    /// segment stays. It gives up a namespace only for a snapshot, which ends it: that namespace is not recorded until then.
     pub fn trim(&self, now: i64, reserved: u64) -> io::Result<()> {
         let _writing = self.writing.lock();
         let room = self.room()?;
         loop {
-            let is_too_large = self.bytes() + reserved > room;
-            let oldest = match &self.state.lock().segments[..] {
-                all @ [oldest, next, ..] => {
-                    // It knows the cluster until the next one begins, unless there is a gap.
-                    let is_joined = next.start.follows <= oldest.end().through;
-                    let ends = oldest.end().until.max(if is_joined { next.start.time } else { 0 });
-                    let is_over = is_too_large || ends < now - self.bounds.age || all.len() > MOST_SEGMENTS;
-                    is_over.then(|| oldest.path.clone())
+            let segments = self.state.lock().segments.clone();
+            let [oldest, next, ..] = &segments[..] else { return Ok(()) };
+            // It knows the cluster until the next one begins, unless there is a gap.
+            let is_joined = next.start.follows <= oldest.end().through;
+            let ends = oldest.end().until.max(if is_joined { next.start.time } else { 0 });
+            if ends >= now - self.bounds.age && segments.len() <= MOST_SEGMENTS {
+                if self.bytes() + reserved <= room {
+                    return Ok(());
                 }
-                _ => None,
-            };
-            let Some(oldest) = oldest else { return Ok(()) };
-            match std::fs::remove_file(oldest) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => self.state.lock().segments.remove(0),
-            };
+                let shortened = match reserved {
+                    0 => self.shorten_largest(&segments[..segments.len() - 1], room),
+                    _ => self.write_draft().and_then(|()| {
+                        let segments = self.state.lock().segments.clone();
+                        self.shorten_largest(&segments, room)
+                    }),
+                };
+                match shortened {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    // Removing a file needs neither free space nor its content.
+                    Err(error) => tracing::warn!(%error, "the history gives up its oldest file for all namespaces"),
+                }
+            }
+            self.remove(0)?;
         }
+    }
+
+    fn remove(&self, position: usize) -> io::Result<()> {
+        let path = self.state.lock().segments[position].path.clone();
+        match std::fs::remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => self.state.lock().segments.remove(position),
+        };
+        Ok(())
+    }
+
+    /// Takes the oldest part of the largest namespaces out of these segments. False: no namespace is large.
+    fn shorten_largest(&self, segments: &[Arc<Segment>], room: u64) -> io::Result<bool> {
+        let Some((mut left_out, position)) = shares::choose(segments, &*self.namespaces)? else { return Ok(false) };
+        let segment = &segments[position];
+        tracing::info!(namespaces = ?left_out, "the history is full, and gives up the oldest part of its largest namespaces");
+        left_out.extend(segment.left_out.iter().cloned());
+        let can_continue = |before: &Segment| {
+            let Start { store, revision, follows, .. } = segment.start;
+            let (bytes, records) = size(&before.blocks[before.changes()]);
+            (store, revision, follows) == (before.start.store, before.end().through, before.end().through)
+                && before.left_out.is_subset(&left_out)
+                // It would have been ended itself.
+                && bytes < room / 16 && records < SEGMENT_RECORDS
+                && segment.end().until - before.start.time < self.bounds.age / 7
+        };
+        let first = position.checked_sub(1).filter(|before| can_continue(&segments[*before])).unwrap_or(position);
+        let file = shares::rewrite(&segments[first..=position], &left_out, &*self.namespaces, &self.keys())?;
+        let rewritten = Arc::new(file.finish()?);
+        self.state.lock().segments[first] = rewritten;
+        // After a crash here the two overlap, as copies from other servers do.
+        if first < position {
+            self.remove(position)?;
+        }
+        Ok(true)
     }
 
     /// Whether a new segment should begin. A snapshot reads the whole store, so the changes have to outweigh it first, unless they
     /// would outstay the bounds.
     pub fn is_due(&self, now: i64, room: u64) -> bool {
         let Some(last) = self.state.lock().segments.last().cloned() else { return false };
-        let size = |blocks: &[Block]| {
-            let heads = blocks.iter().map(|block| &block.head);
-            heads.fold((0, 0), |(bytes, records), head| (bytes + head.body_bytes(), records + u64::from(head.records)))
-        };
         let (snapshot, changes) = last.blocks.split_at(last.snapshot_blocks);
         let ((snapshot_bytes, objects), (bytes, records)) = (size(snapshot), size(changes));
         bytes >= (2 * snapshot_bytes).clamp(room / 16, room / 4)
@@ -287,6 +332,12 @@ impl Archive {
         }
         View::new(segments, state.keys.clone())
     }
+}
+
+/// Bytes and records.
+fn size(blocks: &[Block]) -> (u64, u64) {
+    let heads = blocks.iter().map(|block| &block.head);
+    heads.fold((0, 0), |(bytes, records), head| (bytes + head.body_bytes(), records + u64::from(head.records)))
 }
 
 /// An empty draft behind a block.

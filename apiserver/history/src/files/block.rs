@@ -85,6 +85,10 @@ pub(super) struct Head {
     /// In the last block of a snapshot.
     #[prost(message, optional, tag = "9")]
     pub start: Option<Start>,
+    /// The keys of its records are the names of namespaces that the segment lacks. They are no object's keys, so a release that does not
+    /// know this field skips them.
+    #[prost(bool, tag = "10")]
+    pub is_left_out: bool,
 }
 
 /// A block that is being filled.

@@ -1,7 +1,7 @@
 //! The history on disk. Everything here blocks, and knows neither kinds nor users.
 //!
 //! The [`Archive`] is a directory of segments. A segment begins with a snapshot of the store and goes on with changes, so it needs no
-//! other one: the oldest is dropped whole, and any can be copied to another server. Both parts are a row of blocks. A block has a
+//! other one: the oldest is dropped whole or gives up the largest [`shares`], and any can be copied to another server. Both parts are a row of blocks. A block has a
 //! compressed index of [`Record`]s, and their values, which are compressed and then encrypted. Queries scan indexes, and open only
 //! the values that they need. The [`timeline`] says how segments join, and a [`View`] is all of it at one instant.
 //!
@@ -12,8 +12,10 @@ mod block;
 mod cipher;
 pub(super) mod key_files;
 mod segment;
+mod shares;
 pub(super) mod timeline;
 mod view;
+mod window;
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +24,9 @@ pub(super) use archive::{Archive, Bounds, Position, remove_all};
 pub(super) use block::{Action, Draft, Record};
 pub(super) use cipher::Keys;
 pub(super) use segment::{Damaged, Found, NewSegment, Start};
+pub(super) use shares::{Namespaces, Usage};
 pub(super) use view::{Moment, Step, View, When};
+pub(super) use window::{Readable, Window};
 
 pub(super) fn now() -> i64 {
     jiff::Timestamp::now().as_microsecond()

@@ -3,6 +3,7 @@
 //! A file gets its name only when its snapshot is whole and synced. Blocks of changes are appended without a sync, which would hold
 //! up the store on the same disk: whatever a crash tears off is cut away, and recorded again from the store.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::ops::Range;
@@ -75,6 +76,8 @@ pub struct Segment {
     /// How many of the blocks are the snapshot's. At least one.
     pub(super) snapshot_blocks: usize,
     pub(super) blocks: Vec<Block>,
+    /// The namespaces of which it has nothing, to make room for others.
+    pub(super) left_out: BTreeSet<String>,
 }
 
 /// A record, and where its value is.
@@ -114,7 +117,7 @@ impl Segment {
             if offset + head.body_bytes() > length {
                 break;
             }
-            if is_thorough {
+            if is_thorough || head.is_left_out {
                 let body = read(offset, head.body_bytes() as usize)?;
                 let (index, values) = body.split_at_checked(head.index_bytes as usize).unwrap_or_default();
                 if [index, values].map(crc32fast::hash) != [head.index_sum, head.value_sum] {
@@ -126,7 +129,18 @@ impl Segment {
             snapshot = snapshot.or(head.start.map(|start| (start, blocks.len())));
         }
         let (path, file) = (path.to_owned(), Arc::new(file));
-        Ok(snapshot.map(|(start, snapshot_blocks)| Segment { path, file, bytes, start, snapshot_blocks, blocks }))
+        let Some((start, snapshot_blocks)) = snapshot else { return Ok(None) };
+        let mut segment = Segment { path, file, bytes, start, snapshot_blocks, blocks, left_out: BTreeSet::new() };
+        if segment.blocks[0].head.is_left_out {
+            block::each_record(segment.index(0)?, |record, _| {
+                segment.left_out.insert(String::from_utf8_lossy(&record.key).into_owned());
+            })?;
+        }
+        Ok(Some(segment))
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(Path::new(""))
     }
 
     pub(super) fn end(&self) -> &Head {
@@ -149,7 +163,7 @@ impl Segment {
         Ok(bytes)
     }
 
-    fn index(&self, block: usize) -> io::Result<Bytes> {
+    pub(super) fn index(&self, block: usize) -> io::Result<Bytes> {
         match &self.blocks[block] {
             Block { head, body: Body::Stored(at) } => {
                 block::decompress(&self.read(*at, head.index_bytes, head.index_sum)?)
@@ -176,7 +190,9 @@ impl Segment {
         is_wanted: impl Fn(&Record) -> bool,
         mut each: impl FnMut(Found),
     ) -> io::Result<()> {
-        for block in blocks.filter(|block| self.blocks[*block].head.records > 0) {
+        for block in
+            blocks.filter(|block| matches!(self.blocks[*block].head, Head { records: 1.., is_left_out: false, .. }))
+        {
             block::each_record(self.index(block)?, |mut record, offset| {
                 if is_wanted(&record) {
                     // One record must not keep its whole index in memory.
@@ -201,7 +217,7 @@ impl Segment {
         if affected.is_empty() {
             return Ok(None);
         }
-        let mut copy = NewSegment::create(self.path.parent().unwrap_or(Path::new("")))?;
+        let mut copy = NewSegment::create(self.directory(), &BTreeSet::new(), keys)?;
         let mut begins = MAGIC.len() as u64;
         for (number, Block { head, body }) in self.blocks.iter().enumerate() {
             let Body::Stored(offset) = body else { return Err(io::Error::other("a block was not written")) };
@@ -239,9 +255,16 @@ impl NewSegment {
         Ok(NewSegment { file: file.without_checksum(), bytes: 0 })
     }
 
-    pub fn create(directory: &Path) -> io::Result<NewSegment> {
+    /// For blocks, which will have nothing of the namespaces that are left out.
+    pub fn create(directory: &Path, left_out: &BTreeSet<String>, keys: &Keys) -> io::Result<NewSegment> {
         let mut segment = NewSegment::empty(directory)?;
-        segment.write(MAGIC).map(|()| segment)
+        segment.write(MAGIC)?;
+        if !left_out.is_empty() {
+            let mut names = Draft { head: Head { is_left_out: true, ..Head::default() }, ..Draft::default() };
+            left_out.iter().for_each(|name| names.push(Record { key: name.clone().into(), ..Record::default() }, &[]));
+            segment.append(&names, keys)?;
+        }
+        Ok(segment)
     }
 
     pub fn bytes(&self) -> u64 {

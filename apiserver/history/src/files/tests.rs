@@ -1,7 +1,8 @@
 //! The files against a model, under seeded random changes, crashes and damage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -19,14 +20,22 @@ struct Model {
 
 impl Model {
     fn random(random: &mut StdRng, revisions: i64) -> Model {
+        Model::of_namespaces(random, revisions, &[("", 0)])
+    }
+
+    /// Each namespace with the number of random bytes in its values.
+    fn of_namespaces(random: &mut StdRng, revisions: i64, namespaces: &[(&str, usize)]) -> Model {
         let mut model = Model { states: vec![State::new()], changes: Vec::new() };
         for revision in 1..=revisions {
+            let (namespace, noise) = namespaces[revision as usize % namespaces.len()];
             let (mut state, key) =
-                (model.states[revision as usize - 1].clone(), format!("/{}", random.random_range(0..8)));
+                (model.states[revision as usize - 1].clone(), format!("{namespace}/{}", random.random_range(0..8)));
             let (action, value) = match state.remove(key.as_bytes()) {
                 Some(_) if random.random_bool(0.3) => (Action::Deleted, Vec::new()),
                 old => {
-                    (if old.is_some() { Action::Updated } else { Action::Created }, format!("value-{revision}").into())
+                    let value =
+                        format!("value-{revision}").bytes().chain((0..noise).map(|_| random.random())).collect();
+                    (if old.is_some() { Action::Updated } else { Action::Created }, value)
                 }
             };
             if action != Action::Deleted {
@@ -41,7 +50,8 @@ impl Model {
     }
 
     fn begin(&self, archive: &Archive, revision: i64) {
-        let (mut segment, mut draft) = (NewSegment::create(&archive.directory).unwrap(), Draft::default());
+        let (mut segment, mut draft) =
+            (NewSegment::create(&archive.directory, &BTreeSet::new(), &archive.keys()).unwrap(), Draft::default());
         for (key, (revision, value)) in &self.states[revision as usize] {
             draft.push(Record { key: key.clone().into(), revision: *revision, ..Record::default() }, value);
         }
@@ -57,8 +67,16 @@ impl Model {
     }
 }
 
+struct BeforeTheSlash;
+
+impl Namespaces for BeforeTheSlash {
+    fn of_key<'a>(&'a self, key: &'a [u8]) -> &'a str {
+        std::str::from_utf8(key).unwrap().split('/').next().unwrap()
+    }
+}
+
 fn opened(directory: &Path, bounds: Bounds) -> Archive {
-    let archive = Archive::new(directory.to_owned(), bounds);
+    let archive = Archive::new(directory.to_owned(), bounds, Arc::new(BeforeTheSlash));
     archive.set_keys(Keys::from_bytes(&[7; 32]));
     archive.open().unwrap();
     archive
@@ -66,7 +84,8 @@ fn opened(directory: &Path, bounds: Bounds) -> Archive {
 
 fn state(view: &View, when: When) -> Result<State, String> {
     let found = view.moment(when).unwrap()?.state(|_| true).unwrap();
-    let (records, mut state): (Vec<&Found>, _) = (found.values().collect(), State::new());
+    let found = Window::whole().admit_all(found.into_values().collect());
+    let (records, mut state): (Vec<&Readable>, _) = (found.iter().collect(), State::new());
     let add = |index: usize, value: &[u8]| {
         state.insert(records[index].record.key.to_vec(), (records[index].record.revision, value.to_vec()));
         Ok(())
@@ -140,6 +159,42 @@ fn a_gap_is_no_moment_and_the_oldest_segments_go_first() {
 }
 
 #[test]
+fn floods_of_ten_times_the_space_shorten_only_their_own_history() {
+    let bounds = Bounds { bytes: 300_000, ..ROOMY };
+    let namespaces = [("", 0), ("quiet", 0), ("flood", 10_000), ("other-flood", 3000)];
+    for seed in 0..3 {
+        let (mut random, directory) = (StdRng::seed_from_u64(seed), tempfile::tempdir().unwrap());
+        let (model, archive) = (Model::of_namespaces(&mut random, 1200, &namespaces), opened(directory.path(), bounds));
+        model.begin(&archive, 0);
+        for revision in (8..=1200).step_by(8) {
+            model.record(&archive, revision);
+            archive.flush().unwrap();
+            if archive.is_due(revision, bounds.bytes) {
+                model.begin(&archive, revision);
+            }
+            archive.trim(revision, 0).unwrap();
+            assert!(archive.bytes() <= bounds.bytes, "seed {seed}, revision {revision}");
+        }
+        archive.close().unwrap();
+        let view = opened(directory.path(), bounds).view(None);
+        assert_eq!(view.shortened(), BTreeSet::from(["flood", "other-flood"]), "seed {seed}");
+        assert!(view.spans.len() < 10, "what is left of the segments is joined");
+        for revision in (0..=1200).step_by(7).chain([1200]) {
+            let moment = view.moment(When::Revision(revision)).unwrap().unwrap();
+            let mut expected = model.states[revision as usize].clone();
+            expected.retain(|key, _| !moment.left_out().contains(BeforeTheSlash.of_key(key)));
+            assert!(state(&view, When::Time(revision)) == Ok(expected), "seed {seed}, revision {revision}");
+        }
+        let of_flood = view.of_namespace("flood");
+        assert!(state(&of_flood, When::Revision(600)).unwrap_err().contains("begins at"));
+        assert!(state(&of_flood, When::Revision(1200)) == Ok(model.states[1200].clone()));
+        let expected = model.changes.iter().rev().filter(|(it, _)| it.key == "quiet/3").map(|(it, _)| it.revision);
+        let found = view.of_namespace("quiet").of_key(b"quiet/3", 1000).unwrap();
+        assert!(found.iter().map(|found| found.record.revision).eq(expected), "seed {seed}");
+    }
+}
+
+#[test]
 fn erased_values_are_gone_from_the_file_and_recording_goes_on() {
     let (directory, model) = (tempfile::tempdir().unwrap(), Model::random(&mut StdRng::seed_from_u64(2), 60));
     let archive = opened(directory.path(), ROOMY);
@@ -201,4 +256,56 @@ fn damage_under_a_running_server_is_told_from_other_errors() {
     let (file, length) = archive.file(10).unwrap();
     file.set_len(length / 2).unwrap();
     assert!(archive.view(None).of_key(b"/3", 10).is_err_and(|error| Damaged::is_in(&error)));
+}
+
+/// Each segment is a store's ID, the revision and the records of its snapshot, and its changes. A negative revision is a deletion.
+type Life<'a> = &'a [(u64, i64, &'a [(&'static str, i64)], &'a [(&'static str, i64)])];
+
+/// In a snapshot, it stands for a namespace that was too large.
+const LEFT_OUT: (&str, i64) = ("ours", 0);
+
+/// The revisions of the key `secret` that somebody sees whose rights depend on the key `grant`.
+fn seen_in(life: Life<'_>) -> Vec<i64> {
+    let directory = tempfile::tempdir().unwrap();
+    let archive = opened(directory.path(), ROOMY);
+    let record = |&(key, revision): &(&'static str, i64)| {
+        let action = if revision < 0 { Action::Deleted } else { Action::Updated };
+        Record { key: key.into(), revision: revision.abs(), action: action.into(), ..Record::default() }
+    };
+    for (time, &(store, revision, snapshot, changes)) in (1..).zip(life) {
+        let left_out = snapshot.iter().filter(|it| **it == LEFT_OUT).map(|it| it.0.to_owned()).collect();
+        let (mut segment, mut draft) =
+            (NewSegment::create(&archive.directory, &left_out, &archive.keys()).unwrap(), Draft::default());
+        snapshot.iter().for_each(|it| draft.push(record(it), b"value"));
+        segment.end_snapshot(draft, Start { store, revision, time, follows: revision }, &archive.keys()).unwrap();
+        archive.begin(segment).unwrap();
+        for change in changes {
+            archive.append([(record(change), &b"value"[..])], change.1.abs(), time);
+        }
+    }
+    let view = archive.view(None);
+    let window = Window::of(&view, 2, &[LEFT_OUT.0], |key| key == b"grant").unwrap();
+    window.admit_all(view.of_key(b"secret", 100).unwrap()).iter().rev().map(|found| found.record.revision).collect()
+}
+
+#[test]
+fn a_window_ends_where_rights_changed_that_a_restore_has_brought_back() {
+    let first = (1, 0, &[][..], &[("secret", 1), ("grant", 2), ("secret", 3), ("secret", 4)][..]);
+    let backup = &[("grant", 2), ("secret", 3)][..];
+    let restored = (2, 100, backup, &[("secret", 101)][..]);
+    let revoked = (1, 4, &[("grant", 2), ("secret", 4)][..], &[("grant", -5), ("grant", 6), ("secret", 7)][..]);
+    let later = (1, 7, &[("grant", 6), ("secret", 7)][..], &[("secret", 8)][..]);
+    assert_eq!(seen_in(&[first, revoked, later]), [3, 4, 7, 8], "without a restore");
+    assert_eq!(seen_in(&[first, restored]), [3, 4, 3, 101], "the rights never changed");
+    assert_eq!(seen_in(&[first, revoked, later, restored]), [3, 4, 3, 101]);
+    assert_eq!(seen_in(&[first, later, restored]), [3, 4, 3, 101], "they changed in a gap");
+    assert!(
+        seen_in(&[first, revoked, later, (2, 100, &[LEFT_OUT], &[])]).is_empty(),
+        "the restored rights are unknown"
+    );
+    let changed = (2, 100, backup, &[("grant", 101)][..]);
+    let again = (3, 200, &[("grant", 101), ("secret", 3)][..], &[][..]);
+    assert_eq!(seen_in(&[first, revoked, changed, again]), [3, 4, 3], "a second restore, of a later backup");
+    let forward = (3, 200, &[("grant", 6), ("secret", 7)][..], &[][..]);
+    assert!(!seen_in(&[first, revoked, restored, forward]).contains(&101), "the later tenant is back");
 }

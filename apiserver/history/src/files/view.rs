@@ -1,6 +1,6 @@
 //! The history at one instant, and the scans that queries are made of. Recording and trimming go on beside it.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use super::segment::{Found, Segment};
 use super::timeline::{self, Span};
-use super::{Action, Keys, Record, time_text};
+use super::{Action, Keys, Readable, Record, time_text};
 
 pub struct View {
-    segments: Vec<Arc<Segment>>,
+    pub(super) segments: Vec<Arc<Segment>>,
     pub spans: Vec<Span>,
     keys: Arc<Keys>,
 }
@@ -31,15 +31,28 @@ pub struct Moment {
 }
 
 /// A change, with the key's record before it.
-pub struct Step {
-    pub before: Option<Found>,
-    pub after: Found,
+pub struct Step<Side> {
+    pub before: Option<Side>,
+    pub after: Side,
 }
 
 impl View {
     pub(super) fn new(segments: Vec<Arc<Segment>>, keys: Arc<Keys>) -> View {
         let summaries: Vec<_> = segments.iter().map(|segment| segment.summary()).collect();
         View { spans: timeline::spans(&summaries), segments, keys }
+    }
+
+    /// The namespaces that some part of the history lacks.
+    pub fn shortened(&self) -> BTreeSet<&str> {
+        self.spans.iter().flat_map(|span| &self.segments[span.segment].left_out).map(String::as_str).collect()
+    }
+
+    /// What follows the last part that lacks this namespace.
+    pub fn of_namespace(&self, namespace: &str) -> View {
+        let lacks = |span: &&Span| self.segments[span.segment].left_out.contains(namespace);
+        let first = self.spans.iter().rfind(lacks).map_or(0, |span| span.segment + 1);
+        let rest = self.segments[first..].iter().filter(|segment| !segment.left_out.contains(namespace));
+        View::new(rest.cloned().collect(), self.keys.clone())
     }
 
     /// The inner error says, for a user, why the history does not have it.
@@ -140,7 +153,7 @@ impl View {
         span: &Span,
         is_key: impl Fn(&[u8]) -> bool,
         is_wanted: impl Fn(&Record) -> bool,
-    ) -> io::Result<Vec<Step>> {
+    ) -> io::Result<Vec<Step<Found>>> {
         let segment = &self.segments[span.segment];
         let (mut latest, mut steps) = (HashMap::new(), Vec::new());
         segment.scan(
@@ -156,20 +169,31 @@ impl View {
         Ok(steps)
     }
 
+    /// For each wanted key that still has a value in any file, one record with a value.
+    pub fn one_of_each(&self, is_key: impl Fn(&[u8]) -> bool) -> io::Result<Vec<Found>> {
+        let mut records = HashMap::new();
+        for segment in &self.segments {
+            let is_wanted = |record: &Record| record.length > 0 && is_key(&record.key);
+            let keep = |found: Found| drop(records.insert(found.record.key.clone(), found));
+            segment.scan(0..segment.blocks.len(), is_wanted, keep)?;
+        }
+        Ok(records.into_values().collect())
+    }
+
     /// Hands over each one's index and value, in no particular order. A value that was forgotten, or whose key is lost, is left out.
     pub fn each_value(
         &self,
-        records: &[&Found],
+        records: &[&Readable],
         mut each: impl FnMut(usize, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         let block_of = |index: &usize| (records[*index].segment.start.time, records[*index].block);
         let mut order: Vec<usize> = (0..records.len()).filter(|index| records[*index].record.length > 0).collect();
         order.sort_by_key(block_of);
         for together in order.chunk_by(|left, right| block_of(left) == block_of(right)) {
-            let Found { segment, block, .. } = records[together[0]];
+            let Found { segment, block, .. } = &**records[together[0]];
             let values = segment.values(*block, &self.keys)?;
             for index in together {
-                let Found { record, offset, .. } = records[*index];
+                let Found { record, offset, .. } = &**records[*index];
                 values.get(*offset..offset + record.length as usize).map_or(Ok(()), |value| each(*index, value))?;
             }
         }
@@ -187,6 +211,11 @@ fn is_no_news(found: &Found, before: Option<&Found>) -> bool {
 }
 
 impl Moment {
+    /// The namespaces of which the history has nothing then.
+    pub fn left_out(&self) -> &BTreeSet<String> {
+        &self.segment.left_out
+    }
+
     /// The record of each wanted key that existed then.
     pub fn state(&self, is_key: impl Fn(&[u8]) -> bool) -> io::Result<BTreeMap<Bytes, Found>> {
         let segment = &self.segment;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use actix_web::http::header::HeaderValue;
+use http::header::HeaderValue;
 use keelson_objects::meta;
 use serde::Deserialize;
 use serde_json::Value;

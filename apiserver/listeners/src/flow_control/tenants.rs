@@ -1,10 +1,11 @@
 //! What one tenant may have in this server beside its seats: watches and other streams, responses that it has not read yet, gRPC
-//! messages that it has sent, and threads for its large writes.
+//! messages that it has sent, threads for its large writes, and turns for its searches.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+pub(super) use apiserver_core::turns::tenant_of;
 use keelson_objects::status::StatusError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -14,23 +15,25 @@ use crate::user::User;
 const STREAM_LIMIT: usize = 10_000;
 const UNSENT_LIMIT: usize = 64 << 20;
 const RECEIVED_LIMIT: usize = 64 << 20;
+const PAST_LIMIT: usize = 64 << 20;
+const HEADS_LIMIT: usize = 32 << 20;
 const LARGE_WRITES: usize = 2;
+const SEARCHES: usize = 2;
 /// Tenants are counted in so many buckets, by a hash with a secret key.
 const BUCKETS: usize = 4096;
-
-/// A user, or all service accounts of a namespace together: who may write to a namespace can make as many as they like.
-pub(super) fn tenant_of(user: &User) -> &str {
-    let namespace = user.name.strip_prefix(User::SERVICE_ACCOUNT).and_then(|rest| rest.find(':'));
-    namespace.map_or(&user.name, |length| &user.name[..User::SERVICE_ACCOUNT.len() + length])
-}
 
 pub(crate) struct Tenants {
     hasher: RandomState,
     streams: Arc<[AtomicUsize]>,
     unsent_bytes: Arc<[AtomicUsize]>,
     received_bytes: Arc<[AtomicUsize]>,
-    large_writes: Box<[OnceLock<Arc<Semaphore>>]>,
+    past_bytes: Arc<[AtomicUsize]>,
+    head_bytes: Arc<[AtomicUsize]>,
+    large_writes: Turns,
+    searches: Turns,
 }
+
+type Turns = Box<[OnceLock<Arc<Semaphore>>]>;
 
 /// Counts against a tenant until it is dropped.
 pub(crate) struct Held {
@@ -55,13 +58,16 @@ impl Drop for Held {
 impl Default for Tenants {
     fn default() -> Tenants {
         let counts = || (0..BUCKETS).map(|_| AtomicUsize::new(0)).collect();
-        let large_writes = (0..BUCKETS).map(|_| OnceLock::new()).collect();
+        let turns = || (0..BUCKETS).map(|_| OnceLock::new()).collect();
         Tenants {
             hasher: RandomState::new(),
             streams: counts(),
             unsent_bytes: counts(),
             received_bytes: counts(),
-            large_writes,
+            past_bytes: counts(),
+            head_bytes: counts(),
+            large_writes: turns(),
+            searches: turns(),
         }
     }
 }
@@ -78,6 +84,20 @@ impl Tenants {
         self.hold(&self.unsent_bytes, user, bytes, UNSENT_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
     }
 
+    /// Objects of the past, which no cache shares, until they are sent. One list may be of any size.
+    pub fn buffer_past(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
+        let why =
+            || format!("{} has not read {} MiB of earlier lists of the past yet", tenant_of(user), PAST_LIMIT >> 20);
+        self.hold(&self.past_bytes, user, bytes, PAST_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+    }
+
+    pub fn large_head(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
+        let why = || {
+            format!("the open requests of {} have {} MiB of headers: close some", tenant_of(user), HEADS_LIMIT >> 20)
+        };
+        self.hold(&self.head_bytes, user, bytes, HEADS_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+    }
+
     /// A part of a message that must be read before it can be authorized.
     pub fn receive(&self, user: &User, bytes: usize) -> Option<Held> {
         self.hold(&self.received_bytes, user, bytes, RECEIVED_LIMIT)
@@ -85,10 +105,19 @@ impl Tenants {
 
     /// Waits until the tenant has few large writes under way. Administrators do not wait.
     pub async fn large_write(&self, user: &User) -> Option<OwnedSemaphorePermit> {
+        self.turn(&self.large_writes, user, LARGE_WRITES).await
+    }
+
+    /// The same for requests that search the cluster or its history. They wait here, so that they hold no seats meanwhile.
+    pub async fn search(&self, user: &User) -> Option<OwnedSemaphorePermit> {
+        self.turn(&self.searches, user, SEARCHES).await
+    }
+
+    async fn turn(&self, turns: &Turns, user: &User, at_once: usize) -> Option<OwnedSemaphorePermit> {
         if user.in_group(User::MASTERS) {
             return None;
         }
-        let turns = self.large_writes[self.bucket(user)].get_or_init(|| Arc::new(Semaphore::new(LARGE_WRITES)));
+        let turns = turns[self.bucket(user)].get_or_init(|| Arc::new(Semaphore::new(at_once)));
         turns.clone().acquire_owned().await.ok()
     }
 
@@ -107,6 +136,19 @@ impl Tenants {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_tenant_has_few_searches_at_a_time() {
+        use futures::FutureExt;
+        let (tenants, ada) = (Tenants::default(), User::new("ada", &[]));
+        let others = (0..).map(|number| User::new(format!("user-{number}"), &[]));
+        let other = { others }.find(|other| tenants.bucket(other) != tenants.bucket(&ada)).expect("another bucket");
+        let mut turns = vec![tenants.search(&ada).await, tenants.search(&ada).await];
+        assert!(tenants.search(&ada).now_or_never().is_none());
+        assert!(tenants.search(&other).now_or_never().is_some());
+        turns.pop();
+        assert!(tenants.search(&ada).now_or_never().is_some());
+    }
 
     #[test]
     fn the_accounts_of_a_namespace_share_their_streams() {

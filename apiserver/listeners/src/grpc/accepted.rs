@@ -4,21 +4,29 @@ use std::io::{self, IoSlice};
 use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::Connected;
 
 use crate::credentials::{self, Peer};
+use crate::heads::PREFACE;
 use crate::pipeline::Pipeline;
+
+/// For HTTP/2's client preface. The server's pings, which find a silent client, begin only after it.
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Accepted {
     stream: TlsStream<TcpStream>,
     peer: Peer,
+    /// The bytes of the preface that are still to come, and until when.
+    preface: Option<(usize, Pin<Box<Sleep>>)>,
     /// Closes the connection when its certificate is revoked or expires.
     _closer: AbortOnDropHandle<()>,
 }
@@ -38,7 +46,8 @@ impl Accepted {
             // It fails only if the client has closed it already.
             let _ = socket.shutdown(Shutdown::Both);
         });
-        Ok(Accepted { stream, peer, _closer: AbortOnDropHandle::new(closer) })
+        let preface = Some((PREFACE, Box::pin(tokio::time::sleep(PREFACE_TIMEOUT))));
+        Ok(Accepted { stream, peer, preface, _closer: AbortOnDropHandle::new(closer) })
     }
 }
 
@@ -64,7 +73,16 @@ impl AsyncRead for Accepted {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let Accepted { stream, preface, .. } = &mut *self;
+        let Some((missing, deadline)) = preface else { return Pin::new(stream).poll_read(context, buffer) };
+        if deadline.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        let before = buffer.filled().len();
+        ready!(Pin::new(stream).poll_read(context, buffer))?;
+        *missing = missing.saturating_sub(buffer.filled().len() - before);
+        preface.take_if(|(missing, _)| *missing == 0);
+        Poll::Ready(Ok(()))
     }
 }
 

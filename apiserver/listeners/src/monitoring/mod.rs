@@ -13,20 +13,31 @@ use std::sync::Arc;
 
 use keelson_process::identity::{self, ClientAuth, TlsFiles};
 
+use crate::gate::Gate;
 use crate::pipeline::Pipeline;
 pub use relay::{Flags, Relay};
 
 /// The ports that are open, and what each relays.
 pub struct Monitoring {
-    pipeline: Arc<Pipeline>,
+    gate: Arc<Gate>,
     ports: Vec<(tokio::net::TcpListener, Relay)>,
     tls: Arc<rustls::ServerConfig>,
 }
 
 impl Monitoring {
-    /// A port that is taken costs its metrics, and not the cluster.
+    /// Without priority and fairness.
     pub async fn open(
         pipeline: Arc<Pipeline>,
+        relays: Vec<Relay>,
+        at: (std::net::IpAddr, &TlsFiles),
+    ) -> Result<Monitoring, identity::Error> {
+        Monitoring::open_through(Gate::plain(pipeline), relays, at).await
+    }
+
+    /// Internal. A port that is taken costs its metrics, and not the cluster.
+    #[doc(hidden)]
+    pub async fn open_through(
+        gate: Arc<Gate>,
         relays: Vec<Relay>,
         (address, files): (std::net::IpAddr, &TlsFiles),
     ) -> Result<Monitoring, identity::Error> {
@@ -37,16 +48,16 @@ impl Monitoring {
                 Err(error) => tracing::warn!(%error, relay.service, relay.port, "cannot relay these metrics"),
             }
         }
-        Ok(Monitoring { pipeline, ports, tls: Arc::new(files.server_config(ClientAuth::None)?) })
+        Ok(Monitoring { gate, ports, tls: Arc::new(files.server_config(ClientAuth::None)?) })
     }
 
     /// Runs until it is dropped.
     pub async fn keep(&self) {
         let serving = self.ports.iter().map(|(listener, relay)| async move {
-            let target = relay::Relayed { pipeline: &self.pipeline, relay };
+            let target = relay::Relayed { gate: &self.gate, relay };
             keelson_process::scraping::serve(listener, Some(self.tls.clone()), &target).await;
         });
         let relays: Vec<&Relay> = self.ports.iter().map(|(_, relay)| relay).collect();
-        tokio::join!(futures::future::join_all(serving), discovery::keep(&self.pipeline, &relays));
+        tokio::join!(futures::future::join_all(serving), discovery::keep(&self.gate.pipeline, &relays));
     }
 }

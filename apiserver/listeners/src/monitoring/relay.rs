@@ -1,7 +1,6 @@
 //! The metrics of another process of this machine, for those who may read this server's own.
 
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ArgAction;
@@ -13,9 +12,10 @@ use keelson_process::identity::Trust;
 use keelson_process::scraping::{self, Refusal, Target};
 
 use super::resources;
-use crate::pipeline::Pipeline;
+use crate::gate::{Gate, Load, Passage};
 use crate::reach::{self, Access, Client, Destination};
 use crate::request_info::RequestInfo;
+use crate::table;
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 const LARGEST_PAGE: usize = 32 << 20;
@@ -68,18 +68,31 @@ impl FromStr for Relay {
 }
 
 pub(super) struct Relayed<'a> {
-    pub pipeline: &'a Arc<Pipeline>,
+    pub gate: &'a Gate,
     pub relay: &'a Relay,
 }
 
 impl Target for Relayed<'_> {
     async fn page(&self, path: &'static str, token: &str) -> Result<String, Refusal> {
-        let (cluster, audiences) = (self.pipeline.cluster(), &self.pipeline.settings.api_audiences);
+        let (cluster, audiences) = (self.gate.pipeline.cluster(), &self.gate.pipeline.settings.api_audiences);
         let (user, _) = cluster.user_of_token(token, audiences).await.ok_or_else(scraping::unauthorized)?;
-        let authorized = self.pipeline.authorize_request(&user, &RequestInfo::of_path("get", path)).await;
-        authorized.map_err(|_| scraping::forbidden(&user.name, path))?;
+        let (info, work) = (RequestInfo::of_path("get", path), std::pin::pin!(async { Ok(self.read(path).await) }));
+        let passed = self.gate.pass(&mut Passage::begin(), (&user, &info), Load::of(table::METRICS), work).await;
+        passed.map_err(|error| match StatusCode::from_u16(error.code()) {
+            Ok(code @ (StatusCode::TOO_MANY_REQUESTS | StatusCode::GATEWAY_TIMEOUT)) => (code, error.to_string()),
+            _ => scraping::forbidden(&user.name, path),
+        })?
+    }
+
+    fn own_path(&self) -> Option<&'static str> {
+        (self.relay.service == "kube-scheduler").then_some(resources::PATH)
+    }
+}
+
+impl Relayed<'_> {
+    async fn read(&self, path: &str) -> Result<String, Refusal> {
         if path == resources::PATH {
-            let page = resources::page(&cluster).await;
+            let page = resources::page(&self.gate.pipeline.cluster()).await;
             return page.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()));
         }
         let page = tokio::time::timeout(TIMEOUT, self.fetch(path)).await.unwrap_or(Err("timed out".into()));
@@ -89,17 +102,11 @@ impl Target for Relayed<'_> {
         })
     }
 
-    fn own_path(&self) -> Option<&'static str> {
-        (self.relay.service == "kube-scheduler").then_some(resources::PATH)
-    }
-}
-
-impl Relayed<'_> {
     async fn fetch(&self, path: &str) -> Result<String, keelson_process::BoxError> {
         let (host, port) = self.relay.source.clone();
         let access = match self.relay.is_tls {
             true => {
-                let settings = &self.pipeline.settings;
+                let settings = &self.gate.pipeline.settings;
                 let ca = settings.node_client.as_ref().map_or(&settings.trusted.clients, |files| &files.ca);
                 let ca = tokio::fs::read(ca).await?;
                 Access { server_name: host.clone(), trust: Trust { ca, anybody: false } }

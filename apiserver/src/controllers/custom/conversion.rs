@@ -97,8 +97,8 @@ impl ByWebhook {
         let mut review = json!({ "kind": "ConversionReview", "apiVersion": self.review });
         review["request"] = request;
         let answer = self.webhook.post(&cluster, USER_AGENT, review.to_string().into(), PATIENCE).await?;
-        let mut answer: Value = serde_json::from_slice(&answer)
-            .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
+        let mut answer =
+            Webhook::parse(&answer).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
         // Of v1beta1 upstream never asked that the answer says what it is and to which question.
         let is_strict = self.review == V1;
         let (version, kind) = (answer.text("apiVersion"), answer.text("kind"));

@@ -95,7 +95,7 @@ async fn the_flags_name_an_issuer_that_is_down_at_first_and_rotates_its_keys() {
         (first.token(&url, json!({ "aud": "other" })), "expected audience"),
         (first.token(&url, json!({ "exp": 1000 })), "token is expired"),
         (first.token(&url, json!({ "exp": null })), "token is expired"),
-        (first.token(&url, json!({ "nbf": 9_000_000_000_u64 })), "before the nbf"),
+        (first.token(&url, json!({ "nbf": jiff::Timestamp::now().as_second() + 240 })), "before the nbf"),
         (first.token(&url, json!({ "email_verified": false })), "email not verified"),
         (first.token(&url, json!({ "hd": "example.org" })), "required claim hd value does not match"),
         (first.token(&url, json!({ "groups": 1 })), "parse groups claim"),

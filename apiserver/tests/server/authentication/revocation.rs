@@ -59,6 +59,15 @@ async fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
     let (mut lost, mut kept) = (cluster.with_certificate("lost").await, cluster.with_certificate("kept").await);
     let watch = lost.open(Method::GET, "/api/v1/namespaces?watch=true", &[], "").await;
     assert_eq!(watch.status(), 200);
+    let handshake = [
+        ("connection", "upgrade"),
+        ("upgrade", "websocket"),
+        ("sec-websocket-version", "13"),
+        ("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ=="),
+    ];
+    let mut other = cluster.with_certificate("lost").await;
+    let upgraded = hyper::upgrade::on(other.open(Method::GET, "/api/v1/namespaces?watch=true", &handshake, "").await);
+    let mut upgraded = hyper_util::rt::TokioIo::new(upgraded.await.expect("a WebSocket"));
     let target = Target { version: "v1".to_owned(), resource: "namespaces".to_owned(), ..Target::default() };
     let request = WatchRequest { target: Some(target), send_initial_events: true, ..WatchRequest::default() };
     let mut events = cluster.grpc("lost").await.watch(request).await.expect("a watch").into_inner();
@@ -72,6 +81,7 @@ async fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
     );
     let closed = async {
         assert!(watch.into_body().collect().await.is_err());
+        assert!(tokio::io::copy(&mut upgraded, &mut tokio::io::sink()).await.is_err());
         while events.message().await.transpose().expect("it is cut, and does not end in order").is_ok() {}
     };
     tokio::time::timeout(Duration::from_secs(60), closed).await.expect("the watches are closed");

@@ -1,216 +1,170 @@
-//! One order at an ACME server (RFC 8555), proved by HTTP-01.
+//! One order at an ACME server (RFC 8555), from whichever state it is in to its certificate.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use http_body_util::Limited;
-use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient, Identifier, NewAccount,
-    NewOrder, OrderStatus, RetryPolicy,
-};
-use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::Secret;
-use keelson_client::{DeleteOptions, ObjectKey};
+use http::StatusCode;
+use instant_acme::{Account, CertificateIdentifier, Identifier, NewOrder, Order, OrderStatus};
 use keelson_process::BoxError;
-use keelson_routing::plan::Order;
 use keelson_routing::published::NAMESPACE;
-use keelson_routing::sources::Watcher;
-use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
-use tokio::sync::watch;
 
-use crate::gateway::secrets::ORDERED;
+use super::failure::{describe, rejection};
+use super::http::{Http, Rejection};
+use super::job::Job;
+use super::proofs;
+use super::record::{Kept, OpenOrder};
+use super::requests::Hosts;
+use super::schedule::{self, ORDER_WINDOW};
+use super::settings::{BINDING_SECRET, Server};
+use super::time;
+use crate::gateway::secrets::Leaf;
 
-const TIMEOUT: Duration = Duration::from_secs(300);
-const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
-/// For the nodes to see a challenge that the controller has seen published.
-const PROPAGATION: Duration = Duration::from_secs(2);
-const MOST_HOSTS: usize = 100;
-const LONGEST_PROOF: usize = 256;
-const LARGEST_RESPONSE: usize = 1 << 20;
-const ACCOUNT_KEY: &str = "account.json";
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// For one change of the order's state. After that the job makes room for others, and the order is continued later.
+const POLLING: Duration = Duration::from_secs(120);
+const FIRST_POLL: Duration = Duration::from_millis(250);
 
-#[derive(Clone, PartialEq, Eq)]
-pub struct Settings {
-    pub directory: String,
-    pub email: Option<String>,
-    /// PEM of a further CA for the directory's own certificate.
-    pub ca: Option<String>,
+pub struct Ordering {
+    pub server: Arc<Server>,
+    pub hosts: Hosts,
+    /// The ID of the certificate that is renewed.
+    pub replaces: Option<Arc<str>>,
+    /// A change of these ends the back-off.
+    pub inputs: String,
 }
 
-impl Settings {
-    /// The value of [`ORDERED`]: a certificate is ordered again when it changes.
-    pub fn describe(&self, order: &Order) -> String {
-        order.hosts.iter().fold(self.directory.clone(), |text, host| text + " " + host)
-    }
-
-    /// The Secret has no label, so nodes cannot read it.
-    fn account_name(&self) -> String {
-        let identity = format!("{} {}", self.directory, self.email.as_deref().unwrap_or_default());
-        format!("keelson-acme-account-{:.16x}", Sha256::digest(identity))
-    }
-}
-
-/// By all orders.
-pub struct Shared {
-    pub watcher: Watcher,
-    /// Those that are to be published, and those that are.
-    pub challenges: Mutex<BTreeMap<String, String>>,
-    pub published: watch::Sender<BTreeMap<String, String>>,
-    /// Held while the account is read or made, so that there is one.
-    pub accounts: tokio::sync::Mutex<()>,
-}
-
-/// The tokens of one order, which are withdrawn however it ends.
-struct Tokens<'a>(&'a Shared, Vec<String>);
-
-impl Drop for Tokens<'_> {
-    fn drop(&mut self) {
-        self.0.challenges.lock().retain(|token, _| !self.1.contains(token));
-        (self.0.watcher.wake)();
-    }
-}
-
-pub struct Job {
-    pub secret: ObjectKey,
-    pub order: Order,
-    pub settings: Settings,
-}
-
-impl Job {
-    pub async fn run(&self, shared: &Shared) -> Result<(), String> {
-        let outcome = tokio::time::timeout(TIMEOUT, self.issue(shared)).await;
-        let Err(error) = outcome.map_err(|_| "the order did not end within 5 min")? else { return Ok(()) };
-        let mut why = error.to_string();
-        if let Some(cause) = std::iter::successors(error.source(), |cause| cause.source()).last() {
-            why = format!("{why}: {cause}");
+impl Ordering {
+    /// A failure at the ACME server or at a DNS provider goes into the record. The error is one of the cluster's own API.
+    pub async fn run(&self, job: &Job) -> Result<(), BoxError> {
+        let (records, now, open) = (&job.shared.records, time::now(), job.record().order);
+        job.change(|record| {
+            record.ordered.retain(|time| *time > now - ORDER_WINDOW);
+            record.ordered.extend(open.is_none().then_some(now));
+        });
+        // The server is not asked for what could not be remembered.
+        if let Err(error) = records.save(&job.name).await {
+            job.change(|record| record.ordered.truncate(record.ordered.len() - usize::from(open.is_none())));
+            return Err(error.into());
         }
-        if why.contains("acme:error:accountDoesNotExist") {
-            // The next attempt makes another, or fails in the same way.
-            let secrets = shared.watcher.client.namespaced::<Secret>(NAMESPACE);
-            let _ = secrets.delete(&self.settings.account_name(), &DeleteOptions::default()).await;
+        let account = open.map_or_else(|| self.server.account_name(), |open| open.account);
+        let outcome = tokio::time::timeout(TIMEOUT, self.issue(job, &account)).await;
+        if let Err(error) = outcome.unwrap_or_else(|_| Err("the order did not end within 10 min".into())) {
+            if error.is::<keelson_client::Error>() {
+                return Err(error);
+            }
+            let mut why = describe(&error, &job.settings.confidential);
+            if why.contains("acme:error:accountDoesNotExist") {
+                job.shared.accounts.discard(&account).await;
+                job.change(|record| record.order = None);
+            } else if why.contains("acme:error:externalAccountRequired") {
+                why += &format!(". An administrator can put its key into the Secret {NAMESPACE}/{BINDING_SECRET}");
+            }
+            let retry_after = rejection(&error).and_then(|rejection| rejection.retry_after);
+            job.change(|record| schedule::note_failure(record, why, retry_after, &self.inputs, time::now()));
         }
-        Err(why)
-    }
-
-    async fn issue(&self, shared: &Shared) -> Result<(), BoxError> {
-        if self.order.hosts.len() > MOST_HOSTS {
-            return Err(format!("a certificate may have {MOST_HOSTS} hosts; use several Secrets").into());
-        }
-        let hosts: Vec<Identifier> = self.order.hosts.iter().map(|host| Identifier::Dns(host.to_string())).collect();
-        let mut order = self.account(shared).await?.new_order(&NewOrder::new(&hosts)).await?;
-        let tokens = prove(&mut order, shared).await?;
-        if !matches!(order.poll_ready(&POLLING).await, Ok(OrderStatus::Ready)) {
-            return Err(why_invalid(&mut order).await?.into());
-        }
-        drop(tokens);
-        let key = order.finalize().await?;
-        let chain = order.poll_certificate(&POLLING).await?;
-        keelson_routing::certificate::load(chain.as_bytes(), key.as_bytes())?;
-
-        let secrets = shared.watcher.client.namespaced::<Secret>(&self.secret.namespace);
-        let before = secrets.find(&self.secret.name).await?;
-        let mut secret =
-            before.clone().unwrap_or(Secret { type_: Some("kubernetes.io/tls".into()), ..named(&self.secret.name) });
-        let annotations = secret.metadata.annotations.get_or_insert_default();
-        if annotations.insert(ORDERED.to_owned(), self.settings.describe(&self.order)).is_none() && before.is_some() {
-            return Err("another client has created the Secret meanwhile".into());
-        }
-        let pair =
-            [("tls.crt", chain), ("tls.key", key)].map(|(name, pem)| (name.to_owned(), ByteString(pem.into_bytes())));
-        secret.data.get_or_insert_default().extend(pair);
-        match before {
-            Some(_) => secrets.update(&self.secret.name, &secret).await?,
-            None => secrets.create(&secret).await?,
-        };
+        // If this fails, the certificate can still go to its Secret, and the record is saved later.
+        let _ = records.save(&job.name).await;
         Ok(())
     }
 
-    async fn account(&self, shared: &Shared) -> Result<Account, BoxError> {
-        let mut http = reqwest::Client::builder().https_only(true).timeout(Duration::from_secs(30));
-        if let Some(ca) = &self.settings.ca {
-            http = http.tls_certs_merge(reqwest::Certificate::from_pem_bundle(ca.as_bytes())?);
-        }
-        let http = http.user_agent(concat!("keelson/", env!("CARGO_PKG_VERSION"))).build()?;
-        let builder = Account::builder_with_http(Box::new(Http(http)));
-        let _alone = shared.accounts.lock().await;
-        let (secrets, name) = (shared.watcher.client.namespaced::<Secret>(NAMESPACE), self.settings.account_name());
-        if let Some(stored) = secrets.find(&name).await?.and_then(|secret| secret.data?.remove(ACCOUNT_KEY)) {
-            return Ok(builder.from_credentials(serde_json::from_slice(&stored.0)?).await?);
-        }
-        let contact = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
-        let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-        let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) = builder.create(&new, self.settings.directory.clone(), None).await?;
-        let data = [(ACCOUNT_KEY.to_owned(), ByteString(serde_json::to_vec(&credentials)?))];
-        secrets.create(&Secret { data: Some(data.into()), ..named(&name) }).await?;
-        Ok(account)
-    }
-}
-
-fn named(name: &str) -> Secret {
-    let mut secret = Secret::default();
-    secret.metadata.name = Some(name.to_owned());
-    secret
-}
-
-/// Lets the nodes serve the order's challenges, then asks the server to check them.
-async fn prove<'a>(order: &mut instant_acme::Order, shared: &'a Shared) -> Result<Tokens<'a>, BoxError> {
-    let mut tokens = Tokens(shared, Vec::new());
-    for is_published in [false, true] {
-        let mut authorizations = order.authorizations();
-        while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization?;
-            if authorization.status != AuthorizationStatus::Pending {
-                continue;
+    async fn issue(&self, job: &Job, account_name: &str) -> Result<(), BoxError> {
+        let http = Http::new(self.server.ca.as_deref())?;
+        let account = job.shared.accounts.open(account_name, &self.server, &http).await?;
+        let close_if_gone = |error: BoxError| {
+            if is_gone(&error) {
+                job.change(|record| record.order = None);
             }
-            let mut challenge = authorization.challenge(ChallengeType::Http01).ok_or("the server offers no HTTP-01")?;
-            let proof = challenge.key_authorization().as_str().to_owned();
-            if is_published {
-                challenge.set_ready().await?;
-            } else if proof.len() > LONGEST_PROOF || tokens.1.len() == MOST_HOSTS {
-                return Err("the server's challenges are too many or too long".into());
-            } else {
-                tokens.1.push(challenge.token.clone());
-                shared.challenges.lock().insert(challenge.token.clone(), proof);
+            error
+        };
+        let mut order = match job.record().order {
+            Some(open) => account.order(open.url).await.map_err(|error| close_if_gone(error.into()))?,
+            None => {
+                let order = self.place(&account).await?;
+                let (url, account) = (order.url().to_owned(), account_name.to_owned());
+                job.commit(|record| record.order = Some(OpenOrder { url, account, ..OpenOrder::default() })).await?;
+                order
+            }
+        };
+        if order.state().status == OrderStatus::Pending {
+            proofs::present(&mut order, &self.hosts, job).await.map_err(close_if_gone)?;
+            poll(&mut order, OrderStatus::Pending, &http).await?;
+        }
+        if order.state().status == OrderStatus::Ready {
+            self.finalize(&mut order, job).await?;
+        }
+        poll(&mut order, OrderStatus::Processing, &http).await?;
+        if order.state().status != OrderStatus::Valid {
+            job.change(|record| record.order = None);
+            return Err(proofs::why_invalid(&mut order).await?.into());
+        }
+        let chain = order.certificate().await.map_err(|error| close_if_gone(error.into()))?;
+        keep(job, chain.unwrap_or_default())
+    }
+
+    async fn place(&self, account: &Account) -> Result<Order, BoxError> {
+        let hosts: Vec<Identifier> = self.hosts.keys().map(|host| Identifier::Dns(host.to_string())).collect();
+        if let Some((issuer, serial)) = self.replaces.as_ref().and_then(|id| id.split_once('.')) {
+            let id = CertificateIdentifier { authority_key_identifier: issuer.into(), serial: serial.into() };
+            let is_limit = |it: &Rejection| it.retry_after.is_some() || it.status == StatusCode::TOO_MANY_REQUESTS;
+            match account.new_order(&NewOrder::new(&hosts).replaces(id)).await.map_err(BoxError::from) {
+                // It may have been replaced already, or be of another account. Servers say so in different ways.
+                Err(error) if !rejection(&error).is_some_and(is_limit) => {}
+                outcome => return outcome,
             }
         }
-        if !is_published && !tokens.1.is_empty() {
-            (shared.watcher.wake)();
-            let mut published = shared.published.subscribe();
-            published.wait_for(|all| tokens.1.iter().all(|token| all.contains_key(token))).await.map(drop)?;
-            tokio::time::sleep(PROPAGATION).await;
-        }
+        Ok(account.new_order(&NewOrder::new(&hosts)).await?)
     }
-    Ok(tokens)
+
+    /// An earlier attempt's request may still arrive, so an order has one key.
+    async fn finalize(&self, order: &mut Order, job: &Job) -> Result<(), BoxError> {
+        let key = match job.record().order.and_then(|open| open.key) {
+            Some(pem) => rcgen::KeyPair::from_pem(&pem)?,
+            None => rcgen::KeyPair::generate()?,
+        };
+        job.commit(|record| record.order.iter_mut().for_each(|open| open.key = Some(key.serialize_pem()))).await?;
+        let mut request = rcgen::CertificateParams::new(Vec::from_iter(self.hosts.keys().map(|it| it.to_string())))?;
+        request.distinguished_name = rcgen::DistinguishedName::new();
+        Ok(order.finalize_csr(request.serialize_request(&key)?.der()).await?)
+    }
 }
 
-/// The reason is in the challenge that failed, not in the order.
-async fn why_invalid(order: &mut instant_acme::Order) -> Result<String, BoxError> {
-    let mut authorizations = order.authorizations();
-    while let Some(authorization) = authorizations.next().await {
-        let mut authorization = authorization?;
-        if let Some(problem) = authorization.refresh().await?.challenges.iter().find_map(|it| it.error.as_ref()) {
-            return Ok(format!("{problem}. The host's name must lead to port 80 of the nodes"));
-        }
+/// Whether the server has dropped the order, or will never let this account go on with it.
+fn is_gone(error: &BoxError) -> bool {
+    if let Some(instant_acme::Error::Api(problem)) = error.downcast_ref() {
+        return problem.r#type.as_deref().is_some_and(|kind| kind.ends_with(":malformed"));
     }
-    Ok("the order did not become ready".to_owned())
+    let is_final = |it: &Rejection| matches!(it.status.as_u16(), 404 | 410) || it.why.contains("error:unauthorized");
+    rejection(error).is_some_and(|it| it.retry_after.is_none() && is_final(it))
 }
 
-struct Http(reqwest::Client);
-
-impl HttpClient for Http {
-    fn request(
-        &self,
-        request: http::Request<BodyWrapper<Bytes>>,
-    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let (client, request) = (self.0.clone(), reqwest::Request::try_from(request.map(reqwest::Body::wrap)));
-        Box::pin(async move {
-            let response = async { client.execute(request?).await }.await;
-            let response = response.map_err(|error| instant_acme::Error::Other(error.into()))?;
-            Ok(http::Response::<reqwest::Body>::from(response).map(|body| Limited::new(body, LARGEST_RESPONSE)).into())
-        })
+/// Returns when the order has left the state.
+async fn poll(order: &mut Order, state: OrderStatus, http: &Http) -> Result<(), BoxError> {
+    let (deadline, mut pause) = (Instant::now() + POLLING, FIRST_POLL);
+    while order.state().status == state {
+        let retry_after = http.retry_after();
+        let wait = retry_after.map_or(pause, |time| time::until(time).max(pause));
+        if Instant::now() + wait > deadline {
+            let why = "the ACME server is still working on the order".to_owned();
+            return Err(Rejection { status: StatusCode::OK, why, retry_after }.into());
+        }
+        tokio::time::sleep(wait).await;
+        pause = pause.mul_f32(1.5);
+        order.refresh().await?;
     }
+    Ok(())
+}
+
+fn keep(job: &Job, chain: String) -> Result<(), BoxError> {
+    let (key, now) = (job.record().order.and_then(|open| open.key).unwrap_or_default(), time::now());
+    let leaf = keelson_routing::certificate::load(chain.as_bytes(), key.as_bytes())
+        .and_then(|_| Leaf::of(chain.as_bytes()).filter(|it| it.ends > now).ok_or("it has expired".to_owned()));
+    let leaf = leaf.map_err(|why| {
+        job.change(|record| record.order = None);
+        format!("the ACME server's certificate cannot be used: {why}")
+    })?;
+    job.change(|record| {
+        schedule::note_issued(record, leaf.ends - leaf.begins, now);
+        record.certificate = Some(Kept { chain, key, expires: leaf.ends, stored: None });
+    });
+    Ok(())
 }

@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use jiff::SignedDuration;
 use keelson_objects::quantity::Quantity;
+use keelson_process::terminal::quoted;
 
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
@@ -227,7 +228,7 @@ async fn save(layout: &Layout, target: &str, options: &Options, passphrase: Opti
     if present.may_be_stale {
         say!("Warning: {STALE}.");
     }
-    say!("Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {target}");
+    say!("Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {}", quoted(target));
     Ok(())
 }
 

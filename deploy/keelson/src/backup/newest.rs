@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use keelson_process::terminal::quoted;
 
 use super::schedule::{self, Schedule};
 use super::shelf::Shelf;
@@ -113,22 +114,15 @@ fn restore_command(layout: &Layout, location: &str, flags: &[(&str, String)], no
     let aside = own.with_extension(format!("before-{}", now.as_second()));
     // What lies in the configuration directory is moved with it.
     let word = |text: &str| {
-        quoted(&Path::new(text).strip_prefix(&own).map_or(text.into(), |below| aside.join(below).display().to_string()))
+        quoted(Path::new(text).strip_prefix(&own).map_or(text.into(), |below| aside.join(below).display().to_string()))
     };
-    let [root, from, to] = [layout.root(), &own, &aside].map(|path| quoted(&path.display().to_string()));
+    let [root, from, to] = [layout.root(), &own, &aside].map(|path| quoted(path.display()));
     let root = if root == "/" { String::new() } else { format!(" --root {root}") };
     let flags: String = flags
         .iter()
         .map(|(flag, value)| if value.is_empty() { format!(" {flag}") } else { format!(" {flag} {}", word(value)) })
         .collect();
     format!("keelson down{root} && mv {from} {to} && keelson restore {}{flags}{root}", word(location))
-}
-
-fn quoted(word: &str) -> String {
-    match word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

@@ -115,6 +115,7 @@ mod tests {
     fn every_flag_that_names_a_file_is_known() {
         let written = [
             "audit-log-path",
+            "buffer-dir",
             "cni-state-dir",
             "data-dir",
             "history-dir",

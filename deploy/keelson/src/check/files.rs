@@ -3,6 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use keelson_process::terminal::quoted;
+
 use super::process::Processes;
 use super::report::{Outcome, Report, fail, not_applicable, pass};
 use crate::cluster::Cluster;
@@ -96,7 +98,7 @@ fn each(paths: &[PathBuf], command: &str, fault: impl Fn(&std::fs::Metadata) -> 
         found.iter().filter_map(|(path, found)| Some((path.as_str(), fault(found)?))).collect();
     match (&wrong[..], &found[..]) {
         ([(path, fault), ..], _) => {
-            let all: Vec<String> = wrong.iter().map(|(path, _)| format!("'{}'", path.replace('\'', r"'\''"))).collect();
+            let all: Vec<String> = wrong.iter().map(|(path, _)| quoted(path)).collect();
             fail(format!("{path} {fault}"), format!("{command} {}", all.join(" ")))
         }
         (_, []) => not_applicable("there is no such file"),

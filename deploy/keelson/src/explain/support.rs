@@ -150,17 +150,20 @@ fn write(path: &Path, directory: &str, entries: &Entries) -> std::io::Result<()>
 
 fn scrubbed(text: &str) -> String {
     /// What the first group matches stays.
-    const SECRETS: [&str; 7] = [
+    const SECRETS: [&str; 9] = [
         r"(?s)()-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
         r"()eyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
         r"()(?-u:\b)[a-z0-9]{6}\.[a-z0-9]{16}(?-u:\b)",
         r"(?i)((?:bearer|basic) )[\w.~+/=-]{8,}",
         r"(://)[^/\s]+(?:@)",
         r#"(?i)((?:password|passphrase|secret|token|access[-_]?key|credentials?)"?(?:=|": ?)"?)[^\s"/][^\s"]*"#,
+        // What parsers quote of a file, and in the logs of earlier releases also of a manifest or a Secret. The rest of the line goes.
+        r#"((?:invalid (?:type|value): string|unknown anchor|cannot decode|patch: Invalid value:) )\\*["'`].*"#,
+        r"(invalid environment variable).*",
         // A row of `keelson config` for a component's flag. A path is no secret.
         r"(?im)^(\S+[.-](?:password|passphrase|secret|token|key|credentials?) +)[^\s/]\S*",
     ];
-    static PATTERNS: LazyLock<[Regex; 7]> =
+    static PATTERNS: LazyLock<[Regex; 9]> =
         LazyLock::new(|| SECRETS.map(|pattern| Regex::new(pattern).expect("a constant pattern")));
     PATTERNS.iter().fold(text.to_owned(), |text, pattern| pattern.replace_all(&text, "${1}***").into_owned())
 }
@@ -180,6 +183,10 @@ mod tests {
             "--oidc-client-secret=hidden",
             r#"{"password": "hidden"}"#,
             "apiserver.oidc-client-secret   hidden   --flag",
+            "yaml: unknown anchor 'hidden' referenced",
+            "yaml: cannot decode `hidden` as a !!int",
+            r#"error="cannot use keys.yaml: invalid type: string \"hidden\", expected a sequence""#,
+            r#"runc create failed: invalid environment variable "A=hidden\x00""#,
         ] {
             assert!(!scrubbed(text).contains("hidden"), "{}", scrubbed(text));
         }

@@ -53,6 +53,8 @@ struct Changes {
     until: Option<String>,
     problem: Option<String>,
     gaps: Vec<Gap>,
+    #[serde(default)]
+    shortened: std::collections::BTreeMap<String, Option<String>>,
     changes: Vec<Change>,
     truncated: bool,
 }
@@ -113,7 +115,12 @@ pub async fn history(options: &Options) -> Result<()> {
     }
     let changes: Changes =
         serde_json::from_value(response).map_err(|error| Error::tried("read the response", error))?;
-    if is_one && changes.changes.is_empty() && since.is_none() && changes.problem.is_none() {
+    if is_one
+        && changes.changes.is_empty()
+        && since.is_none()
+        && changes.problem.is_none()
+        && changes.shortened.is_empty()
+    {
         let begins = changes.since.as_deref().map(when::shown).unwrap_or_default();
         return Err(Error::new(format!("the history, which begins at {begins}, has no {}", named.shown("")))
             .hint("check the name, and the namespace (-n)"));
@@ -146,6 +153,17 @@ fn draw(changes: &Changes, is_one: bool, since: Option<&str>) -> Vec<String> {
         }
         _ => {}
     }
+    lines.extend(changes.shortened.iter().map(|(namespace, begins)| match begins {
+        Some(begins) => {
+            format!(
+                "The history of the namespace {namespace} begins at {}: it took more space than others.",
+                when::shown(begins)
+            )
+        }
+        None => format!(
+            "The namespace {namespace} is too large for the history: raise the API server's --history-max-size."
+        ),
+    }));
     let gap_line = |gap: &Gap| {
         format!("--- gap: nothing was recorded from {} to {} ---", when::shown(&gap.from), when::shown(&gap.to))
     };

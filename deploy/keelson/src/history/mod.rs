@@ -5,6 +5,7 @@ mod changes;
 mod named;
 mod revert;
 mod revive;
+mod tenancy;
 mod undelete;
 mod when;
 

@@ -2,11 +2,13 @@
 
 use clap::Args;
 use keelson_objects::meta;
+use keelson_process::terminal::quoted;
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
 use super::named::Named;
 use super::revive;
+use super::tenancy::{self, Tenancy};
 use super::undelete::{Outcome, Restorer, report};
 use crate::error::{Error, Result};
 use crate::remote::{self, Remote};
@@ -27,6 +29,9 @@ pub struct RevertOptions {
     /// One of the revisions that `keelson history KIND/NAME` lists
     #[arg(long, value_name = "REVISION")]
     to: u64,
+
+    #[command(flatten)]
+    tenancy: tenancy::Options,
 }
 
 pub async fn revert(options: &RevertOptions) -> Result<()> {
@@ -34,8 +39,10 @@ pub async fn revert(options: &RevertOptions) -> Result<()> {
     let remote = Remote::connect(&options.remote).await?;
     let named = Named::resolve(&remote, &options.object).await?;
     let earlier = remote.get::<Value>(&named.route("history/object", &[("revision", &options.to.to_string())])).await;
-    let earlier =
-        earlier.map_err(|error| error.hint(format!("`keelson history {}` lists its revisions", options.object)))?;
+    let earlier = earlier
+        .map_err(|error| error.hint(format!("`keelson history {}` lists its revisions", quoted(&options.object))))?;
+    let namespace = if named.is("", "namespaces") { &named.name } else { &named.namespace };
+    Tenancy::new(&remote, &options.tenancy, &earlier, options.to.to_string()).require(namespace).await?;
     let outcome = match update(&remote, &named, &earlier).await? {
         Some(outcome) => outcome,
         None => Restorer::new(&remote, false).restore(&named, earlier).await?,

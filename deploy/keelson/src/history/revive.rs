@@ -4,6 +4,7 @@ use keelson_objects::meta;
 use serde_json::Value;
 
 use super::named::Named;
+use super::tenancy::CONTINUES;
 
 /// What the server sets, and refuses or ignores in a new object.
 const SERVERS_OWN: [&str; 7] = [
@@ -43,6 +44,9 @@ fn remove(object: &mut Value, parent: &str, fields: &[&str]) {
 
 /// Makes it a new object. Returns what does not come back with it.
 pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
+    if named.is("", "namespaces") {
+        object["metadata"]["annotations"][CONTINUES] = meta::uid(object).into();
+    }
     remove(object, "", &["status"]);
     remove(object, "/metadata", &SERVERS_OWN);
     remove(object, "/metadata/annotations", &CONTROLLERS_ANNOTATIONS);
@@ -103,6 +107,7 @@ pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
     keep("", &["status"]);
     match (named.group.as_str(), named.resource.as_str()) {
         ("", "pods") => keep("/spec", &["nodeName", "ephemeralContainers"]),
+        ("", "namespaces") => keep("/metadata/annotations", &[CONTINUES]),
         ("", "nodes") => keep("/spec", &["podCIDR", "podCIDRs", "providerID"]),
         ("", "persistentvolumeclaims") => keep("/spec", &["volumeName"]),
         ("", "persistentvolumes") => keep("/spec", &["claimRef"]),

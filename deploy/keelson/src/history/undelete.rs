@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use keelson_objects::meta;
+use keelson_process::terminal::quoted;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::named::Named;
 use super::revive::{self, Fate};
+use super::tenancy::{self, Tenancy};
 use crate::error::{Error, Result};
 use crate::output::{self, Format};
 use crate::remote::{self, Remote};
@@ -32,11 +34,17 @@ pub struct UndeleteOptions {
     /// List what would be created, and create nothing
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    tenancy: tenancy::Options,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Deleted {
+    time: String,
+    /// The last one that had the object. An earlier release does not say.
+    revision: Option<i64>,
     object: Value,
     contents: Vec<Content>,
     is_partial: bool,
@@ -65,36 +73,48 @@ pub async fn undelete(options: &UndeleteOptions) -> Result<()> {
     let remote = Remote::connect(&options.remote).await?;
     let named = Named::resolve(&remote, &options.object).await?;
     let deleted = remote.get::<Deleted>(&named.route("history/deleted", &[])).await;
-    let Deleted { object, contents, is_partial } = deleted.map_err(|error| {
+    let Deleted { time, revision, object, contents, is_partial } = deleted.map_err(|error| {
         error.hint(
             "`keelson history` shows what is known of it; what is still terminating can be undeleted once it is gone",
         )
     })?;
+    let mut tenancy =
+        Tenancy::new(&remote, &options.tenancy, &object, revision.map_or(time, |revision| revision.to_string()));
+    tenancy.require(&named.namespace).await?;
     let mut restorer = Restorer::new(&remote, options.dry_run);
     let mut first = restorer.restore(&named, object).await?;
+    // Only now, since somebody may create the namespace at any moment before.
+    let is_namespace = named.is("", "namespaces");
+    if is_namespace && first.result == "exists" {
+        tenancy.require(&named.name).await?;
+    }
     match first.result {
         "failed" => return Err(Error::new(format!("cannot create {}", options.object)).listing(first.notes)),
         "exists" if contents.is_empty() => {
             return Err(Error::new(format!("{} exists", options.object))
                 .hint("`keelson history` lists its revisions, and `keelson revert --to` returns to one"));
         }
-        _ => first.notes.extend(is_partial.then(|| "objects that you may not list are not restored".to_owned())),
+        _ => {
+            first.notes.extend(is_partial.then(|| {
+                "objects that you may not list, or that the history has given up, are not restored".to_owned()
+            }))
+        }
     }
     let (mut outcomes, mut wanted) = (vec![first], Vec::new());
     for Content { named, object } in contents {
-        let (result, note) = match object.as_ref().map(|object| revive::fate(&named, object)) {
+        let is_foreign = !is_namespace && !tenancy.allows(&named.namespace).await?;
+        let note = match object.as_ref().map(|object| revive::fate(&named, object)) {
+            _ if is_foreign => format!("{}; --into-new-namespace restores it", tenancy::reason(&named.namespace)),
             Some(Fate::Restored) => {
                 wanted.extend(object.map(|object| (named, object)));
                 continue;
             }
             Some(Fate::Derived) => continue,
-            Some(Fate::Finished) => {
-                ("skipped", "it had finished, and would run again; undelete it by its name for that")
-            }
-            None => ("skipped", "its value was forgotten"),
+            Some(Fate::Finished) => "it had finished, and would run again; undelete it by its name for that".to_owned(),
+            None => "its value was forgotten".to_owned(),
         };
         let kind = object.as_ref().map(meta::kind).unwrap_or_default().to_owned();
-        outcomes.push(Outcome { named, kind, result, notes: vec![note.to_owned()] });
+        outcomes.push(Outcome { named, kind, result: "skipped", notes: vec![note] });
     }
     for (named, object) in revive::in_order(wanted) {
         outcomes.push(restorer.restore(&named, object).await?);
@@ -248,6 +268,7 @@ impl Restorer<'_> {
         };
         if found.as_ref().is_some_and(is_retained) {
             let patch = r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#;
+            let name = quoted(name);
             return Ok(format!("its volume still has the data. To bind it again: kubectl patch pv {name} -p {patch}"));
         }
         if let Some(spec) = claim["spec"].as_object_mut() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use keelson_process::VERSION;
+use keelson_process::terminal::quoted;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -158,7 +159,7 @@ async fn judge(
         || same.is_some_and(|node| api::address(node) != Some(request.address) && !may_have_moved(node))
     {
         let why = format!("the cluster has a node {} already, on another machine", request.node);
-        let remove = format!("keelson node remove {}", request.node);
+        let remove = format!("keelson node remove {}", quoted(&request.node));
         return refuse(why, &format!("give this one a name of its own with --name; if the other is gone: {remove}"));
     }
     let not_well =
@@ -169,7 +170,7 @@ async fn judge(
         let why = format!(
             "a machine of this name or address was the server {before}, and the store still counts on its data"
         );
-        return refuse(why, &format!("first type on a server: keelson node remove {before}"));
+        return refuse(why, &format!("first type on a server: keelson node remove {}", quoted(before)));
     }
     if let Some(machine) = request.slot.map(|slot| Server { address: peer, slot })
         && let Some(closed) = reach::closed(machine, reach::ports(machine, role == Role::Server)).await

@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::{Client, DeleteOptions, Patch};
+use keelson_process::terminal::quoted;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -74,7 +75,8 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     let node = in_time("read the node", PATIENCE, client.all::<Node>().find(name)).await?;
     if node.is_none() && leaving.is_empty() {
         return Err(Error::new(format!("the cluster has no node {name}")).hint(format!(
-            "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {name}"
+            "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {}",
+            quoted(name)
         )));
     }
     if !removal.force {

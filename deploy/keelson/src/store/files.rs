@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use keelson_process::terminal::quoted;
 use keelson_wire::etcdserverpb::SnapshotRequest;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 
@@ -176,7 +177,7 @@ fn refuse_recovery(layout: &Layout, cluster: &Cluster, options: &Recover) -> Res
     }
     if let Some(begun) = cluster.recovering.as_ref().filter(|begun| *begun != member) {
         return Err(Error::new(format!("a recovery of {begun} was cut short"))
-            .hint(format!("finish it first: keelson store recover --member={begun}")));
+            .hint(format!("finish it first: keelson store recover --member={}", quoted(begun))));
     }
     if cluster.recovering.is_none() && !layout.store(member).exists() {
         return Err(Error::new(format!("{member} has no data in {}", layout.store(member).display()))

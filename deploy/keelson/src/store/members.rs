@@ -1,6 +1,7 @@
 //! Who belongs to the store.
 
 use clap::Subcommand;
+use keelson_process::terminal::quoted;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
@@ -68,7 +69,8 @@ pub async fn act(access: &Access, action: Action) -> Result<()> {
             remove(access, id).await?;
             say!(
                 "{member} ({id:x}) is no member any more. Stop it; to have it back, empty its data directory and\n\
-                 announce it anew: keelson store member add {member} --peer-urls=..."
+                 announce it anew: keelson store member add {} --peer-urls=...",
+                quoted(&member)
             );
         }
         Action::Update { member, peer_urls } => {

@@ -1,4 +1,4 @@
-//! Bodies, which are streamed in both directions and never held whole.
+//! Bodies, which are streamed in both directions.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,10 +12,14 @@ use keelson_process::BoxError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::buffer::Buffered;
+use super::compress::Compressed;
+use super::lingering::Lingering;
 use super::peer::Record;
 use super::pool::Lease;
+use super::tee::{Copied, Tee};
 
-type Polled = Poll<Option<Result<Frame<Bytes>, BoxError>>>;
+pub type Polled = Poll<Option<Result<Frame<Bytes>, BoxError>>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -32,8 +36,47 @@ pub type Progress = Arc<Mutex<(Stage, Instant)>>;
 /// A request's body on its way to a backend. None if it has none.
 pub struct Upload(Option<Uploading>);
 
+pub enum Source {
+    Client(Lingering),
+    Buffer(Box<Buffered>),
+    Tee(Box<Tee>),
+    Copy(Box<Copied>),
+}
+
+impl Body for Source {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
+        match self.get_mut() {
+            Source::Client(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Source::Buffer(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
+            Source::Tee(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
+            Source::Copy(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Source::Client(body) => body.is_end_stream(),
+            Source::Buffer(body) => body.is_end_stream(),
+            Source::Tee(body) => body.is_end_stream(),
+            Source::Copy(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Source::Client(body) => body.size_hint(),
+            Source::Buffer(body) => body.size_hint(),
+            Source::Tee(body) => body.size_hint(),
+            Source::Copy(body) => body.size_hint(),
+        }
+    }
+}
+
 struct Uploading {
-    body: Incoming,
+    body: Source,
     bytes_left: u64,
     progress: Progress,
 }
@@ -41,7 +84,7 @@ struct Uploading {
 impl Upload {
     pub const NONE: Upload = Upload(None);
 
-    pub fn new(body: Incoming, limit: Option<u64>) -> Upload {
+    pub fn new(body: Source, limit: Option<u64>) -> Upload {
         Upload((!body.is_end_stream()).then(|| {
             let progress = Arc::new(Mutex::new((Stage::WaitingForBackend, Instant::now())));
             Uploading { body, bytes_left: limit.unwrap_or(u64::MAX), progress }
@@ -65,7 +108,7 @@ impl Body for Upload {
         };
         let (stage, frame) = match frame {
             None => (Stage::Sent, None),
-            Some(Err(error)) => (Stage::Broken, Some(Err(error.into()))),
+            Some(Err(error)) => (Stage::Broken, Some(Err(error))),
             Some(Ok(frame)) => match upload.bytes_left.checked_sub(frame.data_ref().map_or(0, Bytes::len) as u64) {
                 None => (Stage::TooLarge, Some(Err("the request's body is too large".into()))),
                 Some(left) => {
@@ -93,10 +136,11 @@ pub enum Content {
     /// Of the gateway's own. Empty once it is sent.
     Text(Bytes),
     Streamed(Streamed),
+    Compressed(Box<Compressed>),
 }
 
 pub struct Streamed {
-    body: Incoming,
+    pub body: Incoming,
     idle: Duration,
     deadline: Option<Instant>,
     /// Made when the backend first keeps it waiting.
@@ -110,7 +154,7 @@ impl Streamed {
         Streamed { body, idle, deadline, timer: None, is_waiting: false, _lease: lease }
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Polled {
+    pub fn poll(&mut self, context: &mut Context<'_>) -> Polled {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             self.is_waiting = false;
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
@@ -149,6 +193,7 @@ impl Body for Download {
         let frame = match content {
             Content::Text(text) => (!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))),
             Content::Streamed(streamed) => ready!(streamed.poll(context)),
+            Content::Compressed(compressed) => ready!(compressed.poll(context)),
         };
         match &frame {
             Some(Ok(frame)) => record.exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
@@ -163,6 +208,7 @@ impl Body for Download {
         match &self.content {
             Content::Text(text) => text.is_empty(),
             Content::Streamed(streamed) => streamed.body.is_end_stream(),
+            Content::Compressed(_) => false,
         }
     }
 
@@ -170,6 +216,7 @@ impl Body for Download {
         match &self.content {
             Content::Text(text) => SizeHint::with_exact(text.len() as u64),
             Content::Streamed(streamed) => streamed.body.size_hint(),
+            Content::Compressed(_) => SizeHint::default(),
         }
     }
 }

@@ -1,26 +1,27 @@
 //! One client's connection: TLS, then HTTP/1.1 or HTTP/2, under timeouts.
 
 use std::convert::Infallible;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use http::HeaderValue;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use keelson_routing::rule::Rule;
-use tokio::io::AsyncWriteExt;
+use keelson_routing::forward::Transport;
+use keelson_routing::rule::Timeouts;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::dial::{MOST_HEADER_BYTES, Stream};
 use super::peer::{Activity, Peer, Record};
+use super::request_line::Escaping;
 use super::slots::Slot;
 use super::tls::{self, Accepted};
-use super::{Server, choose, forward, headers, request};
+use super::{Server, proxy_protocol, request, tcp};
 
 const CHECK: Duration = Duration::from_secs(5);
 /// For the TLS handshake, and again for the headers of the first request.
@@ -44,19 +45,61 @@ static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
     builder
 });
 
-pub async fn serve(server: Arc<Server>, stream: TcpStream, address: IpAddr, destination: SocketAddr, slot: Slot) {
+/// None if the gateway does not serve that port.
+fn is_encrypted(server: &Server, destination: SocketAddr) -> Option<bool> {
     let routes = server.routes.load();
-    let frontend = routes.table.frontends.get(&routes.table.site(destination.ip(), destination.port()));
-    let Some(tls) = frontend.map(|frontend| frontend.tls) else { return };
-    drop(routes);
+    Some(routes.table.frontends.get(&routes.table.site(destination.ip(), destination.port()))?.tls)
+}
+
+/// A connection to one of the gateway's own ports that never leaves the process, and so needs no encryption.
+pub fn to_itself(server: &Arc<Server>, destination: SocketAddr, tls: bool) -> io::Result<Box<dyn Stream>> {
+    // Not the node's address, which an address list may admit while it keeps pods out.
+    let client = server.dialer.sources.lock().first().copied().unwrap_or(IpAddr::from([0, 0, 0, 0]));
+    let slot = server.connections.take(client).filter(|_| is_encrypted(server, destination) == Some(tls));
+    let mut peer = Peer::new(server.clone(), client, destination, slot.ok_or(io::ErrorKind::ConnectionRefused)?);
+    peer.tls = tls;
+    let (near, far) = tokio::io::duplex(64 << 10);
+    tokio::spawn(async move { converse(&Arc::new(peer), Box::new(far)).await });
+    Ok(Box::new(near))
+}
+
+pub async fn serve(
+    server: Arc<Server>,
+    mut stream: TcpStream,
+    mut address: IpAddr,
+    destination: SocketAddr,
+    mut slot: Slot,
+) {
+    if server.proxy_protocol_from.iter().any(|range| range.contains(&address)) {
+        let Ok(Some(client)) = Box::pin(timeout(FIRST_REQUEST, proxy_protocol::read(&mut stream, address))).await
+        else {
+            return server.observer.closed("proxy_protocol");
+        };
+        // All clients of a load balancer would else have one share of the connections between them.
+        drop(slot);
+        let Some(own) = server.connections.take(client) else { return server.observer.closed("too_many_connections") };
+        (address, slot) = (client, own);
+    }
     let _counted = server.observer.connection();
-    let stream: Box<dyn Stream> = match tls {
-        false => Box::new(stream),
+    let forwarded = {
+        let routes = server.routes.load();
+        routes.forward(Transport::Tcp, destination).map(|forward| tcp::backend(&routes, &forward.backends))
+    };
+    if let Some(backend) = forwarded {
+        let joining = async { tcp::join(&server, stream, &[], &*backend?, Timeouts::default().connect).await };
+        if Box::pin(joining).await.is_none() {
+            server.observer.closed("no_backend");
+        }
+        return;
+    }
+    let Some(tls) = is_encrypted(&server, destination) else { return };
+    let (stream, greeting): (Box<dyn Stream>, _) = match tls {
+        false => (Box::new(stream), None),
         // Boxed, so that a connection does not carry the handshake's state for its whole life.
         true => match Box::pin(timeout(FIRST_REQUEST, tls::accept(&server, stream, destination))).await {
-            Ok(Ok(Accepted::Terminated(stream))) => stream,
+            Ok(Ok(Accepted::Terminated(stream, greeting))) => (stream, Some(greeting)),
             Ok(Ok(Accepted::Passthrough { stream, hello, rule })) => {
-                if Box::pin(pass_through(&server, stream, address, &hello, &rule)).await.is_none() {
+                if Box::pin(tcp::pass_through(&server, stream, address, &hello, &rule)).await.is_none() {
                     server.observer.closed("passthrough_failed");
                 }
                 return;
@@ -68,17 +111,9 @@ pub async fn serve(server: Arc<Server>, stream: TcpStream, address: IpAddr, dest
             Err(_) => return server.observer.closed("slow_client"),
         },
     };
-    let peer = Arc::new(Peer {
-        address_value: HeaderValue::try_from(address.to_string()).expect("an address is a valid value"),
-        port_value: destination.port().into(),
-        activity: Activity::default(),
-        server,
-        address,
-        destination,
-        tls,
-        _slot: slot,
-    });
-    converse(&peer, stream).await;
+    let mut peer = Peer::new(server, address, destination, slot);
+    (peer.tls, peer.greeting) = (tls, greeting);
+    converse(&Arc::new(peer), stream).await;
 }
 
 async fn converse(peer: &Arc<Peer>, stream: Box<dyn Stream>) {
@@ -88,6 +123,7 @@ async fn converse(peer: &Arc<Peer>, stream: Box<dyn Stream>) {
         let record = Record::begin(own.clone(), &request);
         Box::pin(async move { Ok::<_, Infallible>(request::respond(request, record).await) })
     });
+    let stream = Escaping::new(stream, peer.requests.clone());
     let mut connection = pin!(HTTP.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let (observer, activity, shutdown) = (&peer.server.observer, &peer.activity, peer.server.shutdown.child());
     tokio::select! {
@@ -129,32 +165,4 @@ async fn overdue(activity: &Activity) -> bool {
             return false;
         }
     }
-}
-
-/// Joins the client with a backend that ends the TLS itself. None if there is none for it.
-async fn pass_through(
-    server: &Server,
-    mut client: TcpStream,
-    address: IpAddr,
-    hello: &[u8],
-    rule: &Rule,
-) -> Option<()> {
-    if rule.settings.closed || !headers::is_allowed(&rule.settings, address) {
-        return None;
-    }
-    let backend = server.routes.load().backend(choose(rule)?.target.as_ref()?)?.clone();
-    let mut failed = Vec::new();
-    while failed.len() < forward::ATTEMPTS {
-        let endpoint = backend.pick(&failed, None)?;
-        match timeout(rule.settings.timeouts.connect, server.dialer.connect(endpoint.address)).await {
-            Ok(Ok(mut stream)) => {
-                stream.write_all(hello).await.ok()?;
-                // Either end may break off.
-                let _ = tokio::io::copy_bidirectional(&mut client, &mut stream).await;
-                return Some(());
-            }
-            _ => failed.push(endpoint.avoid()),
-        }
-    }
-    None
 }

@@ -6,13 +6,14 @@ use std::sync::{Arc, LazyLock};
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 
 use super::listener::tune;
@@ -41,33 +42,57 @@ impl Dialer {
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         tune(&SockRef::from(&socket))?;
-        if let Some(pods) = self.pods.iter().find(|pods| pods.contains(&address.ip())) {
-            SockRef::from(&socket).set_mark(MARK)?;
+        self.identify(&SockRef::from(&socket), address)?;
+        socket.connect(address).await
+    }
+
+    pub fn connect_udp(&self, address: SocketAddr) -> io::Result<UdpSocket> {
+        let socket = Socket::new(Domain::for_address(address), Type::DGRAM.nonblocking(), None)?;
+        self.identify(&socket, address)?;
+        socket.connect(&address.into())?;
+        UdpSocket::from_std(socket.into())
+    }
+
+    fn identify(&self, socket: &Socket, to: SocketAddr) -> io::Result<()> {
+        if let Some(pods) = self.pods.iter().find(|pods| pods.contains(&to.ip())) {
+            socket.set_mark(MARK)?;
             if let Some(&source) = self.sources.lock().iter().find(|source| pods.contains(*source)) {
                 // The port is left to `connect`, which can use it again for each other endpoint.
-                nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
-                socket.bind(SocketAddr::new(source, 0))?;
+                nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
+                socket.bind(&SocketAddr::new(source, 0).into())?;
             }
         }
-        socket.connect(address).await
+        Ok(())
     }
 }
 
 /// Encrypts without checking the backend's certificate, as ingress-nginx does: an Ingress names no CA.
-pub async fn encrypt(stream: impl Stream + 'static, peer: IpAddr, http2: bool) -> io::Result<Box<dyn Stream>> {
-    static CONNECTORS: LazyLock<[TlsConnector; 2]> = LazyLock::new(|| {
-        ["http/1.1", "h2"].map(|protocol| {
-            let verifier = Arc::new(AnyCertificate(aws_lc_rs::default_provider().signature_verification_algorithms));
-            let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
-            let mut configuration = builder.with_no_client_auth();
-            configuration.alpn_protocols = vec![protocol.into()];
-            TlsConnector::from(Arc::new(configuration))
-        })
-    });
-    let name = ServerName::from(peer);
+pub async fn encrypt(
+    stream: impl Stream + 'static,
+    name: ServerName<'static>,
+    http2: bool,
+) -> io::Result<Box<dyn Stream>> {
+    static CONNECTORS: LazyLock<[TlsConnector; 2]> =
+        LazyLock::new(|| connectors(&any_certificate(), &Resumption::default()));
     Ok(Box::new(CONNECTORS[usize::from(http2)].connect(name, stream).await?))
 }
 
+/// For HTTP/1.1, and for HTTP/2.
+pub fn connectors(verifier: &Arc<dyn ServerCertVerifier>, resumption: &Resumption) -> [TlsConnector; 2] {
+    ["http/1.1", "h2"].map(|protocol| {
+        let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier.clone());
+        let mut configuration = builder.with_no_client_auth();
+        (configuration.alpn_protocols, configuration.resumption) = (vec![protocol.into()], resumption.clone());
+        TlsConnector::from(Arc::new(configuration))
+    })
+}
+
+pub fn any_certificate() -> Arc<dyn ServerCertVerifier> {
+    Arc::new(AnyCertificate(aws_lc_rs::default_provider().signature_verification_algorithms))
+}
+
+/// The signature of a key that nobody vouches for proves nothing, and to check it rustls would have to parse the certificate,
+/// which it cannot for version 1.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 
@@ -85,20 +110,20 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

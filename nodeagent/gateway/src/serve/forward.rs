@@ -16,21 +16,18 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::backend::{Backend, Endpoint};
 use super::body::{Content, Progress, Stage, Streamed, Upload};
-use super::headers::{self, Client};
+use super::headers::{self, Client, REMEMBERED};
+use super::limiter::Admitted;
 use super::peer::{Peer, Record};
 use super::pool::Lease;
+use super::replies::{BAD_BODY, Failure, LATE_BODY, TOO_LARGE};
 use super::socket::Handle;
+use super::verify::Untrusted;
 
 pub const ATTEMPTS: usize = 4;
 /// A response that comes sooner costs no system call for the timeout.
 const LATE: Duration = Duration::from_secs(1);
-pub const TOO_LARGE: Failure =
-    Failure(StatusCode::PAYLOAD_TOO_LARGE, "the request's body is larger than the Ingress allows");
 const BROKEN: Failure = Failure(StatusCode::BAD_GATEWAY, "the backend closed the connection or sent no valid response");
-
-/// A response of the gateway's own, with what the client and the access log are told.
-#[derive(Clone, Copy)]
-pub struct Failure(pub StatusCode, pub &'static str);
 
 pub struct Outgoing {
     /// With a `Host`, and a URI of path and query.
@@ -48,8 +45,6 @@ pub async fn send(
     record: &mut Record,
 ) -> Result<Response<Content>, Failure> {
     let Outgoing { mut parts, body, protocol, upgrade, client } = outgoing;
-    let overloaded = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for this backend");
-    let _waiting = backend.waiting.take(client.address).ok_or(overloaded)?;
     let client_upgraded = parts.extensions.remove::<OnUpgrade>().filter(|_| upgrade.is_some());
     if let Some(protocol) = upgrade {
         headers::set_upgrade(&mut parts.headers, protocol);
@@ -57,19 +52,10 @@ pub async fn send(
     record.peer.server.observer.trace(&mut record.exchange, &mut parts.headers);
     frame(&mut parts, &body, protocol).ok_or(Failure(StatusCode::BAD_REQUEST, "the Host is invalid"))?;
     let cookie = settings.affinity.as_ref();
-    let wanted = cookie.and_then(|cookie| headers::cookie(&parts.headers, &cookie.name)).map(str::to_owned);
-    let (progress, timeouts, started) = (body.progress(), &settings.timeouts, record.exchange.started);
-    let deadline = timeouts.total.map(|total| started + total);
-    let outcome = tokio::select! {
-        biased;
-        outcome = attempts(Request::from_parts(parts, body), backend, wanted.as_deref(), timeouts, record) => outcome,
-        failure = overdue(progress.as_ref(), timeouts, started, deadline) => Err(failure),
-    };
-    let (mut response, lease, endpoint) = outcome.map_err(|failure| match progress.map(|it| it.lock().0) {
-        Some(Stage::TooLarge) => TOO_LARGE,
-        Some(Stage::Broken) => Failure(StatusCode::BAD_REQUEST, "the request's body is malformed or incomplete"),
-        _ => failure,
-    })?;
+    let remembered = Vec::from_iter(headers::remembered(&parts.headers, cookie).map(str::to_owned));
+    let (wanted, timeouts) = (Vec::from_iter(remembered.iter().map(String::as_str)), &settings.timeouts);
+    let (mut response, lease, endpoint) =
+        call(Request::from_parts(parts, body), backend, &wanted, timeouts, client, record).await?;
 
     let switched = response.headers().get(header::UPGRADE).cloned();
     headers::remove_hop_by_hop(response.headers_mut());
@@ -77,19 +63,55 @@ pub async fn send(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let (client_upgraded, protocol) = client_upgraded.zip(switched).ok_or(BROKEN)?;
         headers::set_upgrade(response.headers_mut(), protocol);
-        tokio::spawn(tunnel(record.peer.clone(), client_upgraded, hyper::upgrade::on(&mut response)));
+        tokio::spawn(tunnel(
+            record.peer.clone(),
+            record.admitted.take(),
+            client_upgraded,
+            hyper::upgrade::on(&mut response),
+        ));
     }
-    if let Some(cookie) = cookie.filter(|_| wanted.as_deref() != Some(&*endpoint.id)) {
+    if let Some(cookie) = cookie.filter(|_| !wanted.contains(&&*endpoint.id)) {
+        // The client wrote the others, and they go into a header.
+        let others = wanted
+            .iter()
+            .copied()
+            .filter(|id| id.len() == endpoint.id.len() && id.bytes().all(|it| it.is_ascii_hexdigit()));
+        let ids = Vec::from_iter([&*endpoint.id].into_iter().chain(others).take(REMEMBERED)).join("|");
         let secure = if client.https && !cookie.attributes.ends_with("; Secure") { "; Secure" } else { "" };
-        if let Ok(value) = format!("{}={}{}{secure}", cookie.name, endpoint.id, cookie.attributes).try_into() {
+        if let Ok(value) = format!("{}={ids}{}{secure}", cookie.name, cookie.attributes).try_into() {
             response.headers_mut().append(header::SET_COOKIE, value);
         }
     }
+    let deadline = timeouts.total.map(|total| record.exchange.started + total);
     Ok(response.map(|body| Content::Streamed(Streamed::new(body, lease, timeouts.idle, deadline))))
 }
 
+/// Up to the headers of the response. It goes to one of the `wanted` endpoints, if there is one.
+pub async fn call(
+    request: Request<Upload>,
+    backend: &Backend,
+    wanted: &[&str],
+    timeouts: &Timeouts,
+    client: Client,
+    record: &mut Record,
+) -> Result<(Response<Incoming>, Lease, Arc<Endpoint>), Failure> {
+    let overloaded = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many requests wait for this backend");
+    let _waiting = backend.waiting.take(client.address).ok_or(overloaded)?;
+    let (progress, deadline) = (request.body().progress(), timeouts.total.map(|total| record.exchange.started + total));
+    let outcome = tokio::select! {
+        biased;
+        outcome = attempts(request, backend, wanted, timeouts, record) => outcome,
+        failure = overdue(progress.as_ref(), timeouts, Instant::now(), deadline) => Err(failure),
+    };
+    outcome.map_err(|failure| match progress.map(|it| it.lock().0) {
+        Some(Stage::TooLarge) => TOO_LARGE,
+        Some(Stage::Broken) => BAD_BODY,
+        _ => failure,
+    })
+}
+
 /// Gives the request the form of the backend's version of HTTP.
-fn frame(parts: &mut Parts, body: &Upload, protocol: Protocol) -> Option<()> {
+pub fn frame(parts: &mut Parts, body: &Upload, protocol: Protocol) -> Option<()> {
     if protocol.http2 {
         let authority = parts.headers.remove(header::HOST)?;
         let uri = Uri::builder().scheme(if protocol.tls { "https" } else { "http" }).authority(authority.as_bytes());
@@ -110,7 +132,7 @@ fn frame(parts: &mut Parts, body: &Upload, protocol: Protocol) -> Option<()> {
 async fn attempts(
     mut request: Request<Upload>,
     backend: &Backend,
-    wanted: Option<&str>,
+    wanted: &[&str],
     timeouts: &Timeouts,
     record: &mut Record,
 ) -> Result<(Response<Incoming>, Lease, Arc<Endpoint>), Failure> {
@@ -124,16 +146,22 @@ async fn attempts(
         let idle = if attempt == 0 { endpoint.pool.reuse() } else { None };
         let opened = match idle {
             Some(lease) => Ok(Ok(lease)),
-            None => Box::pin(timeout(timeouts.connect, endpoint.pool.open(&server.dialer))).await,
+            None => Box::pin(timeout(timeouts.connect, endpoint.pool.open(server))).await,
         };
         let Ok(Ok(mut lease)) = opened else {
             failure = match opened {
                 Err(_) => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not accept a connection in time"),
-                Ok(_) => Failure(StatusCode::BAD_GATEWAY, "cannot connect to the backend"),
+                Ok(opened) => {
+                    let untrusted = opened.err().and_then(|error| error.downcast::<Untrusted>().ok());
+                    Failure(StatusCode::BAD_GATEWAY, untrusted.map_or("cannot connect to the backend", |it| it.0))
+                }
             };
             unreachable.push(endpoint.avoid());
             continue;
         };
+        if !request.body().is_end_stream() {
+            lease.allow_pause(timeouts.send.max(timeouts.response));
+        }
         let copy = (is_replayable && lease.is_reused).then(|| without_body(&request));
         let (socket, mut is_late) = (lease.socket.clone(), false);
         let sent = tokio::select! {
@@ -187,9 +215,7 @@ async fn overdue(
         let (due, now) = (deadline.map_or(silence, |deadline| deadline.min(silence)), Instant::now());
         if now >= due {
             return match stage {
-                Stage::WaitingForClient => {
-                    Failure(StatusCode::REQUEST_TIMEOUT, "the request's body did not arrive in time")
-                }
+                Stage::WaitingForClient => LATE_BODY,
                 _ => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not respond in time"),
             };
         }
@@ -198,8 +224,8 @@ async fn overdue(
     }
 }
 
-/// Carries a WebSocket until either end closes it. The peer keeps its slot for as long.
-async fn tunnel(peer: Arc<Peer>, client: OnUpgrade, backend: OnUpgrade) {
+/// Carries a WebSocket until either end closes it. The peer keeps its slot for as long, and counts for its Ingress's limit.
+async fn tunnel(peer: Arc<Peer>, _admitted: Option<Admitted>, client: OnUpgrade, backend: OnUpgrade) {
     let _counted = peer.server.observer.connection();
     if let Ok((client, backend)) = tokio::try_join!(client, backend) {
         // Either end may break off.

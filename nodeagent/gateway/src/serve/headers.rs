@@ -1,20 +1,28 @@
 //! Reads who asks for which host, and makes a message's headers fit for the next hop.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use http::Version;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
-use keelson_routing::rule::Settings;
+use http::{StatusCode, Version};
+use keelson_routing::rule::{Cookie, Settings};
 
 use super::peer::Peer;
+use super::replies::Failure;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// Tornado believes it before `X-Forwarded-Proto`.
+const SCHEME: HeaderName = HeaderName::from_static("x-scheme");
+pub const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// How often gateways have sent a request to a host that a tenant has named, which may be a gateway again.
+pub const HOPS: HeaderName = HeaderName::from_static("x-keelson-hops");
+const MOST_HOPS: u16 = 4;
+/// Endpoints in one affinity cookie.
+pub const REMEMBERED: usize = 16;
 /// A name, a dot, and a port.
 const LONGEST_AUTHORITY: usize = 253 + 1 + 6;
 
@@ -55,14 +63,22 @@ pub struct Client {
 }
 
 pub fn client(headers: &HeaderMap, peer: &Peer) -> Client {
+    // Only the gateway's own request for a sign-on at `$host` has no destination. It stands for the client of that same host.
+    if peer.destination.ip().is_unspecified()
+        && let Some(address) = items(headers, REAL_IP, ',').next().and_then(address_of)
+    {
+        return Client { address, https: peer.tls, is_behind_proxy: true };
+    }
     let is_trusted = |address: &IpAddr| peer.server.trusted_proxies.iter().any(|range| range.contains(address));
     let mut client = Client { address: peer.address, https: peer.tls, is_behind_proxy: is_trusted(&peer.address) };
     if client.is_behind_proxy {
-        client.https = headers.get(FORWARDED_PROTO).map_or(peer.tls, |scheme| scheme == "https");
+        // If each proxy has added one, only the last is not the client's own word.
+        let is_encrypted = |scheme: &str| ["https", "wss"].iter().any(|it| it.eq_ignore_ascii_case(scheme));
+        client.https = items(headers, FORWARDED_PROTO, ',').next_back().map_or(peer.tls, is_encrypted);
         // Each proxy has added its own client. What stands before the first untrusted one may be made up.
         for hop in items(headers, FORWARDED_FOR, ',').rev() {
-            match hop.parse::<IpAddr>() {
-                Ok(address) if is_trusted(&client.address) => client.address = address.to_canonical(),
+            match address_of(hop) {
+                Some(address) if is_trusted(&client.address) => client.address = address.to_canonical(),
                 _ => break,
             }
         }
@@ -70,12 +86,18 @@ pub fn client(headers: &HeaderMap, peer: &Peer) -> Client {
     client
 }
 
+/// Some proxies add the port, or brackets.
+fn address_of(hop: &str) -> Option<IpAddr> {
+    let with_port = || hop.parse::<SocketAddr>().ok().map(|socket| socket.ip());
+    hop.trim_matches(['[', ']']).parse().ok().or_else(with_port)
+}
+
 pub fn is_allowed(settings: &Settings, client: IpAddr) -> bool {
     let is_in = |ranges: &Vec<ipnet::IpNet>| ranges.iter().any(|range| range.contains(&client));
     settings.allowed.as_ref().is_none_or(is_in) && !is_in(&settings.denied)
 }
 
-fn items(headers: &HeaderMap, name: HeaderName, separator: char) -> impl DoubleEndedIterator<Item = &str> {
+pub fn items(headers: &HeaderMap, name: HeaderName, separator: char) -> impl DoubleEndedIterator<Item = &str> {
     let values = headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
     values.flat_map(move |value| value.split(separator)).map(str::trim)
 }
@@ -125,11 +147,35 @@ fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
     }
 }
 
+/// Also those that have `_` for `-`, or the reverse. Many backends read them alike.
+pub fn remove_alike<'a>(headers: &mut HeaderMap, names: impl Iterator<Item = &'a HeaderName> + Clone) {
+    let dashed = |byte: u8| if byte == b'_' { b'-' } else { byte };
+    let is_alike =
+        |one: &str, other: &str| one.len() == other.len() && one.bytes().map(dashed).eq(other.bytes().map(dashed));
+    let found = Vec::from_iter(
+        headers.keys().filter(|own| names.clone().any(|it| is_alike(it.as_str(), own.as_str()))).cloned(),
+    );
+    found.into_iter().for_each(|name| drop(headers.remove(name)));
+}
+
+/// The next value of [`HOPS`].
+pub fn next_hop(headers: &HeaderMap) -> Result<HeaderValue, Failure> {
+    match items(headers, HOPS, ',').next().and_then(|count| count.parse().ok()).unwrap_or(0) {
+        count @ ..MOST_HOPS => Ok((count + 1).into()),
+        _ => Err(Failure(StatusCode::LOOP_DETECTED, "an auth-url or an ExternalName leads back to this rule")),
+    }
+}
+
+/// The ids of endpoints in an affinity cookie, the latest first. All Services of a host share the cookie, and each needs its own.
+pub fn remembered<'a>(headers: &'a HeaderMap, affinity: Option<&Cookie>) -> impl Iterator<Item = &'a str> + use<'a> {
+    affinity.and_then(|it| cookie(headers, &it.name)).into_iter().flat_map(|ids| ids.split('|')).take(REMEMBERED)
+}
+
 /// Whether a backend would take it for the word of a proxy. Many read `_` as `-`.
 fn speaks_for_proxy(name: &str) -> bool {
     let Some(rest) = name.strip_prefix("x-").or(name.strip_prefix("x_")) else { return name == "forwarded" };
     let rest = if rest.contains('_') { Cow::from(rest.replace('_', "-")) } else { rest.into() };
-    rest == "real-ip"
+    matches!(&*rest, "real-ip" | "scheme")
         || matches!(
             rest.strip_prefix("forwarded-"),
             Some("for" | "proto" | "host" | "port" | "prefix" | "scheme" | "ssl")
@@ -156,7 +202,13 @@ pub fn forward(headers: &mut HeaderMap, peer: &Peer, client: Client, authority: 
         address = client.address.to_string().try_into().unwrap_or(address);
     }
     headers.insert(REAL_IP, address);
-    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if client.https { "https" } else { "http" }));
+    let scheme = if client.https {
+        const { HeaderValue::from_static("https") }
+    } else {
+        const { HeaderValue::from_static("http") }
+    };
+    headers.insert(SCHEME, scheme.clone());
+    headers.insert(FORWARDED_PROTO, scheme);
     headers.entry(FORWARDED_HOST).or_insert_with(|| authority.clone());
     headers.entry(FORWARDED_PORT).or_insert_with(|| peer.port_value.clone());
     headers.insert(header::HOST, authority.clone());

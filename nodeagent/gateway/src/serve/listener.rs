@@ -66,7 +66,7 @@ pub(super) fn tune(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(DEAD_PEER))
 }
 
-fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {
+pub(super) fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {
     let address = SocketAddr::new(address, port);
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     if address.is_ipv6() {

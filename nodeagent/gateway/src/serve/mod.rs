@@ -1,24 +1,43 @@
 //! The data plane. A request is served to its end with the rule and the endpoint that it began with, so no change drops it.
 
+mod asked;
 pub mod backend;
 mod body;
+mod buffer;
+mod client_auth;
+mod compress;
 mod connection;
 pub mod dial;
 mod forward;
 mod headers;
+mod limiter;
+mod lingering;
 pub mod listener;
+mod mirror;
 mod observe;
 pub mod passwords;
 mod peer;
 mod pool;
+mod proxy_protocol;
+mod replies;
 mod request;
+mod request_line;
+pub mod routes;
+mod routing;
+mod sign_on;
 mod slots;
 mod socket;
+mod tcp;
+mod tee;
 #[cfg(test)]
 mod tests;
 mod tls;
+pub mod turns;
+pub mod udp;
+mod verify;
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,16 +46,23 @@ use ipnet::IpNet;
 use keelson_client::ObjectKey;
 use keelson_process::Shutdown;
 use keelson_process::metrics::Metrics;
-use keelson_routing::rule::{Rule, Target, Weighted};
-use keelson_routing::table::Table;
+use keelson_routing::middleware::Authority;
+use keelson_routing::rule::Weighted;
 use rustls::sign::CertifiedKey;
+use tokio::sync::Semaphore;
 
 use crate::Options;
-use backend::Backend;
-use dial::Dialer;
+use buffer::Buffers;
+use dial::{Dialer, Stream};
+use limiter::Limiter;
 use observe::Observer;
 use passwords::Users;
+pub use routes::{BackendKey, Purpose, Routes, SignOnKey};
 use slots::Slots;
+use turns::Turns;
+
+/// To an address, with TLS or without.
+type Connect = fn(&Arc<Server>, SocketAddr, bool) -> std::io::Result<Box<dyn Stream>>;
 
 /// What all connections share.
 pub struct Server {
@@ -44,22 +70,23 @@ pub struct Server {
     pub secrets: ArcSwap<Secrets>,
     pub dialer: Dialer,
     pub observer: Arc<Observer>,
+    pub limiter: Arc<Limiter>,
     connections: Arc<Slots>,
+    flows: Arc<udp::Flows>,
+    buffers: Arc<Buffers>,
+    compressors: Arc<Semaphore>,
+    /// For the rules of ordinary requests, and of large ones.
+    searches: Turns,
+    large_searches: Turns,
+    /// Hashing passwords is slow on purpose. Guessing takes at most one CPU.
+    hashing: Turns,
+    /// For handshakes with large keys, and for the certificates of clients and of backends.
+    signing: Turns,
     trusted_proxies: Vec<IpNet>,
+    proxy_protocol_from: Vec<IpNet>,
+    /// A pointer, so that pools need not know how connections are served, which needs them.
+    connect_to_itself: Connect,
     shutdown: Shutdown,
-}
-
-#[derive(Default)]
-pub struct Routes {
-    pub table: Table,
-    /// The ports of each Service that the table names.
-    pub backends: HashMap<ObjectKey, Vec<Arc<Backend>>>,
-}
-
-impl Routes {
-    pub fn backend(&self, target: &Target) -> Option<&Arc<Backend>> {
-        self.backends.get(&target.service)?.iter().find(|backend| backend.target == *target)
-    }
 }
 
 /// By the names of the tenants' own Secrets.
@@ -67,6 +94,7 @@ impl Routes {
 pub struct Secrets {
     pub certificates: HashMap<ObjectKey, Arc<CertifiedKey>>,
     pub users: HashMap<ObjectKey, Arc<Users>>,
+    pub authorities: HashMap<ObjectKey, Arc<Authority>>,
     pub challenges: BTreeMap<String, String>,
 }
 
@@ -79,7 +107,17 @@ impl Server {
             dialer: Dialer::new(options.cluster_cidr.clone()),
             observer: Arc::new(Observer::new(options, metrics)),
             connections: Slots::new(options.max_connections.min(files / 3)),
+            flows: udp::Flows::new(udp::MOST_FLOWS.min(files / 6)),
+            limiter: Arc::default(),
+            buffers: Buffers::new(options.buffer_dir.clone(), u64::from(options.buffer_mib) << 20),
+            compressors: Arc::new(Semaphore::new(compress::MOST_AT_ONCE)),
+            searches: Turns::new(4),
+            large_searches: Turns::new(2),
+            hashing: Turns::new(1),
+            signing: Turns::new(2),
             trusted_proxies: options.trusted_proxies.clone(),
+            proxy_protocol_from: options.proxy_protocol_from.clone(),
+            connect_to_itself: connection::to_itself,
             shutdown,
         })
     }
@@ -94,14 +132,14 @@ impl Server {
     }
 }
 
-/// One of the rule's backends, by their weights.
-fn choose(rule: &Rule) -> Option<&Weighted> {
-    if let [only] = &rule.backends[..] {
+/// One of them, by their weights.
+fn choose(backends: &[Weighted]) -> Option<&Weighted> {
+    if let [only] = backends {
         return (only.weight > 0).then_some(only);
     }
-    let total: u64 = rule.backends.iter().map(|backend| u64::from(backend.weight)).sum();
+    let total: u64 = backends.iter().map(|backend| u64::from(backend.weight)).sum();
     let (drawn, mut sum) = (rand::random_range(0..total.max(1)), 0);
-    rule.backends.iter().find(|backend| {
+    backends.iter().find(|backend| {
         sum += u64::from(backend.weight);
         drawn < sum
     })

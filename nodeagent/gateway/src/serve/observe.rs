@@ -117,6 +117,7 @@ pub struct Observer {
     retries: Counter,
     connections: Gauge,
     closed: Family<[(&'static str, &'static str); 1], Counter>,
+    dropped: Family<[(&'static str, &'static str); 1], Counter>,
     dropped_lines: Counter,
     /// The objects in the table, and those that left with its last change: their requests may not have ended yet.
     origins: Mutex<[HashSet<Arc<Origin>>; 2]>,
@@ -163,6 +164,11 @@ impl Observer {
                 "Number of connections closed early, by reason",
                 Family::default(),
             ),
+            dropped: metrics.register(
+                "dropped",
+                "Number of mirrored requests and UDP datagrams that were not delivered, by kind",
+                Family::default(),
+            ),
             dropped_lines: metrics.register("access_log_dropped", "Number of requests not logged", Counter::default()),
             origins: Mutex::default(),
             log: options.access_log.then(Mutex::default),
@@ -177,6 +183,10 @@ impl Observer {
 
     pub fn closed(&self, reason: &'static str) {
         self.closed.get_or_create(&[("reason", reason)]).inc();
+    }
+
+    pub fn dropped(&self, kind: &'static str) {
+        self.dropped.get_or_create(&[("kind", kind)]).inc();
     }
 
     /// Removes the series of objects that are gone.

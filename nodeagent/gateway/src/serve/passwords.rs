@@ -1,6 +1,7 @@
 //! HTTP basic authentication against a file that `htpasswd` has written.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
@@ -12,16 +13,16 @@ use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::turns::Turns;
+
 const LONGEST_CREDENTIALS: usize = 512;
 const REMEMBERED: usize = 1024;
-/// Hashing is slow on purpose. Guessing takes at most one CPU, and no thread that serves requests.
-static HASHING: Semaphore = Semaphore::const_new(1);
 
 pub struct Users {
     hashes: HashMap<String, Hash>,
     /// Digests of the credentials that were right.
     admitted: Mutex<HashSet<Vec<u8>>>,
-    /// Guesses at one file wait here, so that the users of another wait for at most one of them.
+    /// Guesses at one file wait here, so that they do not fill the queue that it shares with the other files of its namespace.
     turn: Semaphore,
 }
 
@@ -30,18 +31,16 @@ impl Users {
         Users { hashes: htpasswd::read(file).0, admitted: Mutex::default(), turn: Semaphore::new(1) }
     }
 
-    pub async fn admit(&self, authorization: Option<HeaderValue>) -> bool {
-        let Some((user, password)) = authorization.as_ref().and_then(credentials) else { return false };
-        let Some(hash) = self.hashes.get(&user).cloned() else { return false };
+    /// None if too many checks of the namespace wait.
+    pub async fn admit(&self, authorization: Option<HeaderValue>, turns: &Turns, namespace: &Arc<str>) -> Option<bool> {
+        let Some((user, password)) = authorization.as_ref().and_then(credentials) else { return Some(false) };
+        let Some(hash) = self.hashes.get(&user).cloned() else { return Some(false) };
         let key = digest(&SHA256, &[user.as_bytes(), b":", &password].concat()).as_ref().to_vec();
         if self.admitted.lock().contains(&key) {
-            return true;
+            return Some(true);
         }
         let _turn = self.turn.acquire().await;
-        // The permit goes with the work, which a client that hangs up does not stop.
-        let permit = HASHING.acquire().await;
-        let work = tokio::task::spawn_blocking(move || (verify(&hash, &password), drop(permit)).0);
-        let is_right = work.await.unwrap_or(false);
+        let is_right = turns.run(namespace, move || verify(&hash, &password)).await?;
         if is_right {
             let mut admitted = self.admitted.lock();
             if admitted.len() >= REMEMBERED {
@@ -49,7 +48,7 @@ impl Users {
             }
             admitted.insert(key);
         }
-        is_right
+        Some(is_right)
     }
 }
 

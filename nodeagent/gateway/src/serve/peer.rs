@@ -9,8 +9,11 @@ use http::{HeaderValue, Request};
 use tokio::sync::Notify;
 
 use super::Server;
+use super::limiter::Admitted;
 use super::observe::Exchange;
+use super::request_line::{Requests, Unread};
 use super::slots::Slot;
+use super::tls::Greeting;
 
 /// Requests that a client may cancel on one connection between two checks of it (CVE-2023-44487).
 const MOST_CANCELLED: usize = 500;
@@ -21,11 +24,30 @@ pub struct Peer {
     /// Where it has connected to.
     pub destination: SocketAddr,
     pub tls: bool,
+    pub greeting: Option<Greeting>,
     /// The address and the destination's port, as headers have them.
     pub address_value: HeaderValue,
     pub port_value: HeaderValue,
     pub activity: Activity,
-    pub _slot: Slot,
+    pub requests: Arc<Requests>,
+    _slot: Slot,
+}
+
+impl Peer {
+    pub fn new(server: Arc<Server>, address: IpAddr, destination: SocketAddr, slot: Slot) -> Peer {
+        Peer {
+            address_value: HeaderValue::try_from(address.to_string()).expect("an address is a valid value"),
+            port_value: destination.port().into(),
+            activity: Activity::default(),
+            requests: Arc::default(),
+            server,
+            address,
+            destination,
+            tls: false,
+            greeting: None,
+            _slot: slot,
+        }
+    }
 }
 
 /// What the connection's timeouts are decided by. Counters cost a request less than timers would.
@@ -44,14 +66,18 @@ pub struct Activity {
 pub struct Record {
     pub peer: Arc<Peer>,
     pub exchange: Exchange,
+    pub unread: Option<Unread>,
+    /// Under the limits of its Ingress.
+    pub admitted: Option<Admitted>,
     is_blocked: bool,
 }
 
 impl Record {
-    pub fn begin<B>(peer: Arc<Peer>, request: &Request<B>) -> Record {
+    pub fn begin<B: http_body::Body>(peer: Arc<Peer>, request: &Request<B>) -> Record {
         peer.activity.in_flight.fetch_add(1, Relaxed);
         peer.activity.progressed.store(true, Relaxed);
-        Record { exchange: Exchange::new(peer.address, request), peer, is_blocked: false }
+        let (exchange, unread) = (Exchange::new(peer.address, request), peer.requests.begin(request));
+        Record { exchange, peer, unread, admitted: None, is_blocked: false }
     }
 
     pub fn set_blocked(&mut self, is_blocked: bool) {

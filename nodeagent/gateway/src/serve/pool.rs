@@ -1,7 +1,8 @@
-//! The connections to one endpoint: idle ones for HTTP/1.1, and one shared by all requests for HTTP/2.
+//! The connections to one endpoint: idle ones for HTTP/1.1, and for HTTP/2 as few shared ones as the endpoint's limit of streams allows.
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,13 +10,17 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use keelson_routing::backend_tls::Validation;
 use keelson_routing::rule::Protocol;
 use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 
 use super::body::Upload;
-use super::dial::{self, Dialer, MOST_HEADER_BYTES, Stream};
+use super::dial::{self, MOST_HEADER_BYTES, Stream};
+use super::listener::DEAD_PEER;
 use super::socket::{Handle, Socket};
+use super::{Server, verify};
 
 const MOST_IDLE: usize = 256;
 /// A connection takes no request after this. NetworkPolicies are checked only when one is opened.
@@ -23,9 +28,33 @@ const LONGEST_USE: Duration = Duration::from_secs(300);
 /// Idle connections are closed between one and two of these after their last request.
 const IDLE: Duration = Duration::from_secs(25);
 
+#[derive(Clone, PartialEq, Eq)]
+pub struct Transport {
+    pub protocol: Protocol,
+    pub way: Way,
+    /// Of a BackendTLSPolicy.
+    pub validation: Option<Arc<Validation>>,
+}
+
+impl Transport {
+    pub fn new(protocol: Protocol, way: Way, validation: Option<Arc<Validation>>) -> Transport {
+        Transport { protocol: Protocol { tls: protocol.tls || validation.is_some(), ..protocol }, way, validation }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub enum Way {
+    /// To an endpoint of a Service.
+    Endpoint,
+    /// To an address of this host, which TLS names to it.
+    Named(Arc<str>),
+    /// To this gateway, within its process.
+    Own,
+}
+
 pub struct Pool {
     address: SocketAddr,
-    protocol: Protocol,
+    pub transport: Transport,
     state: Mutex<State>,
     /// Held while an HTTP/2 connection is opened, so that a burst of requests opens one.
     opening: tokio::sync::Mutex<()>,
@@ -49,7 +78,22 @@ struct Idle {
 
 enum Sender {
     Http1(http1::SendRequest<Upload>),
-    Http2(http2::SendRequest<Upload>),
+    /// Each request on the connection holds one reference.
+    Http2(Arc<Shared>),
+}
+
+type Connection = http2::Connection<TokioIo<Box<dyn Stream>>, Upload, TokioExecutor>;
+
+struct Shared {
+    sender: http2::SendRequest<Upload>,
+    /// Only it knows the endpoint's limit of streams. Its task owns it.
+    connection: Weak<Mutex<Connection>>,
+}
+
+impl Shared {
+    fn has_room(self: &Arc<Self>) -> bool {
+        self.connection.upgrade().is_some_and(|it| Arc::strong_count(self) <= it.lock().current_max_send_streams())
+    }
 }
 
 /// A connection for one request. It is to be kept until the response has been read, and then goes back to its pool.
@@ -59,11 +103,12 @@ pub struct Lease {
     opened: Instant,
     pool: Weak<Pool>,
     pub is_reused: bool,
+    is_prolonged: bool,
 }
 
 impl Pool {
-    pub fn new(address: SocketAddr, protocol: Protocol) -> Pool {
-        Pool { address, protocol, state: Mutex::default(), opening: tokio::sync::Mutex::default() }
+    pub fn new(address: SocketAddr, transport: Transport) -> Pool {
+        Pool { address, transport, state: Mutex::default(), opening: tokio::sync::Mutex::default() }
     }
 
     pub fn retire(&self) {
@@ -74,31 +119,35 @@ impl Pool {
 
     pub fn reuse(self: &Arc<Self>) -> Option<Lease> {
         let mut state = self.state.lock();
-        while let Some(Idle { sender, socket, opened, .. }) = state.idle.pop() {
-            let is_open = match &sender {
-                Sender::Http1(sender) => sender.is_ready(),
-                Sender::Http2(sender) => !sender.is_closed(),
-            };
-            if is_open && opened.elapsed() < LONGEST_USE {
-                if let Sender::Http2(shared) = &sender {
-                    let (sender, socket) = (Sender::Http2(shared.clone()), socket.clone());
-                    state.idle.push(Idle { sender, socket, opened, is_fresh: true });
+        // From the end, so that the others fall idle for good.
+        for index in (0..state.idle.len()).rev() {
+            let idle = &mut state.idle[index];
+            let is_young = idle.opened.elapsed() < LONGEST_USE;
+            match &idle.sender {
+                Sender::Http2(shared) if is_young && !shared.sender.is_closed() => {
+                    // hyper would keep a further request waiting until another stream ends, which may take hours.
+                    if shared.has_room() {
+                        idle.is_fresh = true;
+                        return Some(self.lease(Sender::Http2(shared.clone()), idle.socket.clone(), idle.opened, true));
+                    }
                 }
-                return Some(Lease {
-                    sender: Some(sender),
-                    socket,
-                    opened,
-                    pool: Arc::downgrade(self),
-                    is_reused: true,
-                });
+                Sender::Http1(sender) if is_young && sender.is_ready() => {
+                    let Idle { sender, socket, opened, .. } = state.idle.remove(index);
+                    return Some(self.lease(sender, socket, opened, true));
+                }
+                _ => drop(state.idle.remove(index)),
             }
         }
         None
     }
 
-    pub async fn open(self: &Arc<Self>, dialer: &Dialer) -> io::Result<Lease> {
+    fn lease(self: &Arc<Self>, sender: Sender, socket: Handle, opened: Instant, is_reused: bool) -> Lease {
+        Lease { sender: Some(sender), socket, opened, pool: Arc::downgrade(self), is_reused, is_prolonged: false }
+    }
+
+    pub async fn open(self: &Arc<Self>, server: &Arc<Server>) -> io::Result<Lease> {
         let opened = Instant::now();
-        let (sender, socket) = if self.protocol.http2 {
+        let (sender, socket) = if self.transport.protocol.http2 {
             let _alone = self.opening.lock().await;
             if let Some(lease) = self.reuse() {
                 return Ok(lease);
@@ -107,26 +156,44 @@ impl Pool {
             // Many clients share the connection, and one that reads slowly must not use up its window.
             builder.initial_stream_window_size(256 << 10).initial_connection_window_size(1 << 30);
             builder.max_header_list_size(MOST_HEADER_BYTES).max_send_buf_size(64 << 10);
-            let (stream, socket) = self.stream(dialer).await?;
+            // Until the endpoint has told its limit. It would refuse the streams beyond that.
+            builder.initial_max_send_streams(1);
+            let (stream, socket) = self.stream(server).await?;
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
-            tokio::spawn(connection);
+            let connection = Arc::new(Mutex::new(connection));
+            let sender = Arc::new(Shared { sender, connection: Arc::downgrade(&connection) });
+            tokio::spawn(std::future::poll_fn(move |context| Pin::new(&mut *connection.lock()).poll(context)));
             self.put(Sender::Http2(sender.clone()), socket.clone(), opened);
             (Sender::Http2(sender), socket)
         } else {
             let mut builder = http1::Builder::new();
             builder.max_buf_size(MOST_HEADER_BYTES as usize);
-            let (stream, socket) = self.stream(dialer).await?;
+            let (stream, socket) = self.stream(server).await?;
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection.with_upgrades());
             (Sender::Http1(sender), socket)
         };
-        Ok(Lease { sender: Some(sender), socket, opened, pool: Arc::downgrade(self), is_reused: false })
+        Ok(self.lease(sender, socket, opened, false))
     }
 
-    async fn stream(&self, dialer: &Dialer) -> io::Result<(TokioIo<Box<dyn Stream>>, Handle)> {
-        let (stream, handle) = Socket::new(dialer.connect(self.address).await?);
-        let stream = if self.protocol.tls {
-            dial::encrypt(stream, self.address.ip(), self.protocol.http2).await?
+    async fn stream(&self, server: &Arc<Server>) -> io::Result<(TokioIo<Box<dyn Stream>>, Handle)> {
+        let Transport { protocol, way, validation } = &self.transport;
+        let name = match way {
+            Way::Own => {
+                return Ok((
+                    TokioIo::new((server.connect_to_itself)(server, self.address, protocol.tls)?),
+                    Handle::default(),
+                ));
+            }
+            Way::Named(host) => ServerName::try_from(host.to_string()).ok(),
+            Way::Endpoint => None,
+        };
+        let (stream, handle) = Socket::new(server.dialer.connect(self.address).await?);
+        let stream = if let Some(validation) = validation {
+            let trusted = (validation.clone(), verify::authorities(validation, &server.secrets.load().authorities));
+            verify::encrypt(stream, trusted, protocol.http2, &server.signing).await?
+        } else if protocol.tls {
+            dial::encrypt(stream, name.unwrap_or(self.address.ip().into()), protocol.http2).await?
         } else {
             Box::new(stream)
         };
@@ -160,6 +227,14 @@ async fn sweep(pool: &Weak<Pool>) {
 }
 
 impl Lease {
+    /// The kernel gives up a peer that reads nothing, however long the request's own timeout is. HTTP/2 is read all the time.
+    pub fn allow_pause(&mut self, longest: Duration) {
+        self.is_prolonged = longest > DEAD_PEER && matches!(self.sender, Some(Sender::Http1(_)));
+        if self.is_prolonged {
+            self.socket.set_timeout(longest.saturating_add(DEAD_PEER));
+        }
+    }
+
     /// The error has the request if nothing of it was sent.
     pub async fn send(
         &mut self,
@@ -167,7 +242,7 @@ impl Lease {
     ) -> Result<Response<Incoming>, TrySendError<Request<Upload>>> {
         match self.sender.as_mut().expect("it is taken only when the lease is dropped") {
             Sender::Http1(sender) => sender.try_send_request(request).await,
-            Sender::Http2(sender) => sender.try_send_request(request).await,
+            Sender::Http2(shared) => shared.sender.clone().try_send_request(request).await,
         }
     }
 }
@@ -176,6 +251,9 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let (Some(Sender::Http1(mut sender)), Some(pool)) = (self.sender.take(), self.pool.upgrade()) else { return };
         let (socket, opened) = (self.socket.clone(), self.opened);
+        if self.is_prolonged {
+            socket.set_timeout(DEAD_PEER);
+        }
         if sender.is_ready() {
             pool.put(Sender::Http1(sender), socket, opened);
         } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {

@@ -2,34 +2,33 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use keelson_routing::meta::Kind;
+use keelson_routing::middleware::Middleware;
 use keelson_routing::path::Path;
-use keelson_routing::rule::{Filters, Redirect, Rule};
+use keelson_routing::rule::Settings;
 
-use super::backend::Backend;
-use super::body::{Content, Download, Upload};
-use super::choose;
-use super::forward::{self, Failure, Outgoing};
-use super::headers::{self, Client};
-use super::peer::{Peer, Record};
+use super::asked::Asked;
+use super::body::{Content, Download, Source, Upload};
+use super::forward::{self, Outgoing};
+use super::lingering::Lingering;
+use super::peer::Record;
+use super::replies::{BAD_PATH, Failure, MISCONFIGURED, TOO_LARGE, empty, redirect, text};
+use super::routing::{self, Routed};
+use super::sign_on::{self, Verdict};
+use super::tee::Tee;
+use super::{client_auth, compress, headers, mirror};
 
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
-const BAD_PATH: Failure = Failure(StatusCode::BAD_REQUEST, "the path is ambiguous");
-const NOT_FOUND: Failure = Failure(StatusCode::NOT_FOUND, "no route has this host and path");
 
 pub async fn respond(request: Request<Incoming>, mut record: Record) -> Response<Download> {
     // In HTTP/2 hyper would send the body of a response to HEAD, and clients take that for a protocol error.
     let omits_body = request.method() == Method::HEAD && request.version() == http::Version::HTTP_2;
-    let mut response = handle(request, &mut record).await.unwrap_or_else(|Failure(status, why)| {
-        record.exchange.error = Some(why);
-        text(status, format!("{status}: {why}\n"))
-    });
+    let mut response = handle(request, &mut record).await.unwrap_or_else(|failure| failed(failure, &mut record));
     if omits_body && let Content::Text(text) = response.body_mut() {
         text.clear();
     }
@@ -37,32 +36,15 @@ pub async fn respond(request: Request<Incoming>, mut record: Record) -> Response
     response.map(|content| Download::new(content, record))
 }
 
-fn text(status: StatusCode, text: String) -> Response<Content> {
-    let mut response = Response::new(Content::Text(text.into()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    response
-}
-
-fn redirect(status: StatusCode, location: impl TryInto<HeaderValue>) -> Result<Response<Content>, Failure> {
-    let mut response = Response::new(Content::Text(Bytes::new()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::LOCATION, location.try_into().map_err(|_| BAD_PATH)?);
-    Ok(response)
-}
-
-/// What a request asks for, once it is known to be well formed.
-struct Asked<'a> {
-    peer: &'a Peer,
-    client: Client,
-    host: &'a str,
-    path: Path<'a>,
-    query: Option<&'a str>,
+fn failed(Failure(status, why): Failure, record: &mut Record) -> Response<Content> {
+    record.exchange.error = Some(why);
+    text(status, format!("{status}: {why}\n"))
 }
 
 async fn handle(request: Request<Incoming>, record: &mut Record) -> Result<Response<Content>, Failure> {
-    let (peer, (mut parts, body)) = (record.peer.clone(), request.into_parts());
+    let (peer, (parts, body)) = (record.peer.clone(), request.into_parts());
     check_framing(&parts)?;
+    let body = Lingering::new(body, &parts, record.unread.take());
     let bad_host = Failure(StatusCode::BAD_REQUEST, "a request needs exactly one valid Host");
     let authority = headers::authority(&parts, &peer).ok_or(bad_host)?;
     record.exchange.authority = Some(authority.clone());
@@ -74,39 +56,23 @@ async fn handle(request: Request<Incoming>, record: &mut Record) -> Result<Respo
     {
         return Ok(text(StatusCode::OK, proof.clone()));
     }
-    let asked = Asked { peer: &peer, client, host: &host, path, query: uri.query() };
-    let Routed { rule, redirects_to_https, backend, backend_filters } = route(&asked, &parts).ok_or(NOT_FOUND)?;
-    record.exchange.origin = Some(rule.origin.clone());
-    let settings = &rule.settings;
-    if let Some(response) = intercept(&asked, &rule, redirects_to_https, &mut parts).await? {
-        return Ok(response);
+    let asked = Asked { peer: &peer, client, host: &host, authority: &authority, path, uri: &uri };
+    let routed = routing::route(&peer, &host, &asked.path, &parts).await?;
+    record.exchange.origin = Some(routed.rule.origin.clone());
+    let middleware = routed.middleware();
+    let cors = middleware.cors.as_ref().map(|cors| cors.grant(&parts));
+    let is_preflight = cors.as_ref().is_some_and(|grant| grant.is_preflight);
+    let takes_gzip = middleware.compresses.then(|| compress::is_accepted(&parts));
+    let outcome = serve(&asked, &routed, is_preflight, Request::from_parts(parts, body), record).await;
+    // A script can read an error only if that has the headers of CORS too.
+    let mut response = outcome.unwrap_or_else(|failure| failed(failure, record));
+    if let Some(grant) = cors {
+        grant.apply(response.headers_mut());
     }
-    if settings.max_body_bytes.is_some_and(|limit| body.size_hint().lower() > limit) {
-        return Err(forward::TOO_LARGE);
-    }
-    let all_filters = || [Some(&settings.filters), backend_filters.as_deref()].into_iter().flatten();
-    let mut response = if let Some(wanted) = all_filters().find_map(|filters| filters.redirect.as_ref()) {
-        asked.redirect(wanted, &rule)?
-    } else {
-        // Gateway API wants 500 for a reference that leads nowhere, and gRPC's UNAVAILABLE is 503.
-        let is_http_route = rule.origin.kind == Kind::HttpRoute;
-        let status = if is_http_route { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::SERVICE_UNAVAILABLE };
-        let found = backend.and_then(|backend| Some((backend.protocol()?, backend)));
-        let (protocol, backend) = found.ok_or(Failure(status, "the route has no valid backend"))?;
-        let upgrade = headers::upgrade(&parts).filter(|_| !protocol.http2);
-        headers::forward(&mut parts.headers, &peer, client, &authority);
-        parts.uri = asked.uri(&uri, &rule, all_filters())?;
-        for filters in all_filters() {
-            if let Some(host) = &filters.host {
-                parts.headers.insert(header::HOST, host.clone());
-            }
-            filters.request.iter().for_each(|edit| edit.apply(&mut parts.headers));
-        }
-        let body = Upload::new(body, settings.max_body_bytes);
-        forward::send(Outgoing { parts, body, protocol, upgrade, client }, &backend, settings, record).await?
-    };
-    all_filters().flat_map(|filters| &filters.response).for_each(|edit| edit.apply(response.headers_mut()));
-    Ok(response)
+    Ok(match takes_gzip {
+        Some(is_accepted) => compress::apply(response, is_accepted, &peer.server.compressors),
+        None => response,
+    })
 }
 
 /// hyper has refused lengths that disagree. If there is a length beside `chunked`, it drops the length and closes afterwards.
@@ -123,95 +89,143 @@ fn check_framing(request: &Parts) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a request keeps of the table, which may be replaced while it is served.
-struct Routed {
-    rule: Arc<Rule>,
-    redirects_to_https: bool,
-    backend: Option<Arc<Backend>>,
-    backend_filters: Option<Arc<Filters>>,
-}
-
-fn route(asked: &Asked<'_>, request: &Parts) -> Option<Routed> {
-    let (routes, destination) = (asked.peer.server.routes.load(), asked.peer.destination);
-    let frontend = routes.table.frontends.get(&routes.table.site(destination.ip(), destination.port()))?;
-    let entry = frontend.route(asked.host, &asked.path.matched, request).filter(|_| frontend.tls == asked.peer.tls)?;
-    let chosen = choose(&entry.rule);
-    Some(Routed {
-        rule: entry.rule.clone(),
-        // Another ACME client, such as cert-manager, may wait for the host's first certificate.
-        redirects_to_https: entry.redirects_to_https && !asked.path.matched.starts_with(CHALLENGES),
-        backend: chosen.and_then(|chosen| routes.backend(chosen.target.as_ref()?)).cloned(),
-        backend_filters: chosen.and_then(|chosen| chosen.filters.clone()),
-    })
-}
-
-/// The response to a request that its Ingress does not let through.
-async fn intercept(
+/// The steps are in the order of nginx's phases. What few rules have is boxed, so that other requests do not carry its state.
+async fn serve(
     asked: &Asked<'_>,
-    rule: &Rule,
-    redirects_to_https: bool,
-    request: &mut Parts,
-) -> Result<Option<Response<Content>>, Failure> {
-    let settings = &rule.settings;
-    let misconfigured = Failure(StatusCode::SERVICE_UNAVAILABLE, "the Ingress is misconfigured; see its events");
+    routed: &Routed,
+    is_preflight: bool,
+    request: Request<Lingering>,
+    record: &mut Record,
+) -> Result<Response<Content>, Failure> {
+    let (rule, middleware, (mut parts, body)) = (&routed.rule, routed.middleware(), request.into_parts());
+    let (settings, server) = (&rule.settings, &asked.peer.server);
     if settings.closed {
-        return Err(misconfigured);
+        return Err(MISCONFIGURED);
     }
-    if !headers::is_allowed(settings, asked.client.address) {
-        return Err(Failure(StatusCode::FORBIDDEN, "this address is not allowed"));
+    if let Some(response) = reply_at_once(asked, routed, is_preflight, body.size_hint().lower())? {
+        return Ok(response);
     }
-    if redirects_to_https && !asked.client.https {
-        let location = format!("https://{}{}", asked.host, asked.with_query(&asked.path.sent));
-        return redirect(StatusCode::PERMANENT_REDIRECT, location).map(Some);
+    if let Some(limits) = &middleware.limits {
+        record.admitted = server.limiter.admit(&rule.origin, limits, asked.client.address, record.exchange.started)?;
     }
-    if let Some(root) = settings.app_root.as_ref().filter(|root| asked.path.matched == "/" && *root != "/") {
-        return redirect(StatusCode::FOUND, root.clone()).map(Some);
+    let needs_credentials = check_address(asked, settings, middleware)?;
+    let upgrade = headers::upgrade(&parts);
+    headers::forward(&mut parts.headers, asked.peer, asked.client, asked.authority);
+    if let Some(auth) = &middleware.client_auth
+        && let Some(response) = Box::pin(client_auth::check(auth, asked.peer, &mut parts.headers)).await?
+    {
+        return Ok(response);
     }
     if let Some(auth) = &settings.basic_auth {
-        let users = asked.peer.server.secrets.load().users.get(&auth.secret).cloned().ok_or(misconfigured)?;
-        if !Box::pin(users.admit(request.headers.remove(header::AUTHORIZATION))).await {
+        let users = server.secrets.load().users.get(&auth.secret).cloned().ok_or(MISCONFIGURED)?;
+        let authorization = parts.headers.remove(header::AUTHORIZATION);
+        let busy = Failure(StatusCode::SERVICE_UNAVAILABLE, "too many passwords wait to be checked");
+        let admits = users.admit(authorization, &server.hashing, &auth.secret.namespace);
+        if needs_credentials && !Box::pin(admits).await.ok_or(busy)? {
             let mut response = text(StatusCode::UNAUTHORIZED, "401 Unauthorized\n".to_owned());
             response.headers_mut().insert(header::WWW_AUTHENTICATE, auth.challenge.clone());
-            return Ok(Some(response));
+            return Ok(response);
         }
+    }
+    let mut cookies = None;
+    if let Some(wanted) = &middleware.sign_on {
+        sign_on::remove_forged(wanted, &mut parts.headers);
+        if needs_credentials {
+            let backend = routed.sign_on.as_ref().ok_or(MISCONFIGURED)?;
+            match Box::pin(sign_on::ask(wanted, backend, asked, &mut parts, &settings.timeouts, record)).await? {
+                Verdict::Allowed(given) => cookies = Some(given),
+                Verdict::Denied(response) => return Ok(*response),
+            }
+        }
+    }
+    let mut response = pass_on(asked, routed, Request::from_parts(parts, body), upgrade, record).await?;
+    cookies.into_iter().for_each(|cookies| cookies.add_to(&mut response));
+    Ok(response)
+}
+
+/// What reaches no backend, and needs no credentials.
+fn reply_at_once(
+    asked: &Asked<'_>,
+    routed: &Routed,
+    is_preflight: bool,
+    body_bytes: u64,
+) -> Result<Option<Response<Content>>, Failure> {
+    let (settings, https) = (&routed.rule.settings, asked.client.https);
+    if let Some(root) = settings.app_root.as_ref().filter(|_| asked.path.matched == "/") {
+        let scheme: &[u8] = if https { b"https://" } else { b"http://" };
+        return redirect(StatusCode::FOUND, [scheme, asked.authority.as_bytes(), root.as_bytes()].concat()).map(Some);
+    }
+    if settings.max_body_bytes.is_some_and(|limit| body_bytes > limit) {
+        return Err(TOO_LARGE);
+    }
+    // A rule without backends only redirects.
+    if is_preflight && !routed.rule.backends.is_empty() {
+        return Ok(Some(empty(StatusCode::NO_CONTENT)));
+    }
+    if let Some(wanted) = routed.filters().find_map(|filters| filters.redirect.as_ref()) {
+        let mut response = asked.redirect(wanted, &routed.rule)?;
+        routed.edit_response(response.headers_mut());
+        return Ok(Some(response));
+    }
+    // Another ACME client, such as cert-manager, may wait for the host's first certificate.
+    if routed.redirects_to_https && !https && !asked.path.matched.starts_with(CHALLENGES) {
+        let location = format!("https://{}{}", asked.host, asked.with_query(&asked.path.sent));
+        return redirect(StatusCode::PERMANENT_REDIRECT, location).map(Some);
     }
     Ok(None)
 }
 
-impl Asked<'_> {
-    fn with_query(&self, path: &str) -> String {
-        match self.query {
-            Some(query) => format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }),
-            None => path.to_owned(),
-        }
+/// False if the client's address is enough to let it pass.
+fn check_address(asked: &Asked<'_>, settings: &Settings, middleware: &Middleware) -> Result<bool, Failure> {
+    let is_allowed = headers::is_allowed(settings, asked.client.address);
+    let is_denied = || settings.denied.iter().any(|range| range.contains(&asked.client.address));
+    let takes_credentials = settings.basic_auth.is_some() || middleware.sign_on.is_some();
+    if middleware.is_satisfied_by_any && takes_credentials && !is_denied() {
+        return Ok(!is_allowed || settings.allowed.is_none());
     }
+    if is_allowed { Ok(true) } else { Err(Failure(StatusCode::FORBIDDEN, "this address is not allowed")) }
+}
 
-    /// The path and the query for the backend.
-    fn uri<'f>(&self, original: &Uri, rule: &Rule, filters: impl Iterator<Item = &'f Filters>) -> Result<Uri, Failure> {
-        let new = match (filters.filter_map(|filters| filters.path.as_ref()).last(), original.path_and_query()) {
-            (Some(rewrite), _) => self.with_query(&rewrite.apply(&rule.matcher, &self.path).ok_or(BAD_PATH)?),
-            (None, Some(same)) if self.path.sent == original.path() => return Ok(same.clone().into()),
-            (None, _) => self.with_query(&self.path.sent),
-        };
-        new.try_into().map_err(|_| BAD_PATH)
-    }
-
-    fn redirect(&self, wanted: &Redirect, rule: &Rule) -> Result<Response<Content>, Failure> {
-        match wanted {
-            Redirect::To { code, url } => {
-                redirect(*code, url.replace("$request_uri", &self.with_query(&self.path.sent)))
-            }
-            Redirect::Changed { code, https, host, port, path } => {
-                let (scheme, usual) = if https.unwrap_or(self.client.https) { ("https", 443) } else { ("http", 80) };
-                let is_same_port = https.is_none() && self.client.https == self.peer.tls;
-                let port = port.unwrap_or(if is_same_port { self.peer.destination.port() } else { usual });
-                let port = if port == usual { String::new() } else { format!(":{port}") };
-                let path = match path {
-                    Some(rewrite) => self.with_query(&rewrite.apply(&rule.matcher, &self.path).ok_or(BAD_PATH)?),
-                    None => self.with_query(&self.path.sent),
-                };
-                redirect(*code, format!("{scheme}://{}{port}{path}", host.as_deref().unwrap_or(self.host)))
-            }
+async fn pass_on(
+    asked: &Asked<'_>,
+    routed: &Routed,
+    request: Request<Lingering>,
+    upgrade: Option<HeaderValue>,
+    record: &mut Record,
+) -> Result<Response<Content>, Failure> {
+    let (rule, settings, (mut parts, body)) = (&routed.rule, &routed.rule.settings, request.into_parts());
+    // Gateway API wants 500 for a reference that leads nowhere, and gRPC's UNAVAILABLE is 503.
+    let is_http_route = rule.origin.kind == Kind::HttpRoute;
+    let status = if is_http_route { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::SERVICE_UNAVAILABLE };
+    let backend: &Arc<_> = routed.backend.as_ref().ok_or(Failure(status, super::backend::MISSING))?;
+    let (protocol, may_loop) = backend.open(settings.timeouts.connect).await.map_err(|why| Failure(status, why))?;
+    let hops = may_loop.then(|| headers::next_hop(&parts.headers)).transpose()?;
+    parts.uri = asked.uri(routed.rewritten.as_ref())?;
+    for filters in routed.filters() {
+        if let Some(host) = &filters.host {
+            parts.headers.insert(header::HOST, host.clone());
         }
+        filters.request.iter().for_each(|edit| edit.apply(&mut parts.headers));
     }
+    let copies = match &routed.middleware().mirrors[..] {
+        [_, ..] if upgrade.is_some() => Vec::new(),
+        mirrors => mirror::start(mirrors, rule, &parts, &body, &asked.peer.server),
+    };
+    if let Some(hops) = hops {
+        parts.headers.insert(headers::HOPS, hops);
+    }
+    let source = if routed.middleware().buffers && !protocol.http2 && body.size_hint().exact().is_none() {
+        let buffered = Box::pin(asked.peer.server.buffers.read(body, &rule.origin.key.namespace, settings)).await?;
+        parts.headers.insert(header::CONTENT_LENGTH, buffered.size_hint().lower().into());
+        Source::Buffer(Box::new(buffered))
+    } else if copies.is_empty() {
+        Source::Client(body)
+    } else {
+        Source::Tee(Box::new(Tee::new(body, copies)))
+    };
+    let (body, upgrade) = (Upload::new(source, settings.max_body_bytes), upgrade.filter(|_| !protocol.http2));
+    let outgoing = Outgoing { parts, body, protocol, upgrade, client: asked.client };
+    let mut response = forward::send(outgoing, backend, settings, record).await?;
+    routed.edit_response(response.headers_mut());
+    Ok(response)
 }

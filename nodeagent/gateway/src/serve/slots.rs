@@ -26,17 +26,21 @@ pub struct Slot {
     client: IpAddr,
 }
 
+/// One IPv6 host has a whole /64.
+pub fn host_of(client: IpAddr) -> IpAddr {
+    match client {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        four => four,
+    }
+}
+
 impl Slots {
     pub fn new(capacity: usize) -> Arc<Slots> {
         Arc::new(Slots { capacity, taken: Mutex::default() })
     }
 
     pub fn take(self: &Arc<Self>, client: IpAddr) -> Option<Slot> {
-        // One IPv6 host has a whole /64.
-        let client = match client {
-            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
-            four => four,
-        };
+        let client = host_of(client);
         let mut taken = self.taken.lock();
         let has_enough = || taken.by_client.get(&client).is_some_and(|own| *own >= FAIR_SHARE);
         if taken.total >= self.capacity || (taken.total >= self.capacity / 2 && has_enough()) {

@@ -19,7 +19,7 @@ use super::listener::DEAD_PEER;
 pub struct Socket(Arc<Mutex<TcpStream>>);
 
 /// Does not keep the socket open.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Handle(Weak<Mutex<TcpStream>>);
 
 /// The usual timeout comes back when this is dropped.
@@ -40,7 +40,14 @@ impl Handle {
         ShortTimeout(self)
     }
 
-    fn set_timeout(&self, timeout: Duration) {
+    #[cfg(test)]
+    pub fn timeout(&self) -> Option<Duration> {
+        SockRef::from(&*self.0.upgrade()?.lock()).tcp_user_timeout().ok()?
+    }
+
+    pub fn set_timeout(&self, timeout: Duration) {
+        // The kernel takes a signed number of milliseconds.
+        let timeout = timeout.min(Duration::from_millis(i32::MAX as u64));
         let Some(stream) = self.0.upgrade() else { return };
         if let Err(error) = SockRef::from(&*stream.lock()).set_tcp_user_timeout(Some(timeout)) {
             tracing::debug!(%error, "cannot set the timeout of a connection");

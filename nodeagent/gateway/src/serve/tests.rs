@@ -1,7 +1,16 @@
 //! The data plane between real sockets on loopback.
 
+mod backend_tls;
 mod bad_input;
+mod beside_nginx;
+mod client_certificates;
+mod gateway_api;
+mod middleware;
+mod moving_over;
 mod protocols;
+mod published;
+mod site;
+mod tenants;
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,6 +29,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::backend::Backend;
 use super::listener::Listener;
 use super::*;
 
@@ -32,6 +42,12 @@ struct Gateway {
     listener: Listener,
 }
 
+fn server(flags: &str) -> Arc<Server> {
+    let flags =
+        format!("gateway --kubeconfig=none --hostname-override=a --node-ip=127.0.0.1 --access-log=false {flags}");
+    Server::new(&Options::parse_from(flags.split_whitespace()), &Metrics::new("gateway"), Shutdown::new())
+}
+
 impl Gateway {
     fn new(annotations: &[(&str, &str)], endpoints: &[SocketAddr]) -> Gateway {
         Gateway::at(80, "/", annotations, endpoints)
@@ -39,8 +55,17 @@ impl Gateway {
 
     /// What the table has for `port` is served on a free one.
     fn at(port: u16, path: &str, annotations: &[(&str, &str)], endpoints: &[SocketAddr]) -> Gateway {
-        let flags = "gateway --kubeconfig=none --hostname-override=a --node-ip=127.0.0.1 --access-log=false";
-        let server = Server::new(&Options::parse_from(flags.split(' ')), &Metrics::new("gateway"), Shutdown::new());
+        Gateway::with_flags("", port, path, annotations, endpoints)
+    }
+
+    fn with_flags(
+        flags: &str,
+        port: u16,
+        path: &str,
+        annotations: &[(&str, &str)],
+        endpoints: &[SocketAddr],
+    ) -> Gateway {
+        let server = server(flags);
         let annotations =
             annotations.iter().map(|(name, value)| (format!("nginx.ingress.kubernetes.io/{name}"), json!(value)));
         let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
@@ -58,10 +83,15 @@ impl Gateway {
         let mut table = plan(&objects, &Default::default()).table;
         let frontend = table.frontends.remove(&Site { address: None, port }).expect("a port of Ingresses");
         table.frontends.insert(Site { address: None, port: 0 }, frontend);
-        let target = table.rules().find_map(|rule| rule.backends[0].target.clone()).expect("a backend");
-        let backend = Arc::new(Backend::new(target.clone()));
+        let target = table.rules().find_map(|rule| rule.backends.first()?.target.clone()).expect("a backend");
+        let backend = Arc::new(Backend::default());
         backend.set(target.protocol.unwrap_or_default(), endpoints.iter().copied(), "uid");
-        server.routes.store(Arc::new(Routes { table, backends: [(target.service, vec![backend.clone()])].into() }));
+        server.routes.store(Arc::new(Routes {
+            table,
+            backends: [(target.service.clone(), vec![(BackendKey { target, purpose: Purpose::Tcp }, backend.clone())])]
+                .into(),
+            ..Routes::default()
+        }));
         let listener = Listener::open(&server, &tokio::runtime::Handle::current(), Some(LOOPBACK.into()), 0);
         Gateway { server, backend, listener: listener.expect("a free port") }
     }
@@ -144,11 +174,11 @@ async fn serve_echo(stream: Box<dyn dial::Stream>, own: SocketAddr, client: Sock
 #[tokio::test]
 async fn a_backend_learns_the_client_from_the_gateway_alone() {
     let gateway = Gateway::new(&[], &[echo().await]);
-    let forged = "X-Forwarded-For: 192.0.2.1\r\nX_Real_IP: 192.0.2.1\r\nForwarded: for=x\r\nProxy: x\r\n\
+    let forged = "X-Forwarded-For: 192.0.2.1\r\nX_Real_IP: 192.0.2.1\r\nForwarded: for=x\r\nProxy: x\r\nX-Scheme: https\r\n\
         Connection: secret, host\r\nSecret: 1\r\nCookie: a=1\r\nCookie: b=2\r\n";
     let first = seen(&gateway.ask("GET /a/../b%2Fc?d", forged).await);
     let expected = json!({ "host": "shop.test", "cookie": "a=1; b=2", "x-forwarded-for": "127.0.0.1", "x-real-ip": "127.0.0.1",
-        "x-forwarded-proto": "http", "x-forwarded-host": "shop.test", "x-forwarded-port": "0" });
+        "x-scheme": "http", "x-forwarded-proto": "http", "x-forwarded-host": "shop.test", "x-forwarded-port": "0" });
     assert_eq!((&first["uri"], &first["headers"]), (&json!("/b%2Fc?d"), &expected));
     assert_eq!(seen(&gateway.ask("GET /", "").await)["client"], first["client"], "the connection is used again");
 }
@@ -213,11 +243,11 @@ async fn annotations_redirect_rewrite_and_limit() {
     for (annotation, request, expected) in [
         (("force-ssl-redirect", "true"), "GET /a?b", "location: https://shop.test/a?b"),
         (("permanent-redirect", "https://new.test$request_uri"), "GET /a?b", "location: https://new.test/a?b"),
-        (("app-root", "/app"), "GET /", "location: /app"),
+        (("app-root", "/app"), "GET /", "location: http://shop.test/app"),
         (("whitelist-source-range", "192.0.2.0/24"), "GET /", "403 Forbidden"),
         (("whitelist-source-range", "192.0.2.0/24, 127.0.0.1"), "GET /", "200 OK"),
         (("denylist-source-range", "127.0.0.0/8"), "GET /", "403 Forbidden"),
-        (("auth-url", "http://auth.test"), "GET /", "503 Service"),
+        (("auth-url", "auth.test"), "GET /", "503 Service"),
         (("upstream-vhost", "inner.test"), "GET /", r#""host":"inner.test""#),
     ] {
         let response = Gateway::new(&[annotation], &endpoints).ask(request, "").await;

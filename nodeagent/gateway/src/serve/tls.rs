@@ -8,18 +8,21 @@ use keelson_routing::rule::Rule;
 use keelson_routing::table::Frontend;
 use rustls::ServerConfig;
 use rustls::pki_types::ServerName;
-use rustls::server::{Acceptor, ParsedCertificate, ResolvesServerCertUsingSni};
+use rustls::server::{Acceptor, NoServerSessionStorage, ParsedCertificate, ResolvesServerCertUsingSni};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::server::StartHandshake;
 
+use super::client_auth::{Asking, Presented};
 use super::dial::Stream;
 use super::{Secrets, Server};
 
 const LARGEST_HELLO: usize = 32 << 10;
 /// Certificates that are examined for one handshake.
 const CANDIDATES: usize = 16;
+/// Bytes of a public key, more than RSA with 3,072 bits has. A signature with a larger key takes 5 to 50 ms.
+const LARGE_KEY: usize = 450;
 
 /// Each handshake has a copy with its certificate. They share the cache of sessions.
 static CONFIGURATION: LazyLock<ServerConfig> = LazyLock::new(|| {
@@ -37,8 +40,22 @@ static SELF_SIGNED: LazyLock<Option<Arc<CertifiedKey>>> = LazyLock::new(|| {
     keelson_routing::certificate::load(certificate.as_bytes(), key.serialize_pem().as_bytes()).ok().map(Arc::new)
 });
 
+/// The server name that a client has asked for, and the certificate that it got.
+pub struct Greeting {
+    pub name: String,
+    certificate: Arc<CertifiedKey>,
+    /// None if it was not asked for a certificate of its own.
+    pub presented: Option<Presented>,
+}
+
+impl Greeting {
+    pub fn vouches_for(&self, host: &str) -> bool {
+        is_valid_for(&self.certificate, host)
+    }
+}
+
 pub enum Accepted {
-    Terminated(Box<dyn Stream>),
+    Terminated(Box<dyn Stream>, Greeting),
     /// `hello` is what has been read from the stream.
     Passthrough {
         stream: TcpStream,
@@ -61,30 +78,56 @@ pub async fn accept(server: &Server, mut stream: TcpStream, destination: SocketA
         }
     };
     let name = accepted.client_hello().server_name().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
-    let certificate = {
+    let (certificate, asking) = {
         let routes = server.routes.load();
         let frontend = routes.table.frontends.get(&routes.table.site(destination.ip(), destination.port()));
         if let Some(rule) = frontend.and_then(|frontend| frontend.passthrough(&name)) {
             return Ok(Accepted::Passthrough { stream, hello, rule: rule.clone() });
         }
-        frontend.and_then(|frontend| certificate(frontend, &server.secrets.load(), &name))
+        let secrets = server.secrets.load();
+        let authority = frontend.and_then(|frontend| secrets.authorities.get(frontend.client_authority(&name)?));
+        (frontend.and_then(|frontend| certificate(frontend, &secrets, &name)), authority.map(|it| Asking::new(it)))
     };
-    let certificate = certificate.ok_or_else(|| io::Error::other(format!("there is no certificate for {name:?}")))?;
-    let mut configuration = CONFIGURATION.clone();
-    configuration.cert_resolver = Arc::new(SingleCertAndKey::from(certificate));
-    let stream = StartHandshake::from_parts(accepted, stream).into_stream(Arc::new(configuration)).await?;
-    Ok(Accepted::Terminated(Box::new(stream)))
+    let (namespace, certificate) =
+        certificate.ok_or_else(|| io::Error::other(format!("there is no certificate for {name:?}")))?;
+    let is_asked = asking.is_some();
+    let mut configuration = asking.map_or_else(|| CONFIGURATION.clone(), with_client_auth);
+    configuration.cert_resolver = Arc::new(SingleCertAndKey::from(certificate.clone()));
+    // This computes the server's first flight, with its signature. The future that it returns sends it.
+    let sign = move || StartHandshake::from_parts(accepted, stream).into_stream(Arc::new(configuration));
+    let handshake = match namespace.filter(|_| certificate.key.public_key().is_some_and(|key| key.len() > LARGE_KEY)) {
+        Some(namespace) => {
+            server.signing.run(&namespace, sign).await.ok_or_else(|| io::Error::other("too many handshakes wait"))?
+        }
+        None => sign(),
+    };
+    let stream = handshake.await?;
+    let presented = is_asked.then(|| Presented::new(stream.get_ref().1.peer_certificates()));
+    Ok(Accepted::Terminated(Box::new(stream), Greeting { name, certificate, presented }))
 }
 
-/// Of several, the first that is valid for the name.
-fn certificate(frontend: &Frontend, secrets: &Secrets, name: &str) -> Option<Arc<CertifiedKey>> {
-    let loaded = frontend.certificates(name).filter_map(|secret| secrets.certificates.get(secret));
-    let candidates: Vec<&Arc<CertifiedKey>> = loaded.take(CANDIDATES).collect();
-    let names_it = |candidate: &CertifiedKey| {
-        let parsed = ParsedCertificate::try_from(candidate.cert.first()?).ok()?;
-        rustls::client::verify_server_name(&parsed, &ServerName::try_from(name).ok()?).ok()
-    };
-    let fitting = candidates.iter().find(|candidate| candidates.len() == 1 || names_it(candidate).is_some());
-    let chosen = fitting.or(candidates.first()).map(|chosen| Arc::clone(chosen));
-    chosen.or_else(|| if frontend.self_signed { SELF_SIGNED.clone() } else { None })
+/// It resumes no session, or a client that once came without a certificate would not be asked again.
+fn with_client_auth(asking: Asking) -> ServerConfig {
+    let builder = ServerConfig::builder().with_client_cert_verifier(Arc::new(asking));
+    let mut configuration = builder.with_cert_resolver(CONFIGURATION.cert_resolver.clone());
+    configuration.alpn_protocols.clone_from(&CONFIGURATION.alpn_protocols);
+    (configuration.session_storage, configuration.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+    configuration
+}
+
+fn is_valid_for(certificate: &CertifiedKey, name: &str) -> bool {
+    let parsed = certificate.cert.first().and_then(|first| ParsedCertificate::try_from(first).ok());
+    let both = parsed.zip(ServerName::try_from(name).ok());
+    both.is_some_and(|(parsed, name)| rustls::client::verify_server_name(&parsed, &name).is_ok())
+}
+
+/// Of several, the first that is valid for the name. It comes with the namespace of its Secret.
+fn certificate(frontend: &Frontend, secrets: &Secrets, name: &str) -> Option<(Option<Arc<str>>, Arc<CertifiedKey>)> {
+    let loaded = frontend.certificates(name).filter_map(|secret| secrets.certificates.get_key_value(secret));
+    let candidates: Vec<_> = loaded.take(CANDIDATES).collect();
+    let fitting = candidates.iter().find(|(_, candidate)| candidates.len() == 1 || is_valid_for(candidate, name));
+    match fitting.or(candidates.first()) {
+        Some((secret, chosen)) => Some((Some(secret.namespace.clone()), Arc::clone(chosen))),
+        None => Some((None, SELF_SIGNED.clone().filter(|_| frontend.self_signed)?)),
+    }
 }

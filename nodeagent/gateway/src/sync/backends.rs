@@ -11,20 +11,21 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::endpoints::{Acknowledger, revision_of};
 use keelson_client::informer::{Event, InformerOptions, Subscription};
 use keelson_client::{ObjectKey, Resource};
+use keelson_routing::backend_tls::Policies;
 use keelson_routing::cached;
+use keelson_routing::forward::{self, ListenerPort};
+use keelson_routing::ingress::Ingress;
 use keelson_routing::meta::{Document, Meta};
 use keelson_routing::sources::Watch;
-use keelson_routing::table::Table;
 use serde::Deserialize;
 use tokio::task::JoinHandle;
 
 use super::Context;
-use super::services::{self, Service, service_of};
-use crate::serve::backend::Backend;
-use crate::serve::{Routes, Server};
+use super::outbound::{self, Known, Outbound, Told};
+use super::services::{self, BY_ADDRESS, BY_SERVICE, Service, service_of};
+use crate::serve::backend::{Backend, Transport, Way};
+use crate::serve::{BackendKey, Purpose, Routes, Server, SignOnKey};
 
-const SERVICE: &str = "service";
-const EXTERNAL: &str = "external";
 /// Within this, the node proxies have written a changed NetworkPolicy to the kernel.
 const POLICY_DELAYS: [Duration; 3] = [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(5)];
 
@@ -53,6 +54,12 @@ pub struct Backends {
     acknowledging: JoinHandle<Infallible>,
     /// The highest of the EndpointSlices that are in force.
     revision: i64,
+    /// None while no backend is named by host.
+    outbound: Option<Outbound>,
+    told: Told,
+    /// Those in force, which get the events about such backends.
+    ingresses: Vec<Arc<Ingress>>,
+    tls_policies: Policies,
 }
 
 impl Drop for Backends {
@@ -63,11 +70,12 @@ impl Drop for Backends {
 
 impl Backends {
     pub fn start(context: &Context) -> Backends {
-        let by_address = InformerOptions::default()
-            .index(EXTERNAL, |service: &Service| service.external.iter().map(ToString::to_string).collect());
+        let by_address = InformerOptions::default().index(BY_ADDRESS, |service: &Service| {
+            service.external.iter().chain(&service.cluster_ips).map(ToString::to_string).collect()
+        });
         let services = context.watcher.watch(&Resource::of::<api::Service>(), by_address);
         let by_service = InformerOptions::default()
-            .index(SERVICE, |slice| service_of(slice).iter().map(ToString::to_string).collect())
+            .index(BY_SERVICE, |slice| service_of(slice).iter().map(ToString::to_string).collect())
             .transform(services::slim);
         let slices = context.watcher.watch(&Resource::of::<EndpointSlice>(), by_service);
         let (server, policies) = (context.server.clone(), Resource::new("networking.k8s.io", "v1", "networkpolicies"));
@@ -84,6 +92,10 @@ impl Backends {
             acknowledger,
             acknowledging,
             revision: 0,
+            outbound: None,
+            told: Told::default(),
+            ingresses: Vec::new(),
+            tls_policies: Policies::default(),
             service_changes: services.subscribe(),
             slice_changes: slices.subscribe(),
             services,
@@ -96,21 +108,54 @@ impl Backends {
         self.services.has_synced() && self.slices.has_synced()
     }
 
-    /// Swaps the table in. Backends that were in the last one keep their connections.
-    pub fn put_in_force(&self, table: Table, context: &Context) {
-        let (before, mut backends) = (context.server.routes.load_full(), HashMap::<_, Vec<Arc<Backend>>>::new());
-        for target in table.rules().flat_map(|rule| &rule.backends).filter_map(|backend| backend.target.as_ref()) {
-            let of_service = backends.entry(target.service.clone()).or_default();
-            if of_service.iter().all(|known| known.target != *target) {
-                of_service.push(before.backend(target).cloned().unwrap_or_else(|| {
-                    let backend = Backend::new(target.clone());
-                    self.fill(&backend, context);
-                    Arc::new(backend)
-                }));
+    /// Swaps the routes in, once they have their backends.
+    pub fn put_in_force(
+        &mut self,
+        mut routes: Routes,
+        ingresses: Vec<Arc<Ingress>>,
+        policies: Policies,
+        context: &Context,
+    ) {
+        let before = context.server.routes.load_full();
+        let has_policies = !(policies.is_empty() && self.tls_policies.is_empty());
+        self.tls_policies = policies;
+        routes.add_backends(&before);
+        for (key, backend) in routes.backends.values().flatten() {
+            if !backend.is_settled() || (has_policies && key.purpose == Purpose::Route) {
+                self.fill(key, backend, context);
             }
         }
-        context.server.observer.keep(&table);
-        context.server.routes.store(Arc::new(Routes { table, backends }));
+        let (mut sign_on, mut limited) = (HashMap::new(), HashSet::new());
+        for (rule, middleware) in routes.table.middlewares() {
+            limited.extend(middleware.limits.as_ref().map(|_| &*rule.origin.key.namespace));
+            let Some(key) = middleware.sign_on.as_ref().map(|it| SignOnKey::of(rule, it)) else { continue };
+            sign_on.entry(key).or_insert_with_key(|key: &SignOnKey| match (before.sign_on.get(key), &key.server) {
+                (Some(known), _) => known.clone(),
+                (None, Some(_)) => Arc::default(),
+                (None, None) => Arc::new(Backend::to_itself()),
+            });
+        }
+        context.server.limiter.keep(|namespace| limited.contains(namespace));
+        context.server.observer.keep(&routes.table);
+        context.server.routes.store(Arc::new(Routes { sign_on, ..routes }));
+        self.ingresses = ingresses;
+        self.fill_outbound(context);
+    }
+
+    fn fill_outbound(&mut self, context: &Context) {
+        let (routes, services, slices) =
+            (&context.server.routes.load_full(), &self.services.store(), &self.slices.store());
+        let wanted = outbound::wanted(routes, services, &self.tls_policies);
+        if wanted.is_empty() {
+            self.outbound = None;
+            return self.told.update(Default::default(), context);
+        }
+        let outbound = self.outbound.get_or_insert_with(|| Outbound::start(context));
+        if let Some(refused) =
+            outbound.fill(&wanted, Known { routes, services, slices, ingresses: &self.ingresses }, context)
+        {
+            self.told.update(refused, context);
+        }
     }
 
     /// Puts the changes of Services and EndpointSlices in force.
@@ -124,35 +169,46 @@ impl Backends {
             changed.extend(routes.backends.keys().cloned());
             self.revision = self.slices.store().values().map(|slice| revision_of(slice)).fold(self.revision, i64::max);
         }
-        for backend in changed.iter().filter_map(|service| routes.backends.get(service)).flatten() {
-            self.fill(backend, context);
+        let mut is_outbound_stale = self.outbound.as_ref().is_some_and(|it| it.changes.take() || !changed.is_empty());
+        for (key, backend) in changed.iter().filter_map(|service| routes.backends.get(service)).flatten() {
+            is_outbound_stale |= !self.fill(key, backend, context);
+        }
+        if is_outbound_stale {
+            self.fill_outbound(context);
         }
         // From here on, no new request goes to an endpoint that `slices` have taken out.
         self.revision = slices.iter().flat_map(objects).map(revision_of).fold(self.revision, i64::max);
         self.acknowledger.set_in_force(self.revision);
     }
 
-    fn fill(&self, backend: &Backend, context: &Context) {
-        let (target, slices) = (&backend.target, self.slices.store());
-        let Some(service) = self.services.get_key(&target.service) else { return backend.set_missing() };
-        let Some(port) = service.port(&target.port) else { return backend.set_missing() };
-        let key = target.service.to_string();
-        let addresses = services::endpoints(
-            slices.by_index(SERVICE, &key).map(Arc::as_ref),
-            &port.name,
-            context.options.families(),
-        );
-        backend.set(target.protocol.unwrap_or(port.protocol), addresses, &service.meta.uid);
+    /// False for an ExternalName, which is left to [`outbound`].
+    fn fill(&self, BackendKey { target, purpose }: &BackendKey, backend: &Backend, context: &Context) -> bool {
+        let (service, is_udp) = (self.services.get_key(&target.service), *purpose == Purpose::Udp);
+        let transport = if is_udp { forward::Transport::Udp } else { forward::Transport::Tcp };
+        match service.as_ref().map(|service| (service, service.port_for(transport, &target.port))) {
+            Some((service, _)) if service.external_name.is_some() && !is_udp => return false,
+            Some((service, Some(port))) => {
+                let addresses =
+                    services::endpoints_of(&self.slices.store(), &target.service, &port.name, &context.options);
+                let validation =
+                    self.tls_policies.of_port(&target.service, &port.name).filter(|_| *purpose == Purpose::Route);
+                let transport =
+                    Transport::new(target.protocol.unwrap_or(port.protocol), Way::Endpoint, validation.cloned());
+                backend.set_by(transport, addresses, &service.meta.uid);
+            }
+            _ => backend.set_missing(),
+        }
+        true
     }
 
     /// The ports that Services want at the node's addresses, each with one of those Services.
-    pub fn service_ports(&self, addresses: &HashSet<IpAddr>) -> HashMap<u16, String> {
+    pub fn service_ports(&self, addresses: &HashSet<IpAddr>) -> HashMap<ListenerPort, String> {
         let mut ports = HashMap::new();
-        for service in addresses.iter().flat_map(|address| self.services.by_index(EXTERNAL, &address.to_string())) {
+        for service in addresses.iter().flat_map(|address| self.services.by_index(BY_ADDRESS, &address.to_string())) {
             for port in &service.ports {
                 let name = format!("the Service {}", service.meta.key);
                 ports
-                    .entry(port.number)
+                    .entry((port.transport, port.number))
                     .and_modify(|known: &mut String| *known = name.clone().min(known.clone()))
                     .or_insert(name);
             }
@@ -176,7 +232,9 @@ async fn reconnect(server: Arc<Server>, namespace: Arc<str>) {
     for delay in POLICY_DELAYS {
         tokio::time::sleep(delay).await;
         let routes = server.routes.load();
-        let of_namespace = routes.backends.iter().filter(|(service, _)| service.namespace == namespace);
-        of_namespace.flat_map(|(_, backends)| backends).for_each(|backend| backend.reconnect());
+        let of_services = routes.backends.iter().flat_map(|(service, all)| all.iter().map(move |it| (service, &it.1)));
+        // A name may lead to any namespace.
+        let affected = of_services.filter(|(service, backend)| service.namespace == namespace || backend.is_named());
+        affected.map(|(_, backend)| backend).chain(routes.sign_on.values()).for_each(|backend| backend.reconnect());
     }
 }

@@ -4,6 +4,7 @@
 
 mod backends;
 mod node;
+mod outbound;
 mod ports;
 mod secrets;
 mod services;
@@ -20,19 +21,21 @@ use keelson_client::{Client, ListOptions, Resource};
 use keelson_process::health::HealthCheck;
 use keelson_process::supervision::{Role, Spec, supervise};
 use keelson_process::{BoxError, Process, SocketStore};
-use keelson_routing::plan::{Owners, plan};
-use keelson_routing::published::{self, State};
-use keelson_routing::sources::{self, Sources, Watch, Watcher};
+use keelson_routing::backend_tls::Policies;
+use keelson_routing::forward::{ListenerPort, Transport};
+use keelson_routing::plan::{Owners, plan_forwards, plan_with_reservations};
+use keelson_routing::published;
+use keelson_routing::sources::{self, Sources, Watch, Watched, Watcher};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::Options;
-use crate::serve::Server;
+use crate::serve::{Routes, Server};
 use backends::Backends;
 use node::OwnNode;
 use ports::Ports;
-use secrets::Published;
+use secrets::{Decided, Published};
 use sockets::Sockets;
 
 /// After a port could not be opened, or the Node could not be written.
@@ -105,7 +108,7 @@ struct Syncer {
     context: Context,
     secrets: Flagged,
     published: Watch<Published>,
-    state: Option<Arc<State>>,
+    state: Option<Arc<Decided>>,
     active: Option<Active>,
     sockets: Sockets,
     /// The Node is known to report no ports.
@@ -122,7 +125,7 @@ struct Active {
     ports: Ports,
     owners: Owners,
     /// None until the first plan.
-    wanted_ports: Option<HashSet<u16>>,
+    wanted_ports: Option<HashSet<ListenerPort>>,
     has_other_controller: bool,
 }
 
@@ -204,7 +207,8 @@ impl Active {
     }
 
     /// False if something is to be tried again. A watch that has not synced yet wakes the actor when it has.
-    async fn sync(&mut self, context: &Context, sockets: &mut Sockets, state: &State) -> bool {
+    async fn sync(&mut self, context: &Context, sockets: &mut Sockets, decided: &Decided) -> bool {
+        let Decided { state, reservations } = decided;
         self.sources.follow(&self.objects.watcher, &state.versions);
         let Some(node) = self.node.get().filter(|_| self.backends.have_synced()) else {
             return true;
@@ -212,20 +216,26 @@ impl Active {
         self.backends.follow_changes(context);
         let addresses = node::addresses(&node, context);
         if self.objects.take()
-            && let Some(mut objects) = self.sources.objects()
+            && let Some(Watched { mut objects, port_routes, policies }) = self.sources.watched()
         {
             objects.node_addresses = addresses.clone();
             self.owners.extend(state.owners.iter().map(|(host, owner)| (host.as_str().into(), owner.as_str().into())));
-            let plan = plan(&objects, &self.owners);
-            self.wanted_ports = Some(plan.table.frontends.keys().map(|site| site.port).collect());
+            let mut plan = plan_with_reservations(&objects, &self.owners, reservations);
+            let forwards = plan_forwards(&objects, &port_routes, &mut plan).forwards;
+            let of_hosts = plan.table.frontends.keys().map(|site| (Transport::Tcp, site.port));
+            self.wanted_ports = Some(of_hosts.chain(forwards.iter().map(|(port, _)| port)).collect());
             (self.owners, self.has_other_controller) = (plan.owners, objects.have_other_controller());
-            self.backends.put_in_force(plan.table, context);
+            let routes = Routes { table: plan.table, forwards, ..Routes::default() };
+            self.backends.put_in_force(routes, plan.ingresses, Policies::of(&policies), context);
         }
         let Some(wanted) = &self.wanted_ports else { return true };
         let has_source = self.node.take_source_address(&node, context).await;
         let mut rivals = self.node.host_ports();
-        rivals.extend(self.backends.service_ports(&addresses));
-        let reported = published::ports_of(&node);
+        // A reservation takes the ports from Services, as it takes its host from Ingresses.
+        let is_reserved =
+            |port| matches!(port, (Transport::Tcp, 80 | 443)) && !reservations.is_empty() && !self.has_other_controller;
+        rivals.extend(self.backends.service_ports(&addresses).into_iter().filter(|(port, _)| !is_reserved(*port)));
+        let reported = published::all_ports_of(&node);
         let (ports, are_settled) =
             self.ports.sync(context, sockets, wanted, &rivals, &reported, self.has_other_controller);
         context.ready.set_ok();

@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::InformerOptions;
 use keelson_client::{Patch, Resource};
 use keelson_routing::cached;
+use keelson_routing::forward::{ListenerPort, Transport};
 use keelson_routing::meta::{Document, Meta, Status, items};
-use keelson_routing::published::{PORTS, Ports};
+use keelson_routing::published::{AllPorts, PORTS, Ports, UDP_PORTS};
 use keelson_routing::sources::Watch;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Context;
 
@@ -28,14 +29,16 @@ cached!(Pod);
 #[serde(from = "Document")]
 struct Pod {
     meta: Meta,
-    host_ports: Vec<u16>,
+    host_ports: Vec<ListenerPort>,
 }
 
 impl From<Document> for Pod {
     fn from(Document { metadata, spec, status, .. }: Document) -> Pod {
         let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
-        let tcp = containers.flat_map(|container| items(&container["ports"])).filter(|port| port["protocol"] == "TCP");
-        let mut host_ports: Vec<u16> = tcp.filter_map(|port| port["hostPort"].as_u64()?.try_into().ok()).collect();
+        let of_host = |port: &Value| {
+            Some((Transport::named(port["protocol"].as_str()?)?, port["hostPort"].as_u64()?.try_into().ok()?))
+        };
+        let mut host_ports = Vec::from_iter(containers.flat_map(|it| items(&it["ports"])).filter_map(of_host));
         if !host_ports.is_empty() && matches!(Status(status).value()["phase"].as_str(), Some("Succeeded" | "Failed")) {
             host_ports.clear();
         }
@@ -64,7 +67,7 @@ impl OwnNode {
     }
 
     /// Each with one of the pods that want it.
-    pub fn host_ports(&self) -> HashMap<u16, String> {
+    pub fn host_ports(&self) -> HashMap<ListenerPort, String> {
         let pods = self.pods.store();
         pods.values()
             .flat_map(|pod| pod.host_ports.iter().map(|port| (*port, format!("the pod {}", pod.meta.key))))
@@ -109,9 +112,13 @@ pub fn addresses(node: &Node, context: &Context) -> HashSet<IpAddr> {
 }
 
 /// Tells the controller which ports are open here. False if that failed.
-pub async fn report(context: &Context, ports: &Ports) -> bool {
-    let value = (!ports.is_empty()).then(|| json!(ports).to_string());
-    let patch = Patch::Merge(json!({ "metadata": { "annotations": { PORTS: value } } }));
+pub async fn report(context: &Context, ports: &AllPorts) -> bool {
+    let [tcp, udp] = Transport::ALL.map(|wanted| {
+        let own = ports.iter().filter(|((transport, _), _)| *transport == wanted);
+        let own: Ports = own.map(|((_, port), state)| (*port, state.clone())).collect();
+        (!own.is_empty()).then(|| json!(own).to_string())
+    });
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": { PORTS: tcp, UDP_PORTS: udp } } }));
     let nodes = context.watcher.client.dynamic(&Resource::of::<Node>(), "");
     let error = match tokio::time::timeout(TIMEOUT, nodes.patch(&context.options.hostname_override, &patch)).await {
         Ok(Ok(_)) => return true,

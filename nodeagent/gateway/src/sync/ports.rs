@@ -2,18 +2,42 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::io;
 
-use keelson_routing::published::{self, OPEN};
+use keelson_routing::forward::{ListenerPort, Transport};
+use keelson_routing::published::{AllPorts, OPEN};
 
 use super::Context;
 use super::sockets::Sockets;
 use crate::serve::listener::Listener;
+use crate::serve::udp;
 
 #[derive(Default)]
 pub struct Ports {
-    open: HashMap<u16, Listener>,
+    open: HashMap<ListenerPort, Open>,
     /// None before the first sync.
-    last: Option<published::Ports>,
+    last: Option<AllPorts>,
+}
+
+enum Open {
+    Tcp(Listener),
+    Udp(udp::Listener),
+}
+
+impl Open {
+    fn new(context: &Context, sockets: &mut Sockets, (transport, port): ListenerPort) -> io::Result<Open> {
+        let (server, runtime, address) = (&context.server, &context.runtime, context.options.bind_address);
+        let open = match transport {
+            Transport::Udp => Open::Udp(udp::Listener::open(server, runtime, address, port)?),
+            Transport::Tcp => Open::Tcp(match sockets.take(address, port) {
+                Some(socket) => Listener::on(server, runtime, socket, port)?,
+                None => Listener::open(server, runtime, address, port)?,
+            }),
+        };
+        let (Open::Tcp(Listener { address, .. }) | Open::Udp(udp::Listener { address, .. })) = &open;
+        tracing::info!(%address, protocol = transport.name(), "listening");
+        Ok(open)
+    }
 }
 
 impl Ports {
@@ -25,28 +49,23 @@ impl Ports {
         &mut self,
         context: &Context,
         sockets: &mut Sockets,
-        wanted: &HashSet<u16>,
-        rivals: &HashMap<u16, String>,
-        reported: &published::Ports,
+        wanted: &HashSet<ListenerPort>,
+        rivals: &HashMap<ListenerPort, String>,
+        reported: &AllPorts,
         has_other_controller: bool,
-    ) -> (published::Ports, bool) {
+    ) -> (AllPorts, bool) {
         self.open.retain(|port, _| wanted.contains(port));
         // After a restart, the Node still says what this gateway had.
         let before = self.last.as_ref().unwrap_or(reported);
-        let (mut states, mut are_settled) = (published::Ports::new(), true);
+        let (mut states, mut are_settled) = (AllPorts::new(), true);
         for &port in wanted {
             let had_it = before.get(&port).is_some_and(|state| state == OPEN);
             let state = if let Some(rival) = rivals.get(&port).filter(|_| !had_it || has_other_controller) {
                 self.open.remove(&port);
                 format!("it is left to {rival}")
             } else if let Entry::Vacant(closed) = self.open.entry(port) {
-                let opened = match sockets.take(context.options.bind_address, port) {
-                    Some(socket) => Listener::on(&context.server, &context.runtime, socket, port),
-                    None => Listener::open(&context.server, &context.runtime, context.options.bind_address, port),
-                };
-                match opened {
+                match Open::new(context, sockets, port) {
                     Ok(listener) => {
-                        tracing::info!(address = %listener.address, "listening");
                         closed.insert(listener);
                         OPEN.to_owned()
                     }
@@ -59,12 +78,13 @@ impl Ports {
                 OPEN.to_owned()
             };
             if state != OPEN && before.get(&port) != Some(&state) {
-                tracing::warn!(port, reason = state, "a port is not open");
+                tracing::warn!(port = port.1, protocol = port.0.name(), reason = state, "a port is not open");
             }
             states.insert(port, state);
         }
         if self.last.as_ref() != Some(&states) {
-            sockets.keep(self.open.values());
+            // UDP has no connections that could wait for the next process.
+            sockets.keep(self.open.values().filter_map(|open| if let Open::Tcp(it) = open { Some(it) } else { None }));
         }
         self.last = Some(states.clone());
         (states, are_settled)

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Secret;
+use keelson_claims::reservations::{self, Reservations};
 use keelson_client::ObjectKey;
 use keelson_client::informer::Snapshot;
+use keelson_routing::backend_tls::CaSource;
 use keelson_routing::meta::{Meta, annotation};
-use keelson_routing::published::{SOURCE, STATE_KEY, STATE_SECRET, State};
+use keelson_routing::middleware::Authority;
+use keelson_routing::published::{ALL_RESOURCES_KEY, LATER_RESOURCES, SOURCE, STATE_KEY, STATE_SECRET, State};
 use keelson_routing::{cached, certificate};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
@@ -23,7 +26,15 @@ pub struct Published {
     source: Option<ObjectKey>,
     certificate: Option<Arc<CertifiedKey>>,
     users: Option<Arc<Users>>,
-    state: Option<Arc<State>>,
+    authority: Option<Arc<Authority>>,
+    decided: Option<Arc<Decided>>,
+}
+
+/// What the controller has decided.
+#[derive(PartialEq)]
+pub struct Decided {
+    pub state: State,
+    pub reservations: Reservations,
 }
 
 impl From<Secret> for Published {
@@ -32,28 +43,47 @@ impl From<Secret> for Published {
         let source = annotation(&metadata, SOURCE).and_then(|source| source.split_once('/'));
         let pair = get("tls.crt").zip(get("tls.key"));
         let meta = Meta::from(&metadata);
+        let mut state: Option<State> =
+            get(STATE_KEY).filter(|_| *meta.key.name == *STATE_SECRET).and_then(|it| serde_json::from_slice(it).ok());
+        if let Some(state) = state.as_mut().filter(|_| get(ALL_RESOURCES_KEY).is_none()) {
+            state.versions.retain(|resource, _| !LATER_RESOURCES.contains(&resource.as_str()));
+        }
+        let reservations = get(reservations::KEY).and_then(|it| serde_json::from_slice(it).ok());
         Published {
             source: source.map(|(namespace, name)| ObjectKey::new(namespace, name)),
             // The controller has checked it, and tells its owner what is wrong.
             certificate: pair.and_then(|(chain, key)| certificate::load(chain, key).ok()).map(Arc::new),
             users: get("auth").map(|file| Arc::new(Users::new(file))),
-            state: get(STATE_KEY)
-                .filter(|_| *meta.key.name == *STATE_SECRET)
-                .and_then(|it| serde_json::from_slice(it).ok()),
+            authority: get("ca.crt")
+                .and_then(|all| Authority::load(all, get("ca.crl").filter(|it| !it.is_empty())).ok())
+                .map(Arc::new),
+            decided: state.map(|state| Arc::new(Decided { state, reservations: reservations.unwrap_or_default() })),
             meta,
         }
     }
 }
 
-/// Puts certificates, users and challenges in force, and returns the state.
-pub fn apply(published: &Snapshot<Published>, server: &Server) -> Option<Arc<State>> {
-    let (mut secrets, mut state) = (Secrets::default(), None);
+/// Puts certificates, users, CAs and challenges in force, and returns what else the controller has decided.
+pub fn apply(published: &Snapshot<Published>, server: &Server) -> Option<Arc<Decided>> {
+    let (mut secrets, mut decided) = (Secrets::default(), None);
     for one in published.values() {
         secrets.certificates.extend(one.source.clone().zip(one.certificate.clone()));
         secrets.users.extend(one.source.clone().zip(one.users.clone()));
-        state = state.or(one.state.clone());
+        secrets.authorities.extend(one.source.clone().zip(one.authority.clone()));
+        decided = decided.or(one.decided.clone());
     }
-    secrets.challenges = state.as_ref().map(|state| state.challenges.clone()).unwrap_or_default();
-    server.secrets.store(Arc::new(secrets));
-    state
+    secrets.challenges = decided.as_ref().map(|it| it.state.challenges.clone()).unwrap_or_default();
+    let secrets = Arc::new(secrets);
+    let before = server.secrets.swap(secrets.clone());
+    // A backend's certificate is checked only when a connection is opened.
+    for (_, backend) in server.routes.load().backends.values().flatten() {
+        let has_changed = |source: &CaSource| {
+            let [old, new] = [&before, &secrets].map(|it| it.authorities.get(&source.published()).map(Arc::as_ptr));
+            old != new
+        };
+        if backend.validation().is_some_and(|validation| validation.authorities.iter().any(has_changed)) {
+            backend.reconnect();
+        }
+    }
+    decided
 }

@@ -1,14 +1,24 @@
 //! Services as the gateway needs them, and which of their endpoints get requests.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use keelson_client::ObjectKey;
+use keelson_client::informer::Snapshot;
+use keelson_routing::forward::Transport;
 use keelson_routing::meta::Meta;
 use keelson_routing::rule::{Port, Protocol};
 use keelson_routing::{cached, published};
 use serde::Deserialize;
+
+use crate::Options;
+
+/// The names of indexes.
+pub const BY_ADDRESS: &str = "address";
+pub const BY_SERVICE: &str = "service";
 
 cached!(Service);
 
@@ -16,25 +26,38 @@ cached!(Service);
 #[serde(from = "api::Service")]
 pub struct Service {
     pub meta: Meta,
-    /// Those for TCP.
     pub ports: Vec<ServicePort>,
     /// The addresses beside its cluster IPs at which it wants its ports.
     pub external: Vec<IpAddr>,
+    /// Those of `external` that are in its status, and so not of its author's choice.
+    pub assigned: Vec<IpAddr>,
+    pub cluster_ips: Vec<IpAddr>,
+    pub selector: BTreeMap<String, String>,
+    /// In lower case.
+    pub external_name: Option<Box<str>>,
 }
 
 pub struct ServicePort {
     pub name: Box<str>,
     pub number: u16,
+    pub transport: Transport,
+    /// That of an ExternalName's host.
+    pub target: u16,
     pub protocol: Protocol,
 }
 
 impl From<api::Service> for Service {
     fn from(api::Service { metadata, spec, status }: api::Service) -> Service {
         let (meta, spec) = (Meta::from(&metadata), spec.unwrap_or_default());
-        let tcp = spec.ports.into_iter().flatten().filter(|port| port.protocol.as_deref().is_none_or(|it| it == "TCP"));
-        let ports = tcp.map(|port| ServicePort {
+        let all = spec.ports.into_iter().flatten();
+        let known = all.filter_map(|port| Some((Transport::named(port.protocol.as_deref().unwrap_or("TCP"))?, port)));
+        let ports = known.map(|(transport, port)| ServicePort {
+            transport,
             name: port.name.unwrap_or_default().into(),
             number: port.port.try_into().unwrap_or_default(),
+            target: if let Some(IntOrString::Int(number)) = port.target_port { number } else { port.port }
+                .try_into()
+                .unwrap_or_default(),
             protocol: match port.app_protocol.as_deref().unwrap_or_default() {
                 "kubernetes.io/h2c" | "grpc" => Protocol { http2: true, tls: false },
                 "kubernetes.io/wss" | "https" => Protocol { http2: false, tls: true },
@@ -42,17 +65,33 @@ impl From<api::Service> for Service {
             },
         });
         let balancer = status.and_then(|status| status.load_balancer?.ingress).into_iter().flatten();
-        let external = balancer.filter_map(|entry| entry.ip).chain(spec.external_ips.into_iter().flatten());
         let is_a_gateways = *meta.key.namespace == *published::NAMESPACE
             && metadata.labels.is_some_and(|labels| labels.contains_key(published::LABEL));
-        let external = external.filter(|_| !is_a_gateways).filter_map(|address| address.parse().ok());
-        Service { meta, ports: ports.collect(), external: external.collect() }
+        let parsed = |all: Vec<String>| Vec::from_iter(all.iter().filter_map(|address| address.parse::<IpAddr>().ok()));
+        let [assigned, chosen] =
+            [balancer.filter_map(|entry| entry.ip).collect(), spec.external_ips.unwrap_or_default()]
+                .map(|all| if is_a_gateways { Vec::new() } else { parsed(all) });
+        let external_name = spec.external_name.filter(|_| spec.type_.as_deref() == Some("ExternalName"));
+        Service {
+            meta,
+            ports: ports.collect(),
+            external: [&assigned[..], &chosen].concat(),
+            assigned,
+            cluster_ips: parsed(spec.cluster_ips.unwrap_or_default()),
+            selector: spec.selector.unwrap_or_default(),
+            external_name: external_name.map(|name| name.to_ascii_lowercase().into()),
+        }
     }
 }
 
 impl Service {
+    /// One for TCP.
     pub fn port(&self, wanted: &Port) -> Option<&ServicePort> {
-        self.ports.iter().find(|port| match wanted {
+        self.port_for(Transport::Tcp, wanted)
+    }
+
+    pub fn port_for(&self, transport: Transport, wanted: &Port) -> Option<&ServicePort> {
+        self.ports.iter().filter(|port| port.transport == transport).find(|port| match wanted {
             Port::Number(number) => port.number == *number,
             Port::Name(name) => *port.name == **name,
         })
@@ -72,9 +111,18 @@ pub fn slim(slice: &mut EndpointSlice) {
     }
 }
 
+pub fn endpoints_of(
+    slices: &Snapshot<EndpointSlice>,
+    service: &ObjectKey,
+    port: &str,
+    options: &Options,
+) -> Vec<SocketAddr> {
+    endpoints(slices.by_index(BY_SERVICE, &service.to_string()).map(|slice| &**slice), port, options.families())
+}
+
 /// The endpoints that are ready and not terminating. If there are none, those that still serve while they terminate (KEP-1669).
 /// A pod is listed once in each address family, so they are all of one: the first of `families` that has any.
-pub fn endpoints<'a>(
+fn endpoints<'a>(
     slices: impl Iterator<Item = &'a EndpointSlice>,
     port: &str,
     families: impl Iterator<Item = IpAddr> + Clone,
@@ -107,7 +155,7 @@ pub fn endpoints<'a>(
 }
 
 /// Whoever writes EndpointSlices must not reach what only the node itself may.
-fn may_serve(address: &IpAddr) -> bool {
+pub fn may_serve(address: &IpAddr) -> bool {
     let is_local = match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.is_unicast_link_local() || address.to_ipv4_mapped().is_some(),

@@ -107,15 +107,14 @@ mod tests {
                     UdpSocket::bind((address, 1054)).expect("free"),
                 );
                 let client = UdpSocket::bind(any).expect("a socket");
-                for socket in [&client, &udp] {
-                    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
-                }
-                // The kernel adds the route to a new IPv6 address in the background.
-                while client.connect((address, PORT)).is_err() {
-                    std::thread::yield_now();
-                }
-                client.send(b"query").expect("sent");
-                let (_, sender) = udp.recv_from(&mut [0; 16]).expect("the query");
+                client.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+                udp.set_read_timeout(Some(Duration::from_millis(100))).expect("a timeout");
+                // The kernel adds the local route of a new IPv6 address in the background, and drops datagrams until then.
+                let ask = |_| {
+                    let _ = client.send_to(b"query", (address, PORT));
+                    udp.recv_from(&mut [0; 16]).ok()
+                };
+                let (_, sender) = (0..300).find_map(ask).expect("the query");
                 udp.send_to(b"response", sender).expect("sent");
                 assert_eq!(client.recv_from(&mut [0; 16]).expect("the response"), (8, (address, PORT).into()));
                 let stream = TcpStream::connect((address, PORT)).expect("connected");

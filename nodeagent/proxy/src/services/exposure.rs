@@ -1,6 +1,7 @@
 //! Keeps the [`Guard`] up to date, and tells Services by events what they did not get.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, Service};
@@ -44,6 +45,11 @@ impl Exposure {
     pub fn reserve(&mut self, reserved: Reserved) {
         self.has_changed |= self.guard.reserved != reserved;
         self.guard.reserved = reserved;
+    }
+
+    /// As the node's status lists them.
+    pub fn own_addresses(&self) -> &BTreeSet<IpAddr> {
+        &self.guard.reserved.own
     }
 
     /// The Services that have to be planned again.

@@ -29,6 +29,14 @@ impl Protocol {
         }
     }
 
+    pub fn name(self) -> &'static str {
+        match self {
+            Protocol::Tcp => "TCP",
+            Protocol::Udp => "UDP",
+            Protocol::Sctp => "SCTP",
+        }
+    }
+
     pub fn number(self) -> u8 {
         let number = match self {
             Protocol::Tcp => libc::IPPROTO_TCP,
@@ -55,7 +63,7 @@ impl Frontend {
 
 impl fmt::Display for Frontend {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", self.socket(), format!("{:?}", self.protocol).to_uppercase())
+        write!(formatter, "{}/{}", self.socket(), self.protocol.name())
     }
 }
 

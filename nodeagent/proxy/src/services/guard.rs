@@ -23,7 +23,7 @@ pub struct Reserved {
     /// Their addresses are the Services' even while this node holds them.
     pub pools: Pools,
     /// This node's addresses in its status.
-    own: BTreeSet<IpAddr>,
+    pub own: BTreeSet<IpAddr>,
     /// The addresses of the other nodes and of the API servers.
     machines: BTreeSet<IpAddr>,
     /// TCP ports of agents and API servers, which stay theirs while they do not run.

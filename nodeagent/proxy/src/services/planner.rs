@@ -7,13 +7,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_claims::names::FOREIGN_LABELS;
 use keelson_nftables::IpVersion;
 
 use super::endpoints::{self, Endpoints, Place, State};
 use super::frontend::{Frontend, Protocol, Route, Target};
 
-/// Services with this label are somebody else's.
-const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 const AFFINITY_SECONDS: u32 = 10800;
 
@@ -32,8 +31,6 @@ pub struct Plan {
     pub routes: BTreeMap<Frontend, Route>,
     /// The frontends that the Service chose itself, by `externalIPs` or its status. The API server has allocated the others.
     pub chosen: BTreeSet<Frontend>,
-    /// When the Service was created, in seconds since 1970.
-    pub created: i64,
     pub health_check: Option<HealthCheck>,
 }
 
@@ -58,13 +55,12 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
     let Some(spec) = &service.spec else { return plan };
     let cluster_ips = cluster_ips(spec);
     let labels = service.metadata.labels.as_ref();
-    let foreign = labels.is_some_and(|labels| labels.contains_key(PROXY_NAME) || labels.contains_key(HEADLESS));
+    let foreign = labels.is_some_and(|labels| FOREIGN_LABELS.iter().any(|label| labels.contains_key(*label)));
     if foreign || cluster_ips.is_empty() || cluster_ips.iter().any(|address| node.dns.contains(address)) {
         return plan;
     }
     let external_ips = addresses(spec.external_ips.iter().flatten());
     let balancer_ips = balancer_ips(service, spec);
-    plan.created = service.metadata.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
     let is_proxied =
         |slice: &&EndpointSlice| slice.metadata.labels.as_ref().is_none_or(|all| !all.contains_key(HEADLESS));
     let slices = slices.iter().copied().filter(is_proxied);

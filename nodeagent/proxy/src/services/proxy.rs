@@ -18,7 +18,7 @@ use keelson_process::health::HealthCheck;
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
-use super::claims::Claims;
+use super::claims::{Claims, Wanted};
 use super::endpoints::Place;
 use super::exposure::{self, Exposure};
 use super::frontend::{Frontend, Route};
@@ -129,6 +129,7 @@ impl Proxy {
         let mut nodes = self.nodes.subscribe();
         let mut ranges = self.ranges.subscribe();
         let shutdown = self.context.process.shutdown.clone();
+        self.follow_pools();
         loop {
             self.follow_services(services.take_ready());
             self.follow_slices(slices.take_ready());
@@ -137,7 +138,11 @@ impl Proxy {
                 self.follow_ranges();
             }
             if std::mem::take(&mut self.is_reserved_outdated) {
-                self.exposure.reserve(self.reserved());
+                let reserved = self.reserved();
+                if reserved.own != *self.exposure.own_addresses() {
+                    self.look_at_all();
+                }
+                self.exposure.reserve(reserved);
             }
             if self.retry.is_none() {
                 self.write().await?;
@@ -248,7 +253,11 @@ impl Proxy {
 
     fn follow_pools(&mut self) {
         match Pools::of(&self.pool_config) {
-            Ok(pools) => (self.pools, self.is_reserved_outdated) = (pools, true),
+            Ok(pools) if pools == self.pools => {}
+            Ok(pools) => {
+                (self.pools, self.is_reserved_outdated) = (pools, true);
+                self.look_at_all();
+            }
             Err(error) => tracing::warn!(%error, "the address pools are invalid, so they stay as they were"),
         }
     }
@@ -308,7 +317,8 @@ impl Proxy {
             self.virtual_ips.set_service(&key, &self.pools, &plan);
             self.health_checks.set(&key, plan.health_check.take());
             let had: BTreeSet<Frontend> = self.claims.owned(&key).copied().collect();
-            changed.extend(self.claims.set(&key, plan));
+            let wanted = service.as_ref().map(|it| Wanted::of(it, plan, &self.pools, self.exposure.own_addresses()));
+            changed.extend(self.claims.set(&key, wanted.unwrap_or_default()));
             // Who had what this one has gained is to be told.
             for gained in self.claims.owned(&key).filter(|frontend| !had.contains(frontend)) {
                 self.waiting.extend(self.claims.losers(gained).cloned());

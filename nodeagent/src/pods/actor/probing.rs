@@ -99,7 +99,9 @@ impl PodRole {
             container: container.clone(),
             pod: format!("{}/{}", spec::namespace(&self.pod), spec::name(&self.pod)),
         };
-        let assignment = Assignment { kind, probe, target, started_at, events: self.events.clone() };
+        let references = self.references.clone();
+        let events = self.events.redacted(move || references.redaction());
+        let assignment = Assignment { kind, probe, target, started_at, events };
         let link = self.factory.link.clone();
         let report = move |report| {
             let link = link.clone();

@@ -19,6 +19,7 @@ use crate::environment::variables::{self, Sources};
 use crate::environment::{Budget, ConfigError, expansion, services};
 use crate::fairness::throttled;
 use crate::images::reference;
+use crate::redaction::Redaction;
 use crate::runtime::{self, ContainerFilter, ContainerSpec, Sandbox, TerminationMessagePolicy};
 use crate::spec;
 use crate::volumes::{self, mounts, sub_paths};
@@ -53,11 +54,11 @@ impl Job {
 
     async fn create_and_start(&self, container: &Container, sandbox: &Sandbox, attempt: u32) -> Result<Done, Failure> {
         let name = container.name.as_str();
-        let made = self.create(container, sandbox, attempt).await.inspect_err(|failure| {
+        let (made, redaction) = self.create(container, sandbox, attempt).await.inspect_err(|failure| {
             self.events.warning(name, "Failed", &format!("Error: {}", failure.message));
         })?;
         self.events.normal(name, "Created", "Container created");
-        match self.context.runtime.start_container(&made.id).await {
+        match self.context.runtime.start_container_with(&made.id, redaction).await {
             Ok(started) => {
                 self.events.normal(name, "Started", "Container started");
                 Ok(Done::Container(started))
@@ -79,7 +80,7 @@ impl Job {
         container: &Container,
         sandbox: &Sandbox,
         attempt: u32,
-    ) -> Result<runtime::Container, Failure> {
+    ) -> Result<(runtime::Container, Redaction), Failure> {
         let config_error = |message: String| Failure::because("CreateContainerConfigError", message);
         self.references.synced().await;
         if !spec::is_static(&self.pod) {
@@ -88,28 +89,62 @@ impl Job {
         }
         let (given, extras) = self.devices_of(container).await.map_err(config_error)?;
         let (job, described) = (self.clone(), container.clone());
-        let spec =
+        let (spec, redaction) =
             blocking(move || job.describe(&described, attempt, given)).await?.map_err(|error| config_error(error.0))?;
         let spec = ContainerSpec { processes_of: self.target(&container.name).await?, ..spec };
         let made = self.context.runtime.create_container_with(sandbox, &spec, extras).await;
-        made.map_err(|error| match error {
+        let made = made.map_err(|error| match error {
             runtime::Error::RunAsNonRoot | runtime::Error::RunAsUserRoot | runtime::Error::RunAsNonNumericUser(_) => {
                 let pod = spec::long_name(&self.pod);
                 config_error(format!("{error} (pod: \"{pod}\", container: {})", container.name))
             }
-            error => Failure::because("CreateContainerError", error.to_string()),
-        })
+            error => Failure::because("CreateContainerError", redaction.apply(&error.to_string())),
+        })?;
+        Ok((made, redaction))
     }
 
     /// Reads the pod's env files and prepares its subPaths. Blocks.
-    fn describe(&self, container: &Container, attempt: u32, given: Given) -> Result<ContainerSpec, ConfigError> {
+    fn describe(
+        &self,
+        container: &Container,
+        attempt: u32,
+        given: Given,
+    ) -> Result<(ContainerSpec, Redaction), ConfigError> {
         let environment = given.environment_under(self.environment(container, &self.pod_ips())?);
-        let mut mounts = mounts::resolve(&self.directory, &self.pod, container, &environment)?;
+        // The runtime would reject it too, and quote the value.
+        if let Some((name, _)) = environment.iter().find(|(_, value)| value.contains('\0')) {
+            let advice = "pass binary data in a volume";
+            return Err(ConfigError(format!("the value of the environment variable {name} has a NUL byte: {advice}")));
+        }
+        let redaction = self.redaction(container, &environment)?;
+        let mut mounts = mounts::resolve(&self.directory, &self.pod, container, &environment)
+            .map_err(|error| ConfigError(redaction.apply(&error.0)))?;
         sub_paths::pin(&self.directory, container, &mut mounts)
             .map_err(|error| ConfigError(format!("failed to prepare a subPath: {error}")))?;
         let mut devices = mounts::devices(&self.directory, &self.pod, container)?;
         given.add_files(&mut mounts, &mut devices).map_err(ConfigError)?;
-        Ok(ContainerSpec { devices, ..self.container_spec(container, attempt, environment, mounts)? })
+        Ok((ContainerSpec { devices, ..self.container_spec(container, attempt, environment, mounts)? }, redaction))
+    }
+
+    /// With the program and the subPaths, which errors quote, if they are made of variables that may come from a Secret.
+    fn redaction(&self, container: &Container, environment: &[(String, String)]) -> Result<Redaction, ConfigError> {
+        let mut redaction = self.references.redaction();
+        let mut sources = container.env.iter().flatten().filter_map(|variable| variable.value_from.as_ref());
+        let has_secrets = sources.any(|source| source.secret_key_ref.is_some() || source.file_key_ref.is_some())
+            || container.env_from.iter().flatten().any(|source| source.secret_ref.is_some());
+        if !has_secrets {
+            return Ok(redaction);
+        }
+        let program = container.command.iter().chain(&container.args).flatten().take(1);
+        let sub_paths = container.volume_mounts.iter().flatten().filter_map(|mount| mount.sub_path_expr.as_ref());
+        let (values, mut budget) = (expansion::by_name(environment), Budget::for_process());
+        for word in program.chain(sub_paths) {
+            let expanded = budget.expand(word, |name| values.get(name).copied())?;
+            if expanded != *word {
+                redaction.add_word(&expanded);
+            }
+        }
+        Ok(redaction)
     }
 
     /// The instance whose processes a container that was added wants to see.
@@ -192,6 +227,7 @@ impl Job {
         let ip = self.pod_ips().first().copied();
         let result = hooks::run(&self.context.runtime, &handler, &container, id, ip, Duration::MAX).await;
         result.map(|()| Done::Nothing).map_err(|reason| {
+            let reason = self.references.redaction().apply(&reason);
             tracing::warn!(container = name, id, reason, "postStart hook failed");
             self.events.warning(name, "FailedPostStartHook", "PostStartHook failed");
             Failure::because("PostStartHookError", format!("PostStartHook failed: {reason}"))
@@ -220,6 +256,7 @@ impl Job {
             match tokio::time::timeout(grace, run).await {
                 Ok(Ok(())) => {}
                 Ok(Err(reason)) => {
+                    let reason = self.references.redaction().apply(&reason);
                     tracing::warn!(container = name, id, reason, "preStop hook failed");
                     self.events.warning(name, "FailedPreStopHook", "PreStopHook failed");
                 }

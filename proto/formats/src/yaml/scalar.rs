@@ -21,7 +21,7 @@ pub(super) fn resolve(text: &str, tag: Option<&str>, is_plain: bool) -> Result<O
         }
         _ => return Ok(None),
     };
-    typed(text)?.filter(fits).map(Some).ok_or_else(|| format!("cannot decode `{text}` as a !!{name}"))
+    typed(text)?.filter(fits).map(Some).ok_or_else(|| format!("cannot decode the value as a !!{name}"))
 }
 
 /// None: it is a string.

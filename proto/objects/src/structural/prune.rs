@@ -7,9 +7,11 @@ use crate::schema::Path;
 
 /// What every object has, whatever its schema says.
 pub const METADATA: [&str; 3] = ["apiVersion", "kind", "metadata"];
+/// As many as a response tells of.
+const MOST_NAMED: usize = 100;
 
 impl Schema {
-    /// Takes unknown fields out of a whole object, and nulls where there may be none. The answer names the fields, sorted, as
+    /// Takes unknown fields out of a whole object, and nulls where there may be none. The answer names up to 100, sorted, as
     /// `spec.parts[0].typo`.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         let mut pruner = Pruner::default();
@@ -82,7 +84,9 @@ impl Pruner {
                 }
                 None if keeps => true,
                 None => {
-                    self.unknown.push(here.to_string());
+                    if self.unknown.len() < MOST_NAMED {
+                        self.unknown.push(here.to_string());
+                    }
                     false
                 }
             }

@@ -1,15 +1,20 @@
-//! Decides which namespace owns each host, and puts the claims that stand into the table.
+//! Puts the claims that stand into the table, and reports the others.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use keelson_claims::reservations::{Reservations, is_host};
+use keelson_claims::{Rank, Since, decide};
 use keelson_client::ObjectKey;
 
-use super::{Order, Owners, Plan};
+use super::owners::Ownership;
+use super::{Order, Owners, Plan, hostless, paths};
 use crate::SHARE_HOSTS;
-use crate::meta::{Origin, Problem};
+use crate::gateway::Gateway;
+use crate::meta::{Kind, Origin, Problem};
+use crate::middleware::Middleware;
 use crate::rule::Rule;
-use crate::table::{Entry, Site};
+use crate::table::{Certificate, Entry, Site};
 
 pub(super) const HTTP: Site = Site { address: None, port: 80 };
 pub(super) const HTTPS: Site = Site { address: None, port: 443 };
@@ -18,96 +23,199 @@ pub(super) struct Claim<'a> {
     pub site: Site,
     /// Empty for any.
     pub host: Arc<str>,
-    /// A route claims for the namespace of its Gateway, whose author has admitted it.
+    /// A route claims for the namespace of its Gateway or ListenerSet, whose author has admitted it.
     pub namespace: &'a Arc<str>,
-    pub since: i64,
-    pub shares: &'a [String],
+    pub since: Since,
+    /// Of the object, in seconds. Of equal rules that both stand, the older one goes first.
+    pub created: i64,
+    pub shares: &'a Arc<[String]>,
     pub origin: &'a Arc<Origin>,
+    /// A wildcard that the object names only for the certificate of hosts under it. Teams copy one certificate to each namespace, so
+    /// it keeps no other namespace from a name, or from the wildcard itself.
+    pub is_open: bool,
     pub used: Use,
 }
 
 pub(super) enum Use {
-    Http { rule: Arc<Rule>, redirects_to_https: bool },
+    /// The object names the host, whether or not it serves anything there.
+    Name,
+    /// It asks for TLS without a certificate of its own, and so takes one that another namespace shares.
+    AnyCertificate,
+    Http {
+        rule: Arc<Rule>,
+        middleware: Option<Arc<Middleware>>,
+        redirects_to_https: bool,
+        is_last_resort: bool,
+    },
     Passthrough(Arc<Rule>),
-    Certificate { secret: ObjectKey, acme: bool },
+    Certificate(ObjectKey),
+    /// ACME is to put a certificate for the host into this Secret.
+    Order(ObjectKey),
 }
 
-impl Claim<'_> {
-    /// Nobody owns "any host", and a Gateway's own address has no other tenants.
-    fn is_exclusive(&self) -> bool {
-        self.site.address.is_none() && !self.host.is_empty()
+impl Use {
+    pub fn redirect(rule: Arc<Rule>, middleware: Option<Arc<Middleware>>) -> Use {
+        Use::Http { rule, middleware, redirects_to_https: false, is_last_resort: false }
     }
 }
 
-pub(super) fn settle(mut claims: Vec<Claim<'_>>, before: &Owners, plan: &mut Plan) {
-    claims.sort_by_key(|claim| claim.since);
-    for claim in claims.iter().filter(|claim| claim.is_exclusive()) {
-        let owner = plan.owners.entry(claim.host.clone()).or_insert_with(|| claim.namespace.clone());
-        if owner != claim.namespace && before.get(&claim.host) == Some(claim.namespace) {
-            *owner = claim.namespace.clone();
-        }
-    }
-    let mut guests: HashMap<Arc<str>, HashSet<&str>> = HashMap::new();
-    for claim in claims.iter().filter(|claim| !claim.shares.is_empty()) {
-        if plan.owners.get(&claim.host) == Some(claim.namespace) {
-            guests.entry(claim.host.clone()).or_default().extend(claim.shares.iter().map(String::as_str));
-        }
+impl<'a> Claim<'a> {
+    pub fn of_gateway(gateway: &'a Gateway, site: Site, host: Arc<str>, since: Since, used: Use) -> Claim<'a> {
+        let (namespace, created) = (&gateway.meta.key.namespace, gateway.meta.created);
+        let (shares, origin) = (&gateway.shares, &gateway.origin);
+        Claim { site, host, namespace, since, created, shares, origin, is_open: false, used }
     }
 
-    let mut served = HashSet::new();
-    for claim in claims {
-        let owner = plan.owners.get(&claim.host).filter(|_| claim.is_exclusive()).unwrap_or(claim.namespace).clone();
-        if owner != *claim.namespace {
-            plan.contested.insert(claim.host.to_string(), owner.to_string());
-            if !guests.get(&claim.host).is_some_and(|it| it.contains("*") || it.contains(&**claim.namespace)) {
-                plan.conflicts.entry(claim.origin.clone()).or_insert_with(|| conflict(&claim.host));
-                continue;
+    /// Nobody owns "any host". A Gateway's own address has no other tenants, but a certificate is good at every address.
+    pub fn is_exclusive(&self) -> bool {
+        !self.host.is_empty() && (self.site.address.is_none() || matches!(self.used, Use::Order(_)))
+    }
+
+    pub fn rank(&self) -> Rank {
+        match self.used {
+            // These kept nobody out before claims were recorded, so they take nothing from a claim that did.
+            Use::Name | Use::AnyCertificate | Use::Order(_) => Rank::asked(self.since),
+            _ => Rank::inheritable(self.since),
+        }
+    }
+}
+
+pub(super) fn settle(mut claims: Vec<Claim<'_>>, before: &Owners, reservations: &Reservations, plan: &mut Plan) {
+    // Without the schemas of Gateway API, a hostname could be another spelling of somebody's host.
+    claims.retain(|claim| claim.host.is_empty() || is_host(&claim.host));
+    claims.sort_by_key(|claim| claim.created);
+    let ownership = Ownership::decide(&claims, before, reservations, plan);
+    let first_without_host = first_without_host(&claims);
+    let (mut served, mut lost_listeners) = (HashSet::new(), HashMap::new());
+    for claim in &claims {
+        let owner = match &claim.used {
+            // Its certificate is for the names of its own namespace, whoever has the wildcard.
+            _ if claim.is_open => Some(claim.namespace),
+            _ if claim.is_exclusive() => ownership.admit(claim),
+            // It would take the connections of all other rules without a host.
+            Use::Passthrough(_) if claim.host.is_empty() && claim.since.is_recorded() => {
+                let others = first_without_host.get(&claim.site).into_iter().flatten().map(|(it, rank)| (*rank, *it));
+                let others = others.filter(|(_, namespace)| *namespace != claim.namespace);
+                decide(others.chain([(claim.rank(), claim.namespace)])).filter(|first| *first == claim.namespace)
             }
-        }
+            _ => Some(claim.namespace),
+        };
+        let Some(owner) = owner else {
+            let problem = || conflict(claim, ownership.is_reserved(&claim.host));
+            plan.conflicts.entry(claim.origin.clone()).or_insert_with(problem);
+            if claim.origin.kind == Kind::Gateway && claim.site.address.is_none() {
+                lost_listeners.entry((claim.origin, &claim.host)).or_insert_with(problem);
+                // It is used for the hosts that their owners have attached to this Gateway, and for no others.
+                if matches!(claim.used, Use::Certificate(_)) {
+                    insert(claim, claim.namespace, plan);
+                }
+            }
+            continue;
+        };
         served.insert(claim.origin);
         insert(claim, owner, plan);
-    }
-    for host in plan.table.frontends.values_mut().flat_map(|frontend| frontend.hosts.values_mut()) {
-        // Stable, so that the older of two equal rules comes first.
-        host.entries.sort_by_key(|entry| entry.rule.matcher.precedence());
-    }
-    for report in plan.routes.iter_mut().filter(|report| !served.contains(&report.route.origin)) {
-        for (_, rejected) in &mut report.parents {
-            *rejected = rejected.take().or_else(|| plan.conflicts.get(&report.route.origin).cloned());
-        }
     }
     if !plan.orders.is_empty() {
         // For the challenges.
         plan.table.frontends.entry(HTTP).or_default();
     }
-}
-
-/// It does not name the owner, which is another tenant.
-fn conflict(host: &str) -> Problem {
-    let remedy = format!("Its owner can share it with the annotation {SHARE_HOSTS}");
-    Problem::new("HostnameConflict", format!("The host {host} is not served: another namespace has it. {remedy}"))
-}
-
-fn insert(claim: Claim<'_>, owner: Arc<str>, plan: &mut Plan) {
-    let key = claim.host.strip_prefix('*').map_or_else(|| claim.host.clone(), Arc::from);
-    let host = plan.table.frontends.entry(claim.site).or_default().hosts.entry(key).or_default();
-    match claim.used {
-        Use::Http { rule, redirects_to_https } => {
-            // Most hosts have one rule.
-            host.entries.reserve_exact(usize::from(host.entries.is_empty()));
-            host.entries.push(Entry { rule, redirects_to_https, owner });
+    for (site, frontend) in &mut plan.table.frontends {
+        if site.address.is_none() {
+            frontend.owners = ownership.names.clone();
         }
-        Use::Passthrough(rule) => drop(host.passthrough.get_or_insert(rule)),
-        Use::Certificate { secret, acme } => {
-            // HTTP-01 cannot prove a wildcard, and a grant to read a Secret is none to write it.
-            let is_name = !claim.host.is_empty() && !claim.host.starts_with('*');
-            if acme && is_name && secret.namespace == *claim.namespace {
-                let new = || Order { origin: claim.origin.clone(), hosts: Default::default() };
-                plan.orders.entry(secret.clone()).or_insert_with(new).hosts.insert(claim.host);
-            }
-            if !host.certificates.contains(&secret) {
-                host.certificates.push(secret);
+        for (name, host) in &mut frontend.hosts {
+            // Stable, so that the older of two equal rules comes first.
+            host.entries.sort_by_key(|entry| entry.rule.matcher.precedence());
+            // The owner's go before a guest's, and for any host the first to claim goes first.
+            host.certificates.sort_by_key(|it| (it.namespace != it.owner, name.is_empty().then_some(it.since)));
+        }
+    }
+    hostless::arrange(plan);
+    paths::report_repeated(plan);
+    for report in plan.routes.iter_mut().filter(|report| !served.contains(&report.route.origin)) {
+        for (_, rejected) in &mut report.parents {
+            *rejected = rejected.take().or_else(|| plan.conflicts.get(&report.route.origin).cloned());
+        }
+    }
+    for report in &mut plan.gateways {
+        for (listener, own) in report.gateway.listeners.iter().zip(&mut report.listeners) {
+            // Routes may still attach to a wildcard with hosts that the Gateway's namespace does have.
+            let is_idle = own.attached_routes == 0 || !listener.hostname.starts_with('*');
+            if let Some(problem) = lost_listeners.get(&(&report.gateway.origin, &listener.hostname)).filter(|_| is_idle)
+            {
+                own.conflict.get_or_insert_with(|| problem.clone());
+                own.is_served = false;
             }
         }
     }
+}
+
+/// At each site, the namespaces that have rules without a host, each with the rank of its first.
+fn first_without_host<'a>(claims: &[Claim<'a>]) -> HashMap<Site, HashMap<&'a Arc<str>, Rank>> {
+    let mut all: HashMap<Site, HashMap<_, Rank>> = HashMap::new();
+    for claim in claims.iter().filter(|claim| claim.host.is_empty()) {
+        if matches!(claim.used, Use::Http { is_last_resort: false, .. } | Use::Passthrough(_)) {
+            let first = all.entry(claim.site).or_default().entry(claim.namespace).or_insert(claim.rank());
+            *first = claim.rank().min(*first);
+        }
+    }
+    all
+}
+
+/// It names neither the owner, which is another tenant, nor what that has claimed.
+fn conflict(claim: &Claim<'_>, is_reserved: bool) -> Problem {
+    let what = match (&*claim.host, claim.site.address) {
+        ("", _) => "TLS is not passed through without a host".to_owned(),
+        (host, None) => format!("The host {host} is not served"),
+        (host, Some(_)) => format!("No certificate is ordered for the host {host}"),
+    };
+    let why =
+        if is_reserved { "an administrator has reserved it for another namespace" } else { "another namespace has it" };
+    let remedy = match &*claim.host {
+        "" => "Name a host".to_owned(),
+        _ => format!("Its owner can share it with the annotation {SHARE_HOSTS}"),
+    };
+    Problem::new("HostnameConflict", format!("{what}: {why}. {remedy}"))
+}
+
+fn insert(claim: &Claim<'_>, owner: &Arc<str>, plan: &mut Plan) {
+    let (owner, shares, since) = (owner.clone(), claim.shares.clone(), claim.since);
+    let frontends = &mut plan.table.frontends;
+    let key = || claim.host.strip_prefix('*').map_or_else(|| claim.host.clone(), Arc::from);
+    match &claim.used {
+        Use::Name | Use::AnyCertificate => {}
+        &Use::Http { ref rule, ref middleware, redirects_to_https, is_last_resort } => {
+            let host = frontends.entry(claim.site).or_default().hosts.entry(key()).or_default();
+            if let Some(asked) = middleware.as_ref().and_then(|it| it.client_auth.as_ref())
+                && !claim.host.is_empty()
+            {
+                host.client_authority.get_or_insert_with(|| (owner.clone(), asked.secret.clone()));
+            }
+            // Most hosts have one rule.
+            host.entries.reserve_exact(usize::from(host.entries.is_empty()));
+            let (rule, middleware) = (rule.clone(), middleware.clone());
+            host.entries.push(Entry { rule, redirects_to_https, middleware, owner, shares, since, is_last_resort });
+        }
+        Use::Passthrough(rule) => {
+            let host = frontends.entry(claim.site).or_default().hosts.entry(key()).or_default();
+            host.passthrough.get_or_insert((owner, rule.clone()));
+        }
+        Use::Certificate(secret) => {
+            let all = &mut frontends.entry(claim.site).or_default().hosts.entry(key()).or_default().certificates;
+            let (namespace, is_deep) = (claim.namespace.clone(), claim.origin.kind != Kind::Ingress);
+            if !all.iter().any(|it| (&it.secret, &it.namespace, it.is_deep) == (secret, &namespace, is_deep)) {
+                all.push(Certificate { secret: secret.clone(), namespace, owner, is_deep, since });
+            }
+        }
+        Use::Order(secret) => {
+            let new = || Order { origin: claim.origin.clone(), hosts: Default::default() };
+            plan.orders.entry(secret.clone()).or_insert_with(new).hosts.insert(claim.host.clone());
+        }
+    }
+}
+
+/// HTTP-01 cannot prove a wildcard, and a grant to read a Secret is none to write it.
+pub(super) fn order(host: &str, secret: &ObjectKey, namespace: &str) -> Option<Use> {
+    let is_name = !host.is_empty() && !host.starts_with('*');
+    (is_name && *secret.namespace == *namespace).then(|| Use::Order(secret.clone()))
 }

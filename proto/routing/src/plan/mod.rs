@@ -4,8 +4,17 @@
 //! the table. The table depends neither on Services nor on Secrets, so their changes need no new plan.
 
 mod claims;
+mod forwards;
 mod gateways;
+mod hostless;
 mod ingresses;
+mod owners;
+mod paths;
+mod ports;
+mod references;
+mod routes;
+mod servers;
+mod sets;
 #[cfg(test)]
 mod tests;
 
@@ -14,13 +23,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
+use keelson_claims::reservations::Reservations;
 use keelson_client::ObjectKey;
 
-use crate::gateway::{Gateway, GatewayClass, Namespace, ReferenceGrant};
+#[doc(hidden)]
+pub use self::forwards::{Forwarding, PortRouteReport, plan_forwards};
+use crate::gateway::{Gateway, GatewayClass, Listener, Namespace, ReferenceGrant};
 use crate::ingress::{Ingress, IngressClass};
 use crate::meta::{Origin, Problem};
 use crate::route::Route;
-use crate::table::Table;
+use crate::table::{Frontend, Site, Table};
 
 /// Each list is in the order of namespaces and names.
 #[derive(Default)]
@@ -46,7 +58,7 @@ impl Objects {
     }
 }
 
-/// The namespace of each host.
+/// What is being served: the namespace of each host, and under keys with a blank, which no host has, its guests and the state of each port.
 pub type Owners = HashMap<Arc<str>, Arc<str>>;
 
 #[derive(Default)]
@@ -59,7 +71,7 @@ pub struct Plan {
     pub routes: Vec<RouteReport>,
     /// For the next plan.
     pub owners: Owners,
-    /// The owners of the hosts that several namespaces claim.
+    /// Those of `owners` that the next plan could not work out alone: of ports, and of hosts that several namespaces claim.
     pub contested: BTreeMap<String, String>,
     /// The first host that each object did not get.
     pub conflicts: HashMap<Arc<Origin>, Problem>,
@@ -83,6 +95,16 @@ pub struct GatewayReport {
     pub listeners: Vec<ListenerReport>,
 }
 
+impl GatewayReport {
+    fn sites(&self, listener: &Listener) -> Vec<Site> {
+        let site = |address| Site { address, port: listener.port };
+        match self.service_type {
+            Some(_) => self.own_addresses.iter().map(|address| site(Some(*address))).collect(),
+            None => vec![site(None)],
+        }
+    }
+}
+
 #[derive(Default)]
 pub struct ListenerReport {
     pub conflict: Option<Problem>,
@@ -100,11 +122,23 @@ pub struct RouteReport {
     pub unresolved: Option<Problem>,
 }
 
-/// A namespace in `owners` keeps its host for as long as it claims it. Any other host goes to the oldest claim.
+/// A namespace in `owners` keeps its host for as long as it claims it. Any other host goes to the earliest claim.
 pub fn plan(objects: &Objects, owners: &Owners) -> Plan {
+    plan_with_reservations(objects, owners, &Reservations::default())
+}
+
+/// What an administrator has reserved goes before all claims. Internal.
+#[doc(hidden)]
+pub fn plan_with_reservations(objects: &Objects, owners: &Owners, reservations: &Reservations) -> Plan {
     let (mut plan, mut claims) = (Plan::default(), Vec::new());
     ingresses::add(objects, &mut plan, &mut claims);
-    gateways::add(objects, &mut plan, &mut claims);
-    claims::settle(claims, owners, &mut plan);
+    gateways::add(objects, owners, &mut plan, &mut claims);
+    claims::settle(claims, owners, reservations, &mut plan);
+    sets::isolate(&mut plan);
+    // A Service that got these ports would get the requests for all reserved hosts.
+    if !reservations.is_empty() && !objects.have_other_controller() {
+        plan.table.frontends.entry(claims::HTTP).or_default();
+        plan.table.frontends.entry(claims::HTTPS).or_insert_with(|| Frontend { tls: true, ..Frontend::default() });
+    }
     plan
 }

@@ -1,3 +1,6 @@
+mod closed;
+mod tenants;
+
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -1,5 +1,6 @@
 //! Machines whose disks lose what was not synced, change what was written, or are not there.
 
+mod claims;
 mod damage;
 mod power_cuts;
 mod volumes;

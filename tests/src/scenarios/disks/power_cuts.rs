@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::json;
 
 use super::{
-    DEFAULT, Site, claim, create, get, in_pod, kept_disk, mount, new_disk, pod, post, prepare, start, warnings,
+    DEFAULT, Site, claim, claims, create, get, in_pod, kept_disk, mount, new_disk, pod, post, prepare, start, warnings,
 };
 use crate::harness::{Disk, FileSystem, Installed, Machine, Result, eventually, self_checking};
 use crate::scenarios::years::call;
@@ -131,7 +131,8 @@ impl Trial<'_> {
             begun.and(cut(machine, &self.disk, &mut self.random))
         })?;
         self.reboot().map_err(|error| format!("cut {delay:?} after {}: {error}", awaited.display()))?;
-        prepare(&self.machine)
+        prepare(&self.machine)?;
+        claims::contest(&self.machine)
     }
 
     fn round(&mut self, number: usize) -> Result<()> {
@@ -232,6 +233,7 @@ impl Trial<'_> {
             }
         }
         self.check_pods_and_warnings()?;
+        claims::check(machine)?;
         if matches!(chore, Chore::RotateEncryption | Chore::RotateSigning) {
             // One that was cut short goes on.
             machine

@@ -1,5 +1,6 @@
 //! `keelson why`, `plan`, `trace` and `support` on a cluster of their own: they look at all of it, and play nodes in it.
 
+mod costs;
 mod machines;
 mod reality;
 mod rights;
@@ -31,7 +32,8 @@ fn quick() -> Result<()> {
         situations::run(world, true)?;
         rights::run(world)?;
         // Not the seeds that lose a node, which takes half a minute.
-        [0, 1, 2, 7, 18].into_iter().try_for_each(|seed| reality::run(world, seed))
+        [0, 1, 2, 7, 18].into_iter().try_for_each(|seed| reality::run(world, seed))?;
+        costs::run(world)
     })
 }
 

@@ -100,7 +100,7 @@ pub fn of_a_namespace(world: &World) -> Result<()> {
     let owner = json!({ "apiVersion": "v1", "kind": "Service", "name": "web", "uid": kubectl.get("service web")?["metadata"]["uid"] });
     let owned =
         json!({ "metadata": { "name": "owned", "ownerReferences": [owner] }, "data": { "of": "the first tenant" } });
-    kubectl.api.call("POST", &format!("{path}/configmaps"), Some(&owned))?;
+    let owned = kubectl.api.call("POST", &format!("{path}/configmaps"), Some(&owned))?;
     let claim = json!({ "metadata": { "name": "data" }, "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Mi" } } } });
     kubectl.api.call("POST", &format!("{path}/persistentvolumeclaims"), Some(&claim))?;
     let (address, then) = (kubectl.get("service web")?["spec"]["clusterIP"].clone(), jiff::Timestamp::now());
@@ -126,8 +126,13 @@ pub fn of_a_namespace(world: &World) -> Result<()> {
     has(&seen.to_string(), &["rolebindings"]);
     refused(kubectl.run("--as=bob get --raw /keelson/v1/history/files"), "Forbidden");
 
+    let revert = format!("revert -n history-shop configmap/owned --to={}", revision(&owned));
+    for words in ["undelete namespace/history-shop", "undelete -n history-shop configmap/owned", &revert] {
+        refused(keelson(world, words), "may be another team's");
+    }
+    refused(kubectl.run("get configmap owned"), "NotFound");
     has(
-        &keelson(world, "undelete namespace/history-shop")?,
+        &keelson(world, "undelete namespace/history-shop --into-new-namespace")?,
         &["deployment/web created", "its volume does not come back"],
     );
     assert_eq!(kubectl.get("service web")?["spec"]["clusterIP"], address);
@@ -137,6 +142,13 @@ pub fn of_a_namespace(world: &World) -> Result<()> {
     );
     // It needs the default account's pull secret.
     kubectl.run("rollout status deployment/web --timeout=180s")?;
+
+    // A namespace that was undeleted is the same team's.
+    kubectl.api.call("DELETE", path, None)?;
+    until_gone(&kubectl, path)?;
+    has(&keelson(world, "undelete namespace/history-shop")?, &["configmap/owned created"]);
+    kubectl.run("delete configmap owned")?;
+    has(&keelson(world, "undelete namespace/history-shop")?, &["configmap/owned created", "service/web exists"]);
     kubectl.api.call("DELETE", path, None).map(drop)
 }
 

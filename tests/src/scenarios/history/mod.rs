@@ -1,6 +1,7 @@
 //! The history: its commands on the shared cluster, and against reality on servers that are killed.
 
 mod commands;
+mod floods;
 mod reality;
 mod restores;
 
@@ -13,6 +14,9 @@ pub const SCENARIOS: [Scenario<World>; 3] = [
     Scenario::beside("history-of-custom-resources", commands::of_custom_resources),
 ];
 
-pub const APART: Scenario<World> = Scenario::apart("history-after-restores", restores::after_restores_and_damage);
+pub const APART: [Scenario<World>; 2] = [
+    Scenario::apart("history-after-restores", restores::after_restores_and_damage),
+    Scenario::apart("history-under-a-flood", floods::of_one_namespace),
+];
 
 pub const LONG: [Scenario<World>; 1] = [Scenario::apart("history-against-reality", reality::with_killed_servers)];

@@ -1,4 +1,5 @@
-//! The history outlives restores of backups that lack its later keys, and damage to its files.
+//! The history outlives restores of backups that lack its later keys, and damage to its files. Rights that a restore brings
+//! back do not reach into the time of a later tenant.
 
 use std::fs;
 
@@ -28,6 +29,28 @@ fn until_known(machine: &Machine, name: &str) -> Result<()> {
     })
 }
 
+/// Creates the namespace `shop` for this user, with a Secret.
+fn move_in(machine: &Machine, user: &str) -> Result<()> {
+    let namespace = json!({ "metadata": { "name": "shop" } });
+    eventually("the name is free", || call(machine, "POST", "/api/v1/namespaces", Some(namespace.clone())))?;
+    let binding = json!({ "metadata": { "name": "team" }, "subjects": [{ "kind": "User", "name": user }],
+        "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "admin" } });
+    call(machine, "POST", "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings", Some(binding))?;
+    let secret = json!({ "metadata": { "name": "db" }, "stringData": { "password": format!("of-{user}") } });
+    call(machine, "POST", "/api/v1/namespaces/shop/secrets", Some(secret)).map(drop)
+}
+
+fn each_sees_their_own(machine: &Machine) -> Result<()> {
+    for what in ["secret/db", "secrets"] {
+        let shown =
+            |more: &[&str]| machine.keelson("history", &[&[what, "-n", "shop", "--show-secrets"], more].concat());
+        assert!(shown(&[])?.contains("of-later"), "an administrator sees all");
+        let own = shown(&["--as=earlier"])?;
+        assert!(own.contains("of-earlier") && own.contains("after-the-backup") && !own.contains("of-later"), "{own}");
+    }
+    Ok(())
+}
+
 fn restore(machine: &Machine, backup: &str) -> Result<()> {
     machine.keelson("down", &[])?;
     fs::remove_dir_all(machine.cluster.configuration())?;
@@ -40,7 +63,12 @@ pub fn after_restores_and_damage() -> Result<()> {
     let backup = machine.cluster.root().join("early.backup").display().to_string();
     machine.up()?;
     write_with_a_new_key(&machine, "first")?;
+    move_in(&machine, "earlier")?;
     machine.keelson("backup", &[&backup])?;
+    let change = json!({ "stringData": { "password": "after-the-backup" } });
+    call(&machine, "PATCH", "/api/v1/namespaces/shop/secrets/db", Some(change))?;
+    call(&machine, "DELETE", "/api/v1/namespaces/shop", None)?;
+    move_in(&machine, "later")?;
     for name in ["second", "third"] {
         write_with_a_new_key(&machine, name)?;
         restore(&machine, &backup)?;
@@ -51,6 +79,7 @@ pub fn after_restores_and_damage() -> Result<()> {
     {
         until_known(server, name)?;
     }
+    [&machine, &second].into_iter().try_for_each(each_sees_their_own)?;
 
     // Under the running server, which then gets the file from the other one.
     let directory = machine.cluster.root().join("var/lib/keelson/history");

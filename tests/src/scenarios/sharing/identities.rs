@@ -62,7 +62,8 @@ fn of_users(server: &Machine) -> Result<()> {
     server.keelson("certs", &["revoke", "--user=ada"])?;
     is_shut_out(server, &format!("--kubeconfig={desktop}"));
     works(&issue("new")?)?;
-    until(2, "ada", || server.keelson("certs", &["revoke", "--list"]))?;
+    // At the start of a line: a key's hash may have these letters too.
+    until(2, "\nada ", || server.keelson("certs", &["revoke", "--list"]))?;
     server.keelson("certs", &["revoke", "--undo", "--user=ada"])?;
     eventually("the revocation is undone", || works(&laptop))?;
 

@@ -1,5 +1,6 @@
 //! Several teams share a cluster.
 
+mod claims;
 mod identities;
 mod keys;
 mod machine;
@@ -10,6 +11,7 @@ use crate::harness::Scenario;
 
 pub fn scenarios() -> Vec<Scenario<World>> {
     let mut scenarios = Vec::new();
+    scenarios.extend(claims::SCENARIOS);
     scenarios.extend(identities::SCENARIOS);
     scenarios.extend(keys::SCENARIOS);
     scenarios.extend(machine::SCENARIOS);

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use crate::fields::Fields;
 
-/// By how much the issuer's clock may be ahead, as in upstream's library.
-const NOT_BEFORE_LEEWAY: f64 = 300.0;
+/// By how much the issuer's clock may be ahead, as in go-oidc 2, which upstream uses. Its version 3 allows five minutes.
+const NOT_BEFORE_LEEWAY: f64 = 60.0;
 
 /// Those that upstream allows: none without a signature, and none with a shared secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -212,9 +212,10 @@ const NODE: &[Permission] = &[
     allow(&["networking.k8s.io"], &["ingressclasses", "ingresses"], READ),
     allow(
         &["gateway.networking.k8s.io"],
-        &["gatewayclasses", "gateways", "grpcroutes", "httproutes", "referencegrants", "tlsroutes"],
+        &["backendtlspolicies", "gatewayclasses", "gateways", "listenersets", "referencegrants"],
         READ,
     ),
+    allow(&["gateway.networking.k8s.io"], &["grpcroutes", "httproutes", "tcproutes", "tlsroutes", "udproutes"], READ),
     allow(&["", "events.k8s.io"], &["events"], EVENTS),
     allow(&["node.k8s.io"], &["runtimeclasses"], READ),
     allow(&["storage.k8s.io"], &["csidrivers", "csinodes", "storageclasses", "volumeattachments"], READ),

@@ -1,13 +1,15 @@
 //! Frames: eight bytes that say what and how long, then the content.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::{Error, headers};
+use super::{Error, PIECE, headers};
 
 const VERSION: u16 = 3;
 const HEAD: usize = 8;
 /// The longest frame that is taken. Clients write what one read gave them, some tens of kilobytes.
 const LONGEST: usize = 1024 * 1024;
+/// It has to be held whole.
+const LONGEST_CONTROL: usize = 64 * 1024;
 const FIN: u8 = 1;
 
 const SYN_STREAM: u16 = 1;
@@ -46,12 +48,16 @@ impl Reader {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole frame; None until more bytes come. Frames without meaning here are passed over.
+    /// The next frame, or piece of a long one; None until more bytes come. Frames without meaning here are passed over.
     pub fn next(&mut self) -> Result<Option<Frame>, Error> {
         while self.buffer.len() >= HEAD {
             let length = u32::from_be_bytes([0, self.buffer[5], self.buffer[6], self.buffer[7]]) as usize;
-            if length > LONGEST {
+            let is_data = self.buffer[0] >> 7 == 0;
+            if length > if is_data { LONGEST } else { LONGEST_CONTROL } {
                 return Err(Error::TooLong(length));
+            }
+            if is_data && length > PIECE && self.buffer.len() >= HEAD + PIECE {
+                return Ok(Some(self.piece(length)));
             }
             if self.buffer.len() < HEAD + length {
                 return Ok(None);
@@ -69,6 +75,18 @@ impl Reader {
             }
         }
         Ok(None)
+    }
+
+    /// Takes the beginning of a frame of data, and leaves a shorter frame.
+    fn piece(&mut self, length: usize) -> Frame {
+        let mut head = &self.buffer[..HEAD];
+        let (stream, flags) = (head.get_u32(), head.get_u8());
+        let data = Bytes::copy_from_slice(&self.buffer[HEAD..HEAD + PIECE]);
+        self.buffer.advance(PIECE);
+        let mut head = &mut self.buffer[..HEAD];
+        head.put_u32(stream);
+        head.put_u32((u32::from(flags) << 24) | (length - PIECE) as u32);
+        Frame::Data { stream, data, fin: false }
     }
 
     fn control(&mut self, version: u16, kind: u16, flags: u8, mut content: Bytes) -> Result<Option<Frame>, Error> {
@@ -174,6 +192,21 @@ mod tests {
                 Frame::GoAway,
             ]
         );
+    }
+
+    #[test]
+    fn a_long_frame_of_data_is_passed_on_as_it_comes() {
+        let content = Vec::from_iter((0..LONGEST).map(|place| (place % 251) as u8));
+        let (mut reader, mut got, mut ends) = (Reader::new(), Vec::new(), Vec::new());
+        for piece in data(3, &content, true).chunks(10_000) {
+            reader.push(piece);
+            while let Some(Frame::Data { stream: 3, data, fin }) = reader.next().unwrap() {
+                got.extend_from_slice(&data);
+                ends.extend(fin.then_some(got.len()));
+            }
+            assert!(reader.buffer.len() < 64 << 10);
+        }
+        assert!(got == content && ends == [LONGEST]);
     }
 
     #[test]

@@ -13,3 +13,5 @@ mod upgrade;
 pub use error::Error;
 pub use frame::{Frame, PROTOCOL_ERROR, REFUSED, Reader, data, fin, pong, reply, reset};
 pub use upgrade::{accept, is_wanted};
+
+use super::PIECE;

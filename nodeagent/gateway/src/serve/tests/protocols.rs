@@ -4,14 +4,18 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-/// An [`echo`] behind TLS, with a self-signed certificate.
-async fn secure_echo() -> SocketAddr {
+/// With a self-signed certificate.
+pub fn acceptor() -> TlsAcceptor {
     let made = rcgen::generate_simple_self_signed(["backend.test".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
     let configuration =
         rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![made.cert.into()], key);
-    let (acceptor, (listener, address)) =
-        (TlsAcceptor::from(Arc::new(configuration.expect("they match"))), bind().await);
+    TlsAcceptor::from(Arc::new(configuration.expect("they match")))
+}
+
+/// An [`echo`] behind TLS.
+async fn secure_echo() -> SocketAddr {
+    let (acceptor, (listener, address)) = (acceptor(), bind().await);
     tokio::spawn(async move {
         while let Ok((stream, client)) = listener.accept().await {
             tokio::spawn(serve_echo(Box::new(acceptor.accept(stream).await.expect("a handshake")), address, client));
@@ -84,4 +88,34 @@ async fn a_websocket_is_carried_and_an_upgrade_to_http2_is_not() {
             assert_eq!([client.read_u8().await.ok(), backend.read_u8().await.ok()], [Some(b'!'), Some(b'?')]);
         }
     }
+}
+
+#[tokio::test]
+async fn streams_that_fill_a_backends_connection_keep_no_other_request_waiting() {
+    let ((listener, address), (accepted, mut connections)) = (bind().await, tokio::sync::mpsc::unbounded_channel());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            accepted.send(()).expect("the test runs");
+            let mut connection = h2::server::Builder::new()
+                .max_concurrent_streams(2)
+                .handshake::<_, Bytes>(stream)
+                .await
+                .expect("HTTP/2");
+            tokio::spawn(async move {
+                let mut endless = Vec::new();
+                while let Some(Ok((_, mut respond))) = connection.accept().await {
+                    endless.push(respond.send_response(Response::new(()), false));
+                }
+            });
+        }
+    });
+    let (gateway, mut clients) =
+        (Gateway::new(&[("backend-protocol", "GRPC"), ("proxy-read-timeout", "20")], &[address]), Vec::new());
+    for _ in 0..6 {
+        let mut client = gateway.connect().await;
+        client.write_all(b"GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").await.expect("written");
+        assert_eq!(status(&head(&mut client).await), "200");
+        clients.push(client);
+    }
+    assert_eq!(std::iter::from_fn(|| connections.try_recv().ok()).count(), 3);
 }

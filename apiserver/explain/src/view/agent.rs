@@ -10,8 +10,8 @@ use keelson_wire::node::listeners_response::Listener;
 use keelson_wire::node::{ListenersRequest, LogsRequest};
 use serde_json::Value;
 
-use super::objects::node_of;
-use super::view::View;
+use super::View;
+use crate::objects::node_of;
 use crate::reach::agents;
 use crate::request_info::RequestInfo;
 

@@ -1,5 +1,6 @@
 //! Gathers the spans of a trace from the machines that keep them: this one, the other servers, and nodes.
 
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -11,9 +12,10 @@ use keelson_process::BoxError;
 use keelson_process::telemetry::{SpanRecord, read_spans};
 use tokio::sync::Semaphore;
 
-use super::Explain;
-use super::objects::{SERVER_LABEL, is_ready, mentions};
+use super::Reader;
+use crate::Explain;
 use crate::caller::{Caller, PREFIX, Parameters};
+use crate::objects::{SERVER_LABEL, is_ready, mentions};
 use crate::reach::{self, own};
 use crate::request_info::RequestInfo;
 
@@ -24,15 +26,33 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const MOST_BYTES_OF_SERVER: usize = 16 << 20;
 const MOST_BYTES_OF_NODE: usize = 2 << 20;
 
-/// Spans that nobody has authorized yet.
+/// The attributes by which components name a span's object as `<namespace>/<name>`, with its group and resource.
+const SUBJECTS: [(&str, &str, &str); 6] = [
+    ("pod", "", "pods"),
+    ("deployment", "apps", "deployments"),
+    ("replicaset", "apps", "replicasets"),
+    ("statefulset", "apps", "statefulsets"),
+    ("daemonset", "apps", "daemonsets"),
+    ("job", "batch", "jobs"),
+];
+
+/// Outside its methods, it holds only spans that the caller may see.
 #[derive(Default)]
 pub struct Gathered {
-    pub spans: Vec<SpanRecord>,
+    spans: Vec<SpanRecord>,
     /// Whose spans are missing, and why.
-    pub notes: Vec<String>,
+    notes: Vec<String>,
 }
 
 impl Gathered {
+    pub fn spans(&self) -> &[SpanRecord] {
+        &self.spans
+    }
+
+    pub fn into_spans_and_notes(self) -> (Vec<SpanRecord>, Vec<String>) {
+        (self.spans, self.notes)
+    }
+
     fn add(&mut self, machine: &str, outcome: Result<Vec<SpanRecord>, String>) {
         match outcome {
             Ok(spans) => self.spans.extend(spans),
@@ -41,7 +61,12 @@ impl Gathered {
     }
 
     /// A server's address, which an error may repeat, is for those who may see the control plane.
-    pub async fn ask_servers(&mut self, caller: &Caller, explain: &Explain, trace: &str) -> Result<(), StatusError> {
+    pub async fn ask_servers(
+        &mut self,
+        Reader { caller }: Reader<'_>,
+        explain: &Explain,
+        trace: &str,
+    ) -> Result<(), StatusError> {
         let (cluster, path) = (&caller.cluster, &format!("{PREFIX}trace/spans?trace={trace}"));
         let this = SocketAddr::new(cluster.settings().advertise_address, cluster.settings().secure_port);
         let others: Vec<SocketAddr> = reach::servers::published(cluster).into_iter().filter(|it| *it != this).collect();
@@ -66,11 +91,12 @@ impl Gathered {
                 self.add(&machine, Err("it is away".to_owned()));
             }
         }
+        self.spans = visible(caller, std::mem::take(&mut self.spans)).await;
         Ok(())
     }
 
     /// The caller knows these names from pods. A node is believed only in what it says of pods.
-    pub async fn ask_nodes(&mut self, caller: &Caller, trace: &str, nodes: &[String]) {
+    pub async fn ask_nodes(&mut self, Reader { caller }: Reader<'_>, trace: &str, nodes: &[String]) {
         let (cluster, path) = (&caller.cluster, &format!("/traces/{trace}"));
         let ask = async |name: &str| {
             let node = cluster.cached("", "nodes", "", name).and_then(|node| node.value().ok());
@@ -88,10 +114,52 @@ impl Gathered {
             }
             self.add(&format!("node {name}"), outcome);
         }
+        self.spans = visible(caller, std::mem::take(&mut self.spans)).await;
         if nodes.len() > MOST_NODES {
             self.notes.push(format!("Only {MOST_NODES} of {} nodes were asked for their spans.", nodes.len()));
         }
     }
+}
+
+/// Group, resource, namespace and name.
+fn subject<'a>(caller: &'a Caller, span: &'a SpanRecord) -> Option<[&'a str; 4]> {
+    let attribute = |name: &str| span.attributes.get(name).map(String::as_str);
+    if let Some(resource) = attribute("resource") {
+        let kind = caller.cluster.registry().kinds().iter().find(|kind| kind.traced && kind.resource == resource)?;
+        return Some([&kind.group, resource, attribute("namespace")?, attribute("name")?]);
+    }
+    SUBJECTS.iter().find_map(|(key, group, resource)| {
+        let (namespace, name) = attribute(key)?.split_once('/')?;
+        Some([*group, *resource, namespace, name])
+    })
+}
+
+/// Each span once, by their start. A transaction or a commit of the store names no object, and is shown if its parent is.
+async fn visible(caller: &Caller, mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
+    let mut seen = HashSet::new();
+    spans.retain(|span| seen.insert(span.span.clone()));
+    spans.sort_by_key(|span| (span.start, span.end));
+    let (mut decided, mut shown) = (HashMap::new(), HashSet::new());
+    for span in &spans {
+        let Some(key @ [group, resource, namespace, name]) = subject(caller, span) else { continue };
+        let is_readable = match decided.get(&key) {
+            Some(is_readable) => *is_readable,
+            None => caller.may_read(group, resource, namespace, name).await,
+        };
+        decided.insert(key, is_readable);
+        if is_readable {
+            shown.insert(span.span.clone());
+        }
+    }
+    for step in ["store transaction", "raft commit"] {
+        for span in spans.iter().filter(|span| span.name == step) {
+            if span.parent.as_ref().is_some_and(|parent| shown.contains(parent)) {
+                shown.insert(span.span.clone());
+            }
+        }
+    }
+    spans.retain(|span| shown.contains(&span.span));
+    spans
 }
 
 async fn receive(

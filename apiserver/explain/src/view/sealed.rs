@@ -1,0 +1,135 @@
+//! Objects that a decision needs although the caller may not read them: the nodes of a DaemonSet, a quota, a pod that is preempted.
+//!
+//! Of these, code outside the view gets an outline: names, labels, owners and the few fields that such decisions read. It has no
+//! data, environment, arguments or free annotations, so no message can quote them.
+
+use std::sync::Arc;
+
+use keelson_objects::{meta, storage::DEFAULT_CLASS};
+use serde_json::{Value, json};
+
+use super::View;
+use crate::cache::Entry;
+use crate::fields::Fields;
+use crate::objects::{PODS, Resource, group_and_kind, mentions};
+use crate::registry::Kind;
+
+const METADATA: [&str; 8] =
+    ["name", "namespace", "uid", "labels", "ownerReferences", "finalizers", "creationTimestamp", "deletionTimestamp"];
+
+/// An object that nobody has authorized yet. Only [`View::open`] gets at its fields.
+pub struct Sealed {
+    kind: Arc<Kind>,
+    entry: Arc<Entry>,
+}
+
+impl Sealed {
+    pub fn has_owners(&self) -> bool {
+        mentions(&self.entry, r#""ownerReferences""#)
+    }
+
+    /// Whether one of the UIDs in it is wanted.
+    pub fn has_uid(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        const UID: &[u8] = br#""uid":""#;
+        let json = self.entry.to_json();
+        let values = memchr::memmem::find_iter(&json, UID)
+            .filter_map(|at| json[at + UID.len()..].split(|byte| *byte == b'"').next());
+        values.filter_map(|uid| std::str::from_utf8(uid).ok()).any(is_wanted)
+    }
+}
+
+/// What makes pods is open to whoever may list these pods, which are copies of its template.
+fn makes_pods(resource: (&str, &str)) -> bool {
+    matches!(
+        resource,
+        ("apps", "deployments" | "replicasets" | "statefulsets" | "daemonsets" | "controllerrevisions")
+            | ("batch", "jobs")
+            | ("", "replicationcontrollers")
+    )
+}
+
+impl View {
+    pub fn sealed(&self, resource: Resource, namespace: &str) -> Vec<Sealed> {
+        let Ok(kind) = self.kind(resource) else { return Vec::new() };
+        let entries = self.entries_unchecked(resource, namespace);
+        entries.into_iter().map(|entry| Sealed { kind: kind.clone(), entry }).collect()
+    }
+
+    /// The whole object if the caller may read it, or else its outline.
+    pub fn open(&self, Sealed { kind, entry }: &Sealed) -> Option<Value> {
+        Some(self.whole_or_outline((&kind.group, &kind.resource), entry.value().ok()?))
+    }
+
+    /// Each as [`open`](Self::open) gives it, but whole only if the caller may list them.
+    pub fn outlines(&self, resource: Resource, namespace: &str) -> impl Iterator<Item = Value> {
+        let is_whole = self.may_list(resource, namespace);
+        let objects = self.entries_unchecked(resource, namespace).into_iter().filter_map(|entry| entry.value().ok());
+        objects.map(move |object| if is_whole { object } else { outline(&object) })
+    }
+
+    /// As [`open`](Self::open) gives it.
+    pub fn outline(&self, resource: Resource, namespace: &str, name: &str) -> Option<Value> {
+        Some(self.whole_or_outline(resource, self.get_unchecked(resource, namespace, name)?))
+    }
+
+    /// The owner that manages the object, as [`open`](Self::open) gives it.
+    pub fn controller_outline(&self, object: &Value) -> Option<Value> {
+        let (owner, kind) = self.controller_unchecked(object)?;
+        Some(self.whole_or_outline((&kind.group, &kind.resource), owner))
+    }
+
+    /// The ReplicaSets or ControllerRevisions of a workload, for whoever may list them or its pods.
+    pub fn parts(&self, resource: Resource, owner: &Value) -> Vec<Arc<Entry>> {
+        match makes_pods(resource) && self.may_list(PODS, meta::namespace(owner)) {
+            true => self.owned_unchecked(resource, owner),
+            false => self.owned(resource, owner),
+        }
+    }
+
+    fn whole_or_outline(&self, resource: Resource, object: Value) -> Value {
+        let namespace = meta::namespace(&object);
+        let is_whole = (makes_pods(resource) && self.may_list(PODS, namespace))
+            || self.may_read(resource, namespace, meta::name(&object));
+        if is_whole { object } else { outline(&object) }
+    }
+}
+
+fn outline(object: &Value) -> Value {
+    let fields: &[&[&str]] = match group_and_kind(object) {
+        ("", "Pod") => &[&["spec", "nodeName"], &["status", "phase"], &["status", "conditions"]],
+        ("", "Node") => &[&["spec", "taints"]],
+        ("", "Service") => &[&["spec", "clusterIP"]],
+        ("", "PersistentVolume") => &[&["status", "phase"]],
+        ("", "ResourceQuota") | ("policy", "PodDisruptionBudget") => &[&["spec"], &["status"]],
+        ("scheduling.k8s.io", "PriorityClass") => &[&["value"]],
+        ("storage.k8s.io", "StorageClass") => &[&["metadata", "annotations", DEFAULT_CLASS]],
+        _ => &[],
+    };
+    let mut outline = json!({ "apiVersion": meta::api_version(object), "kind": meta::kind(object), "spec": {} });
+    let metadata = METADATA.map(|name| ["metadata", name]);
+    for path in metadata.iter().map(|path| &path[..]).chain(fields.iter().copied()) {
+        let value = object.at(path);
+        if !value.is_null() {
+            *path.iter().fold(&mut outline, |above, name| &mut above[*name]) = value.clone();
+        }
+    }
+    outline
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outline_has_no_values() {
+        for kind in ["Pod", "Secret", "Widget"] {
+            let object = json!({ "apiVersion": "v1", "kind": kind, "data": { "a": "mark" },
+                "metadata": { "name": "a", "labels": { "b": "c" }, "annotations": { "d": "mark" } },
+                "spec": { "nodeName": "n", "containers": [{ "args": ["mark"] }] }, "status": { "message": "mark" } });
+            let outline = outline(&object);
+            assert!(!outline.to_string().contains("mark"), "{outline}");
+            assert_eq!(outline["metadata"], json!({ "name": "a", "labels": { "b": "c" } }));
+            assert_eq!(outline["spec"]["nodeName"] == "n", kind == "Pod");
+        }
+    }
+}

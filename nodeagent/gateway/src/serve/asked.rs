@@ -1,0 +1,73 @@
+//! What a request asks for, once it is known to be well formed, and the URLs that are made of that.
+
+use http::request::Parts;
+use http::{HeaderValue, Response, StatusCode, Uri};
+use keelson_routing::middleware::Variables;
+use keelson_routing::path::Path;
+use keelson_routing::rule::{Redirect, Rule};
+
+use super::body::Content;
+use super::headers::Client;
+use super::peer::Peer;
+use super::replies::{BAD_PATH, Failure, redirect};
+
+/// A URL may name `$request_uri` any number of times.
+const LONGEST_LOCATION: usize = 128 << 10;
+
+pub struct Asked<'a> {
+    pub peer: &'a Peer,
+    pub client: Client,
+    pub host: &'a str,
+    pub authority: &'a HeaderValue,
+    pub path: Path<'a>,
+    pub uri: &'a Uri,
+}
+
+impl Asked<'_> {
+    pub fn variables<'a>(&'a self, request: &'a Parts) -> Variables<'a> {
+        let Client { address: client, https, .. } = self.client;
+        let authority = self.authority.to_str().unwrap_or(self.host);
+        Variables { https, host: self.host, authority, path: &self.path.sent, client, request }
+    }
+
+    /// As in nginx, a new path that ends in `?` drops the query.
+    pub fn with_query(&self, path: &str) -> String {
+        match (path.strip_suffix('?'), self.uri.query()) {
+            (None, Some(query)) => format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }),
+            (bare, _) => bare.unwrap_or(path).to_owned(),
+        }
+    }
+
+    /// The path and the query for the backend.
+    pub fn uri(&self, rewritten: Option<&Option<String>>) -> Result<Uri, Failure> {
+        let new = match (rewritten, self.uri.path_and_query()) {
+            (Some(path), _) => self.with_query(path.as_ref().ok_or(BAD_PATH)?),
+            (None, Some(same)) if self.path.sent == self.uri.path() => return Ok(same.clone().into()),
+            (None, _) => self.with_query(&self.path.sent),
+        };
+        new.try_into().map_err(|_| BAD_PATH)
+    }
+
+    pub fn redirect(&self, wanted: &Redirect, rule: &Rule) -> Result<Response<Content>, Failure> {
+        match wanted {
+            Redirect::To { code, url } => {
+                let target = self.with_query(&self.path.sent);
+                if url.len() + url.matches("$request_uri").count() * target.len() > LONGEST_LOCATION {
+                    return Err(Failure(StatusCode::URI_TOO_LONG, "the redirect would be too long"));
+                }
+                redirect(*code, url.replace("$request_uri", &target))
+            }
+            Redirect::Changed { code, https, host, port, path } => {
+                let (scheme, usual) = if https.unwrap_or(self.client.https) { ("https", 443) } else { ("http", 80) };
+                let is_same_port = https.is_none() && self.client.https == self.peer.tls;
+                let port = port.unwrap_or(if is_same_port { self.peer.destination.port() } else { usual });
+                let port = if port == usual { String::new() } else { format!(":{port}") };
+                let path = match path {
+                    Some(rewrite) => self.with_query(&rewrite.apply(&rule.matcher, &self.path).ok_or(BAD_PATH)?),
+                    None => self.with_query(&self.path.sent),
+                };
+                redirect(*code, format!("{scheme}://{}{port}{path}", host.as_deref().unwrap_or(self.host)))
+            }
+        }
+    }
+}

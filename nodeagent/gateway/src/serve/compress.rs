@@ -1,0 +1,117 @@
+//! Compresses responses with gzip while they stream.
+
+use std::io::Write as _;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http::header::{self, HeaderValue};
+use http::request::Parts;
+use http::{HeaderMap, Method, Response};
+use http_body::{Body as _, Frame};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::body::{Content, Polled, Streamed};
+use super::headers::items;
+
+/// Each holds some 300 kB. Further responses are sent as they are.
+pub const MOST_AT_ONCE: usize = 128;
+const SMALLEST: u64 = 256;
+
+pub fn is_accepted(request: &Parts) -> bool {
+    let is_gzip = |item: &str| {
+        let (coding, quality) = item.split_once(';').unwrap_or((item, ""));
+        let quality = quality.split_once('=').and_then(|(_, number)| number.trim().parse::<f32>().ok());
+        coding.trim_end().eq_ignore_ascii_case("gzip") && quality != Some(0.0)
+    };
+    request.method != Method::HEAD && items(&request.headers, header::ACCEPT_ENCODING, ',').any(is_gzip)
+}
+
+fn is_compressible(headers: &HeaderMap) -> bool {
+    let kind = items(headers, header::CONTENT_TYPE, ';').next().unwrap_or_default().to_ascii_lowercase();
+    let is_text = (kind.starts_with("text/") && kind != "text/event-stream")
+        || ["json", "/xml", "+xml", "javascript", "/wasm"].iter().any(|end| kind.ends_with(end));
+    let is_forbidden = items(headers, header::CACHE_CONTROL, ',').any(|it| it.eq_ignore_ascii_case("no-transform"));
+    is_text && !is_forbidden && !kind.starts_with("application/grpc") && !headers.contains_key(header::CONTENT_ENCODING)
+}
+
+pub fn apply(response: Response<Content>, is_accepted: bool, compressors: &Arc<Semaphore>) -> Response<Content> {
+    let (mut parts, content) = response.into_parts();
+    let content = match content {
+        Content::Streamed(body)
+            if matches!(parts.status.as_u16(), 200 | 403 | 404) && is_compressible(&parts.headers) =>
+        {
+            parts.headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+            let is_worth_it = is_accepted && body.body.size_hint().exact().is_none_or(|length| length >= SMALLEST);
+            match is_worth_it.then(|| compressors.clone().try_acquire_owned().ok()).flatten() {
+                Some(permit) => {
+                    describe(&mut parts.headers);
+                    let encoder = GzEncoder::new(Vec::new(), Compression::fast());
+                    let (is_flushed, is_finished) = (true, false);
+                    Content::Compressed(Box::new(Compressed {
+                        body,
+                        encoder,
+                        is_flushed,
+                        is_finished,
+                        trailers: None,
+                        _permit: permit,
+                    }))
+                }
+                None => Content::Streamed(body),
+            }
+        }
+        other => other,
+    };
+    Response::from_parts(parts, content)
+}
+
+/// The bytes are no longer those that the backend's length, ranges and strong validator speak of.
+fn describe(headers: &mut HeaderMap) {
+    headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    headers.remove(header::CONTENT_LENGTH);
+    headers.remove(header::ACCEPT_RANGES);
+    let strong = headers.get(header::ETAG).map(HeaderValue::as_bytes).filter(|tag| tag.starts_with(b"\""));
+    if let Some(weak) = strong.and_then(|tag| HeaderValue::try_from([b"W/", tag].concat()).ok()) {
+        headers.insert(header::ETAG, weak);
+    }
+}
+
+pub struct Compressed {
+    body: Streamed,
+    encoder: GzEncoder<Vec<u8>>,
+    is_flushed: bool,
+    is_finished: bool,
+    trailers: Option<HeaderMap>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Compressed {
+    pub fn poll(&mut self, context: &mut Context<'_>) -> Polled {
+        while !self.is_finished {
+            match self.body.poll(context) {
+                Poll::Pending if self.is_flushed => return Poll::Pending,
+                // The client gets all that the backend has sent so far.
+                Poll::Pending => {
+                    self.encoder.flush()?;
+                    self.is_flushed = true;
+                }
+                Poll::Ready(frame) => match frame.transpose()?.map(Frame::into_data) {
+                    Some(Ok(data)) => {
+                        self.encoder.write_all(&data)?;
+                        self.is_flushed = false;
+                    }
+                    last => {
+                        self.trailers = last.and_then(|frame| frame.err()?.into_trailers().ok());
+                        self.encoder.try_finish()?;
+                        self.is_finished = true;
+                    }
+                },
+            }
+            if !self.encoder.get_ref().is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(self.encoder.get_mut()).into()))));
+            }
+        }
+        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
+    }
+}

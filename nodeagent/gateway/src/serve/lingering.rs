@@ -1,0 +1,78 @@
+//! The rest of an upload that nobody wants any more.
+//!
+//! Many clients send their whole body before they read. To close the connection on them resets it, and they never see the response
+//! (RFC 9112, section 9.6). So the rest is read and discarded for a while. HTTP/2 ends the one stream, and needs none of this.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Version, header};
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+use tokio::time::timeout;
+
+use super::request_line::Unread;
+
+/// As nginx's `lingering_time`.
+const LONGEST: Duration = Duration::from_secs(30);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// A request's body, whose rest is discarded when this is dropped.
+pub struct Lingering {
+    /// None once it is dropped.
+    body: Option<Incoming>,
+    is_http1: bool,
+    /// The client sends nothing until hyper asks for it, which that does when the body is first polled.
+    waits_to_continue: bool,
+    unread: Option<Unread>,
+}
+
+impl Lingering {
+    pub fn new(body: Incoming, request: &Parts, unread: Option<Unread>) -> Lingering {
+        let waits_to_continue = !body.is_end_stream() && request.headers.contains_key(header::EXPECT);
+        Lingering { body: Some(body), is_http1: request.version < Version::HTTP_2, waits_to_continue, unread }
+    }
+}
+
+impl Body for Lingering {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        self.waits_to_continue = false;
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let frame = ready!(Pin::new(&mut *body).poll_frame(context));
+        // hyper ends a body without an error only where its framing says so.
+        if frame.as_ref().is_none_or(|frame| frame.is_ok() && body.is_end_stream()) {
+            self.unread.take().into_iter().for_each(Unread::finish);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map(Body::size_hint).unwrap_or_default()
+    }
+}
+
+impl Drop for Lingering {
+    fn drop(&mut self) {
+        let is_sending = self.is_http1 && !self.waits_to_continue && !self.is_end_stream();
+        if let Some(body) = self.body.take().filter(|_| is_sending)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { timeout(LONGEST, discard(body)).await });
+        }
+    }
+}
+
+pub async fn discard(mut body: Incoming) {
+    let mut body = Pin::new(&mut body);
+    while let Ok(Some(Ok(_))) = timeout(LONGEST_PAUSE, std::future::poll_fn(|it| body.as_mut().poll_frame(it))).await {}
+}

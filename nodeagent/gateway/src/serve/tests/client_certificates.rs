@@ -1,0 +1,163 @@
+//! Certificates as OpenSSL's commands make them.
+
+use std::process::Command;
+
+use keelson_routing::middleware::Authority;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+
+use super::site::{Got, Site, exchange, ingress, objects, request};
+use super::*;
+
+const SCRIPT: &str = r#"
+    key() { openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"; }
+    issue() { # NAME ISSUER EXTENSIONS DAYS
+        key "$1"
+        openssl req -new -key "$1.key" -subj "/O=Shop, Inc./CN=$1" |
+            openssl x509 -req -CA "$2.crt" -CAkey "$2.key" -days "${4:-1}" ${3:+-extfile <(echo "$3")} -out "$1.crt"
+        [ "$2" = ca ] || cat "$2.crt" >>"$1.crt"
+    }
+    for ca in ca other; do key $ca; openssl req -x509 -key $ca.key -subj /CN=ca -out $ca.crt; done
+    client=extendedKeyUsage=clientAuth
+    issue ann ca $client; issue old ca; issue revoked ca; issue late ca $client -1; issue late-old ca '' -1
+    issue stranger other $client; issue old-stranger other; issue server ca extendedKeyUsage=serverAuth
+    issue middle ca basicConstraints=CA:TRUE; issue deep middle $client; issue forged ann $client
+    issue lower middle basicConstraints=CA:TRUE; issue deeper lower $client
+    names=subjectAltName=DNS:web.test,URI:spiffe://shop/web
+    issue web middle $names; issue late-web ca $names -1; issue stranger-web other $names
+    key own; openssl req -x509 -key own.key -subj /CN=own -addext $names -out own.crt
+    touch index; printf '[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=1\n' >ca.cnf
+    for step in '-revoke revoked.crt' '-gencrl -out ca.crl'; do openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key $step; done
+"#;
+
+pub struct Certificates(tempfile::TempDir);
+
+impl Certificates {
+    pub fn new() -> Certificates {
+        let directory = tempfile::tempdir().expect("a directory");
+        let output = Command::new("bash").args(["-ec", SCRIPT]).current_dir(&directory).output().expect("bash");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Certificates(directory)
+    }
+
+    fn file(&self, name: &str) -> Vec<u8> {
+        std::fs::read(self.0.path().join(name)).expect("it was made")
+    }
+
+    pub fn authority(&self, name: &str) -> Authority {
+        Authority::load(&self.file(&format!("{name}.crt")), Some(&self.file("ca.crl"))).expect("a CA")
+    }
+
+    pub fn pair(&self, name: &str) -> CertifiedKey {
+        let [chain, key] = ["crt", "key"].map(|kind| self.file(&format!("{name}.{kind}")));
+        keelson_routing::certificate::load(&chain, &key).expect("a pair")
+    }
+}
+
+pub async fn present(site: &Site, pair: CertifiedKey, name: &'static str, is_old: bool) -> Box<dyn dial::Stream> {
+    let builder =
+        rustls::ClientConfig::builder_with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }]).dangerous();
+    let builder = builder.with_custom_certificate_verifier(dial::any_certificate());
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(
+        builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
+    ));
+    match connector.connect(name.try_into().expect("a name"), site.connect(true).await).await {
+        Ok(stream) => Box::new(stream),
+        Err(_) => Box::new(tokio::io::empty()),
+    }
+}
+
+async fn get(stream: Box<dyn dial::Stream>) -> Got {
+    exchange(stream, request("GET /", &[("ssl_client_verify", "SUCCESS"), ("ssl-client-subject-dn", "CN=eve")])).await
+}
+
+async fn site(certificates: &Certificates, mut annotations: Value) -> Site {
+    annotations["nginx/auth-tls-secret"] = "shop/ca".into();
+    let of_host = |host, annotations| ingress(host, 0, annotations, &["Prefix / web"]);
+    let site = Site::of("", &objects(&[of_host("app.test", &annotations), of_host("open.test", &Value::Null)])).await;
+    site.trust(Some(certificates.authority("ca")));
+    site
+}
+
+#[tokio::test]
+async fn only_a_valid_certificate_of_the_hosts_ca_gets_in() {
+    let certificates = Certificates::new();
+    let site = site(
+        &certificates,
+        json!({ "nginx/ssl-redirect": "false", "nginx/auth-tls-pass-certificate-to-upstream": "true" }),
+    )
+    .await;
+    let bad = ["revoked", "late", "late-old", "stranger", "old-stranger", "server", "forged", "deeper"];
+    for (name, status) in ["ann", "old", "deep"].map(|name| (name, 200)).into_iter().chain(bad.map(|name| (name, 400)))
+    {
+        for is_old in [true, false] {
+            assert_eq!(
+                get(present(&site, certificates.pair(name), "app.test", is_old).await).await.status,
+                status,
+                "{name}"
+            );
+        }
+    }
+    let seen = get(present(&site, certificates.pair("ann"), "app.test", false).await).await.seen();
+    let names = ["ssl-client-verify", "ssl-client-subject-dn", "ssl-client-issuer-dn", "ssl_client_verify"];
+    assert_eq!(
+        names.map(|name| seen["headers"][name].as_str()),
+        [Some("SUCCESS"), Some(r"CN=ann,O=Shop\, Inc."), Some("CN=ca"), None]
+    );
+    let passed = percent_encoding::percent_decode_str(seen["headers"]["ssl-client-cert"].as_str().expect("passed"));
+    assert_eq!(Vec::from_iter(passed), certificates.file("ann.crt"));
+
+    assert_eq!([get(site.secure().await).await.status, get(site.connect(false).await).await.status], [400, 308]);
+    assert_eq!(get(present(&site, certificates.pair("ann"), "open.test", false).await).await.status, 421);
+    for is_old in [true, false] {
+        let stolen = CertifiedKey::new(certificates.pair("ann").cert, certificates.pair("stranger").key);
+        let (mut stream, mut response) = (present(&site, stolen, "app.test", is_old).await, Vec::new());
+        // Either may see the alert.
+        let _ = stream.write_all(b"GET / HTTP/1.0\r\nHost: app.test\r\n\r\n").await;
+        let _ = stream.read_to_end(&mut response).await;
+        assert_eq!(response, b"");
+    }
+}
+
+#[tokio::test]
+async fn a_changed_ca_holds_for_open_connections() {
+    let certificates = Certificates::new();
+    let site = site(&certificates, json!({})).await;
+    let stream = TokioIo::new(present(&site, certificates.pair("ann"), "app.test", false).await);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.expect("HTTP");
+    tokio::spawn(connection);
+    for (authority, status) in [(Some("ca"), 200), (Some("other"), 400), (None, 503)] {
+        site.trust(authority.map(|name| certificates.authority(name)));
+        sender.ready().await.expect("it is open");
+        let response = sender.send_request(request("GET /", &[])).await.expect("a response");
+        assert_eq!(response.status(), status);
+        response.collect().await.expect("a body");
+    }
+}
+
+#[tokio::test]
+async fn the_other_annotations_mean_what_they_do_in_nginx() {
+    let certificates = Certificates::new();
+    for (name, value, client, expected) in [
+        ("verify-client", "optional", None, "NONE"),
+        ("verify-client", "optional", Some("stranger"), "400"),
+        ("verify-client", "optional_no_ca", Some("revoked"), "FAILED:certificate revoked"),
+        ("verify-depth", "2", Some("deeper"), "SUCCESS"),
+        ("match-cn", "CN=(ann|bob)", Some("ann"), "SUCCESS"),
+        ("match-cn", "CN=(ann|bob)", Some("old"), "403"),
+        ("error-page", "https://help.test/", None, "302"),
+    ] {
+        let site = site(&certificates, json!({ format!("nginx/auth-tls-{name}"): value })).await;
+        let got = match client {
+            Some(name) => get(present(&site, certificates.pair(name), "app.test", false).await).await,
+            None => get(site.secure().await).await,
+        };
+        let seen = got.seen();
+        assert_eq!(
+            seen["headers"]["ssl-client-verify"].as_str().unwrap_or(got.status.as_str()),
+            expected,
+            "{name} {value}"
+        );
+        assert_ne!(seen["headers"]["ssl-client-subject-dn"], "CN=eve");
+    }
+}

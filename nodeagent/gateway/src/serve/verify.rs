@@ -1,0 +1,140 @@
+//! TLS to a backend that a BackendTLSPolicy covers.
+//!
+//! The handshake only proves that the backend has the key of what it presents. Its chain is checked before anything is sent, and off
+//! the threads that serve requests, since a tenant chooses both the chain and the CAs.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, LazyLock};
+
+use keelson_client::ObjectKey;
+use keelson_routing::backend_tls::{AltName, Validation};
+use keelson_routing::middleware::Authority;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_rustls::TlsConnector;
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+use super::dial::{self, Stream};
+use super::turns::Turns;
+
+const NO_CA: Untrusted = Untrusted("the backend's BackendTLSPolicy has no valid CA");
+const NO_TLS: Untrusted = Untrusted("the TLS handshake with the backend failed");
+const NOT_SIGNED: Untrusted =
+    Untrusted("the backend's certificate has expired, or is of no CA of its BackendTLSPolicy");
+const OTHER_NAME: Untrusted = Untrusted("the backend's certificate has no name that its BackendTLSPolicy asks for");
+
+static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
+    LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
+/// Policies of different namespaces may have the same hostname, so no session is kept under it.
+static CONNECTORS: LazyLock<[TlsConnector; 2]> =
+    LazyLock::new(|| dial::connectors(&(Arc::new(KeyHolder) as _), &Resumption::disabled()));
+static SYSTEM: LazyLock<RootCertStore> = LazyLock::new(|| {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
+});
+
+/// Why a backend gets no request. The client is told.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Untrusted(pub &'static str);
+
+/// Those that the policy names and that have been published.
+pub fn authorities(validation: &Validation, all: &HashMap<ObjectKey, Arc<Authority>>) -> Vec<Arc<Authority>> {
+    validation.authorities.iter().filter_map(|source| all.get(&source.published())).cloned().collect()
+}
+
+pub async fn encrypt(
+    stream: impl Stream + 'static,
+    (validation, authorities): (Arc<Validation>, Vec<Arc<Authority>>),
+    http2: bool,
+    turns: &Turns,
+) -> io::Result<Box<dyn Stream>> {
+    if authorities.is_empty() && !validation.trusts_system {
+        return Err(io::Error::other(NO_CA));
+    }
+    let name = ServerName::try_from(validation.hostname.clone()).map_err(|_| io::Error::other(OTHER_NAME))?;
+    let stream = CONNECTORS[usize::from(http2)].connect(name, stream).await.map_err(|_| io::Error::other(NO_TLS))?;
+    let (chain, namespace) =
+        (stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec(), validation.namespace.clone());
+    let checked = turns.run(&namespace, move || check(&chain, &validation, &authorities)).await;
+    checked.unwrap_or(Err(Untrusted("too many certificates wait to be checked"))).map_err(io::Error::other)?;
+    Ok(Box::new(stream))
+}
+
+fn check(
+    chain: &[CertificateDer<'_>],
+    validation: &Validation,
+    authorities: &[Arc<Authority>],
+) -> Result<(), Untrusted> {
+    let (leaf, intermediates) = chain.split_first().ok_or(NOT_SIGNED)?;
+    let parsed = ParsedCertificate::try_from(leaf).map_err(|_| NOT_SIGNED)?;
+    let (_, fields) = X509Certificate::from_der(leaf).map_err(|_| NOT_SIGNED)?;
+    // `openssl req -x509` marks its certificate as a CA. Go and OpenSSL take that as a server's own, and webpki does not.
+    let is_pinned = fields.validity().is_valid() && authorities.iter().any(|authority| authority.has(leaf));
+    let mut roots = authorities.iter().map(|it| it.roots()).chain(validation.trusts_system.then(|| &*SYSTEM));
+    let signs = |roots| {
+        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, UnixTime::now(), ALGORITHMS.all)
+            .is_ok()
+    };
+    if !is_pinned && !roots.any(signs) {
+        return Err(NOT_SIGNED);
+    }
+    let own = fields.subject_alternative_name().ok().flatten().map_or(&[][..], |it| &it.value.general_names);
+    let has_host = |host: &str| match host.strip_prefix('*') {
+        Some(suffix) => own.iter().any(|it| matches!(it, GeneralName::DNSName(name) if name.ends_with(suffix))),
+        None => ServerName::try_from(host).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok()),
+    };
+    let has_name = match &validation.names[..] {
+        [] => has_host(&validation.hostname),
+        names => names.iter().any(|name| match name {
+            AltName::Host(host) => has_host(host),
+            AltName::Uri(uri) => own.contains(&GeneralName::URI(uri)),
+        }),
+    };
+    if has_name { Ok(()) } else { Err(OTHER_NAME) }
+}
+
+/// Leaves the chain to [`check`].
+#[derive(Debug)]
+struct KeyHolder;
+
+impl ServerCertVerifier for KeyHolder {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &ALGORITHMS)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &ALGORITHMS)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ALGORITHMS.supported_schemes()
+    }
+}
