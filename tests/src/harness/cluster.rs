@@ -12,8 +12,10 @@ use super::{Kubectl, Output, Result, eventually, eventually_within, program, run
 
 /// For every node of a test: a machine whose disk is rather full is no reason to keep pods away, or to remove images that a test has
 /// brought.
-pub const MINDS_NO_FULL_DISK: [&str; 2] =
-    ["nodeagent=--eviction-hard=memory.available<100Mi,nodefs.available<1%", "nodeagent=--image-gc-high-threshold=100"];
+pub const MINDS_NO_FULL_DISK: [&str; 2] = [
+    "nodeagent=--eviction-hard=memory.available<100Mi,nodefs.available<1Mi",
+    "nodeagent=--image-gc-high-threshold=100",
+];
 
 /// How the nodes of a cluster under test stand in the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

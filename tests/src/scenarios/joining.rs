@@ -51,7 +51,7 @@ fn story(world: &mut World) -> Result<()> {
         // These replace the agent's flags of the join.
         second.keelson("up", &[&[format!("--flag={}", insecure())][..], &for_disk].concat())?;
         let agent = std::fs::read_to_string(format!("/proc/{}/cmdline", second.pid_of("nodeagent-second")?))?;
-        assert!(agent.contains("nodefs.available<1%"), "a rather full disk would evict its pods: {agent}");
+        assert!(agent.contains("nodefs.available<1Mi"), "a rather full disk would evict its pods: {agent}");
         assert!(second.keelson("status", &[])?.stdout.contains("nodeagent-second"));
         Ok(())
     })?;

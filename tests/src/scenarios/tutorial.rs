@@ -93,7 +93,7 @@ fn prepare(home: &Path, machines: &[Machine]) -> Result<()> {
     for machine in machines {
         let resolver = machine.cluster.resolver();
         let settings = json!({ "nodeproxy": { "resolv-conf": resolver }, "nodeagent": {
-            "resolv-conf": resolver, "eviction-hard": "nodefs.available<1%", "image-gc-high-threshold": 100 } });
+            "resolv-conf": resolver, "eviction-hard": "nodefs.available<1Mi", "image-gc-high-threshold": 100 } });
         std::fs::write(resolver, "")?;
         std::fs::create_dir_all(machine.cluster.configuration())?;
         std::fs::write(machine.cluster.configuration().join("config.yaml"), settings.to_string())?;

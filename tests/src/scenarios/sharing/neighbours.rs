@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use serde_json::{Value, json};
 
 use crate::harness::{Kubectl, Result, Scenario, eventually};
@@ -78,40 +80,58 @@ fn captured_addresses(world: &World) -> Result<()> {
     victim.run("delete service,pod --all --wait=false").map(drop)
 }
 
-/// One container keeps swapping a directory for a symlink to the node's root while others start with it as their subPath.
+/// A directory of a volume keeps changing places with a symlink to the node's root while containers start with it as their subPath.
+///
+/// The exchange is atomic, as in the exploit. If the name were missing for a moment, the agent would create a directory there, whose
+/// removal fails a container's start and puts it in back-off for minutes.
 fn swapped_sub_path(world: &World) -> Result<()> {
     let kubectl = world.namespace("swapped-sub-path")?;
-    let mut spec = on_first_node(world)?;
-    let image = world.image("busybox:1")?;
-    let swap = "cd /v; mkdir -p d; touch d/mine; ln -s / link; touch ready
-        until [ -e stop ]; do mv -T d kept; mv -T link d; usleep 3000; mv -T d link; mv -T kept d; usleep 3000; done
-        rm -rf d; mkdir d; sleep 3600";
-    spec["volumes"] = json!([{ "name": "v", "emptyDir": {} }]);
-    spec["initContainers"] = json!([{ "name": "swap", "image": image, "restartPolicy": "Always",
-        "command": ["sh", "-c", swap], "volumeMounts": [{ "name": "v", "mountPath": "/v" }],
-        "startupProbe": { "exec": { "command": ["test", "-e", "/v/ready"] }, "periodSeconds": 1, "failureThreshold": 99 } }]);
-    let names = ["a", "b", "c", "d"];
+    let volume = world.cluster.root().join("swapped");
+    let (sub_path, other) = (volume.join("d"), volume.join("other"));
+    std::fs::create_dir_all(other.join("mine"))?;
+    std::os::unix::fs::symlink("/", &sub_path)?;
+    let swap = || renameat2(AT_FDCWD, &sub_path, AT_FDCWD, &other, RenameFlags::RENAME_EXCHANGE);
+
+    let (names, image) = (["a", "b", "c", "d"], world.image("busybox:1")?);
     let reader = |name: &str| {
         json!({ "name": name, "image": image, "command": ["sleep", "3600"],
             "volumeMounts": [{ "name": "v", "mountPath": "/sub", "subPath": "d" }] })
     };
+    let mut spec = on_first_node(world)?;
+    spec["volumes"] = json!([{ "name": "v", "hostPath": { "path": volume } }]);
     spec["containers"] = names.map(reader).into();
-    create(&kubectl, "race", spec)?;
-    eventually("each container was tried while the swapping went on", || {
-        let pod = kubectl.get("pod race")?;
-        let statuses = pod["status"]["containerStatuses"].as_array().ok_or("no statuses")?;
-        let was_tried = |status: &Value| {
-            status["state"]["running"].is_object()
-                || status["state"]["waiting"]["reason"] == "CreateContainerConfigError"
-        };
-        if statuses.iter().all(was_tried) { Ok(()) } else { Err(pod["status"].to_string().into()) }
+
+    create(&kubectl, "linked", spec.clone())?;
+    assert_eq!(running_once_all_were_tried(&kubectl, "linked")?, 0, "a container has started with the symlink");
+    kubectl.run("delete pod linked --wait=false")?;
+
+    std::thread::scope(|scope| {
+        let race = scope.spawn(|| {
+            create(&kubectl, "race", spec)?;
+            running_once_all_were_tried(&kubectl, "race")
+        });
+        while !race.is_finished() || sub_path.is_symlink() {
+            swap()?;
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        race.join().expect("nothing in there panics")
     })?;
-    kubectl.run("exec race -c swap -- touch /v/stop")?;
     for name in names {
         let seen = eventually("the container runs", || kubectl.run(&format!("exec race -c {name} -- ls /sub")))?;
-        assert!(!seen.contains("proc"), "container {name} sees the node's root: {seen}");
+        assert_eq!(seen.trim(), "mine", "container {name} sees outside its volume");
     }
     kubectl.run("delete pod race --wait=false").map(drop)
+}
+
+/// Waits until each container of the pod runs or was refused, and returns how many run.
+fn running_once_all_were_tried(kubectl: &Kubectl, pod: &str) -> Result<usize> {
+    eventually("each container was tried", || {
+        let status = kubectl.get(&format!("pod {pod}"))?["status"].take();
+        let containers = status["containerStatuses"].as_array().ok_or("no statuses")?;
+        let (running, others): (Vec<_>, Vec<_>) = containers.iter().partition(|it| it["state"]["running"].is_object());
+        let are_refused = others.iter().all(|it| it["state"]["waiting"]["reason"] == "CreateContainerConfigError");
+        if are_refused { Ok(running.len()) } else { Err(status.to_string().into()) }
+    })
 }
 
 fn odd_files(world: &World) -> Result<()> {

@@ -77,8 +77,9 @@ fn the_greedy_pod_goes(resource: &str, filling: &str) -> Result<()> {
     let machine = fleet.machine("alpha")?;
     let disk = path(&machine, "var/lib/keelson/nodes/node-1/agent");
     machine.shell(&format!("mkdir -p {disk}; mount -t tmpfs -o size=64m,nr_inodes=1000 none {disk}"))?;
-    machine
-        .shell(&machine.starting("up")?.replace("nodefs.available<1%", "nodefs.available<50%,nodefs.inodesFree<50%"))?;
+    machine.shell(
+        &machine.starting("up")?.replace("nodefs.available<1Mi", "nodefs.available<50%,nodefs.inodesFree<50%"),
+    )?;
     load_image(&machine)?;
     start_pod(&machine, "node-1")?;
     let container = json!({ "name": "main", "image": IMAGE, "command": ["sh", "-c", format!("touch /greed; cd /scratch; {filling}; sleep 1d")],
