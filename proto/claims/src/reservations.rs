@@ -110,8 +110,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(46), ..ProptestConfig::default() })]
-
         #[test]
         fn whatever_is_read_is_a_host(text in r"(\*|\.|,|#|\n| |a|B|é|-|/){0,16}") {
             let (read, _) = parse(&[("shop", &text)], &Reservations::default());

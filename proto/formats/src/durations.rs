@@ -129,8 +129,6 @@ mod tests {
     }
 
     proptest::proptest! {
-        #![proptest_config(proptest::prelude::ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
-
         #[test]
         fn what_is_written_is_read_again(nanos in 0..i64::MAX as u64, noise in "[-+.0-9hmsµun]{0,30}") {
             assert_eq!(parse(&text(Duration::from_nanos(nanos))), Ok(Duration::from_nanos(nanos)));

@@ -445,8 +445,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn no_text_makes_it_panic(text in r#"([\[\]{}:,&*!|>'"%#?<\\ \n\t-]|a|0|---){0,40}"#) {
             let _ = parse(&text);

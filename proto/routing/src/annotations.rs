@@ -316,8 +316,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(37), ..ProptestConfig::default() })]
-
         #[test]
         fn any_value_is_used_or_reported(value in "(/|\\$|1|9{20}|m|é|\n|;|http://){0,6}") {
             let (settings, reasons) = of(&[("rewrite-target", &value), ("permanent-redirect", &value), ("x-forwarded-prefix", &value), ("use-regex", "true")]);

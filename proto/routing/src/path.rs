@@ -113,8 +113,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(37), ..ProptestConfig::default() })]
-
         #[test]
         fn what_is_sent_reads_the_same_again(raw in r"/(/|\.|\.\.|%2e|%2F|%5c|%|;|a|é){0,12}") {
             if let Some(path) = Path::read(&raw) {

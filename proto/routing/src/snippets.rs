@@ -148,8 +148,6 @@ mod tests {
     ];
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(47), ..ProptestConfig::default() })]
-
         #[test]
         fn a_denial_is_found_among_harmless_directives(
             open in prop::collection::vec(prop::sample::select(&OPEN[..]), 0..4),

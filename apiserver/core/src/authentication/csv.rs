@@ -55,7 +55,7 @@ fn columns(mut rest: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::{Config, RngSeed};
+    use proptest::test_runner::Config;
 
     use super::*;
 
@@ -72,7 +72,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
+        #![proptest_config(Config { failure_persistence: None, ..Config::default() })]
 
         #[test]
         fn quoted_columns_are_read_back(wanted in prop::collection::vec("[a\", é#]{0,6}", 1..5)) {

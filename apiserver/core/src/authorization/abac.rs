@@ -161,7 +161,6 @@ impl Authorizer for Abac {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -222,8 +221,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(32), ..ProptestConfig::default() })]
-
         #[test]
         fn a_line_that_is_cut_short_is_never_a_policy(name in "[a-z]{1,8}", cut in 1_usize..100) {
             let text = line(&format!(r#"{{"user": "{name}", "resource": "pods", "readonly": true}}"#));

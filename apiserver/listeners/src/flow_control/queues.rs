@@ -312,8 +312,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn seats_stay_within_the_limit_and_all_come_back(steps in prop::collection::vec((0..4u8, 0..6u64, 1..12u32), 0..300)) {
             let (mut queues, now) = (level(32, Some(QUEUING)), Instant::now());

@@ -310,7 +310,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn an_accepted_file_can_write_every_resource_that_it_names(at in 0..200_usize, junk in "[ -~]{0,3}") {
             let mut text = file(&format!("{{resources: [secrets], providers: [{{aesgcm: {KEY}}}, {{kms: {{{KMS}}}}}]}}"));

@@ -54,8 +54,6 @@ mod tests {
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(47), ..ProptestConfig::default() })]
-
         #[test]
         fn a_client_is_only_what_a_whole_header_names(
             line in r"(PROXY )?(TCP4 |TCP6 |UNKNOWN)?(192\.0\.2\.7 |1 |é| ){0,5}2?(\r\n)?",

@@ -1,7 +1,6 @@
 //! Machines on one link, in simulated time.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::*;
 
@@ -208,7 +207,7 @@ fn the_address_has_one_holder_while_machines_are_upgraded_and_rolled_back() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
     fn after_any_faults_one_of_the_fittest_holds_the_address(

@@ -1,7 +1,6 @@
 use keelson_process::identity::TlsMaterial;
 use keelson_process::identity::incarnation::URI_PREFIX;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 
 use super::*;
@@ -89,7 +88,7 @@ fn only_machines_of_the_same_kind_and_ca_count_and_incarnations_are_compared() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
     fn a_frame_that_was_changed_or_cut_does_not_count(index: prop::sample::Index, change in 1..=255u8, is_cut: bool) {

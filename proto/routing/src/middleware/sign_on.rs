@@ -154,8 +154,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(47), ..ProptestConfig::default() })]
-
         #[test]
         fn no_variable_gets_into_a_server(text in r"(http://)?(\$|host|a|\.|:|8|/|\?|@|\[|\]|é){0,8}") {
             let server = url(&text).and_then(|(server, _)| server);

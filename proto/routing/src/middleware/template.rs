@@ -132,8 +132,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(47), ..ProptestConfig::default() })]
-
         #[test]
         fn what_is_accepted_expands_to_a_headers_value(text in r"(\$|\{|\}|host|http_|uri|é|/|\r| ){0,10}") {
             prop_assert!(expand(&text, "/a?b").is_none_or(|it| !it.contains('$') && http::HeaderValue::try_from(it).is_ok()));

@@ -3,7 +3,7 @@ use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{self, EcdsaKeyPair, KeyPair, RsaKeyPair};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use proptest::prelude::*;
-use proptest::test_runner::{Config, RngSeed};
+use proptest::test_runner::Config;
 use serde_json::{Value, json};
 
 use super::jwt::Key;
@@ -163,7 +163,7 @@ fn every_algorithm_verifies_its_own_signatures_only() {
 }
 
 proptest! {
-    #![proptest_config(Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config { failure_persistence: None, ..Config::default() })]
 
     #[test]
     fn a_token_is_valid_only_until_a_finite_time(exp in r#"null|true|\[\]|"(inf|NaN|x|[0-9]{1,4})"|-?[1-9]{1,4}(e9)?"#) {

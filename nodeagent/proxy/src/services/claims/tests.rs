@@ -102,8 +102,6 @@ fn edits() -> impl Strategy<Value = Vec<(&'static str, &'static str, Option<Edit
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(46), ..ProptestConfig::default() })]
-
     #[test]
     fn no_edit_takes_an_address_from_another_namespace_and_a_restart_changes_nothing(edits in edits()) {
         let mut cluster = Cluster::default();

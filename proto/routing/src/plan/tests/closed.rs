@@ -71,8 +71,6 @@ fn assert_nothing_opens(before: &Plan, after: &Plan) -> Result<(), TestCaseError
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(47), ..ProptestConfig::default() })]
-
     #[test]
     fn breaking_a_part_of_a_protected_ingress_opens_nothing(
         guard in prop::sample::select(vec![

@@ -429,8 +429,6 @@ fn outcomes(cluster: &Cluster) -> BTreeMap<String, (String, String)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(46), ..ProptestConfig::default() })]
-
     #[test]
     fn no_edit_in_one_namespace_changes_what_the_working_objects_of_another_get(
         edits in prop::collection::vec((prop::sample::select(&["a", "b", "c"][..]), edit(), any::<bool>()), 1..25)
