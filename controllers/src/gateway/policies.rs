@@ -82,7 +82,9 @@ impl Used {
             (!ports.any(|port| port.name.as_deref() == Some(section))).then(|| Problem::new("TargetNotFound", message))
         });
         let without_ca = (faults.len() == sources.len() && !policy.validation.trusts_system).then(|| {
-            Problem::new("NoValidCACertificate", "It has no CA that can be used. Requests to its backends get 502")
+            // `keelson why` shows only the first condition that fails, so this one has to name what to correct.
+            let why = faults.first().or(policy.unresolved.as_ref()).map_or("It has no CA", |fault| &*fault.message);
+            Problem::new("NoValidCACertificate", format!("{why}. Requests to its backends get 502"))
         });
         (policy.rejected.clone().or(of_target).or(without_ca), policy.unresolved.clone().or(faults.into_iter().next()))
     }

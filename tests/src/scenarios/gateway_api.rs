@@ -100,9 +100,10 @@ fn gateway_api(world: &mut World) -> Result<()> {
     let parent = json!({ "namespace": "gateway-api-lab", "name": "own" });
     let listener = json!({ "name": "http", "protocol": "HTTP", "port": 80, "hostname": "shop.test" });
     apply(&shop, "ListenerSet", "web", json!({ "parentRef": parent, "listeners": [listener] }))?;
+    let port = shop.get("node node-1")?["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"].take();
     let agents = json!({ "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": { "name": "agent", "labels": { "kubernetes.io/service-name": "agent" } },
-        "endpoints": [{ "addresses": [nodes[0]] }], "ports": [{ "port": 10250 }] });
+        "endpoints": [{ "addresses": [nodes[0]] }], "ports": [{ "port": port }] });
     shop.feed("create --filename=-", &agents.to_string())?;
     ingress::apply(&shop, "v1", "Service", "agent", &json!({ "ports": [{ "port": 443 }] }))?;
     let rules = json!([{ "backendRefs": [{ "name": "agent", "port": 443 }] }]);
