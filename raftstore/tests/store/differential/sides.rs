@@ -105,7 +105,18 @@ impl Side {
     }
 
     pub async fn ask(&mut self, step: &Step) -> Answer {
-        let answered = tokio::time::timeout(PATIENCE, self.ask_once(step));
+        let answered = tokio::time::timeout(PATIENCE, async {
+            // etcd responds to a change of members before Raft counts it as applied, and drops a second one that comes in between
+            // (etcd-io/etcd#14040). An entry of the log that changes nothing keeps the two apart.
+            if matches!(
+                step,
+                Step::MemberAdd(_) | Step::MemberRemove(_) | Step::MemberUpdate(_) | Step::MemberPromote(_)
+            ) {
+                let nothing = etcd::DeleteRangeRequest { key: "never written".into(), ..Default::default() };
+                self.kv.delete_range(nothing).await.expect("nothing is deleted");
+            }
+            self.ask_once(step).await
+        });
         answered.await.unwrap_or_else(|_| Answer { text: "no answer".to_owned(), revision: None })
     }
 

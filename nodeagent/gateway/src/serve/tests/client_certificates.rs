@@ -11,20 +11,22 @@ use super::*;
 
 const SCRIPT: &str = r#"
     key() { openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$1.key"; }
-    issue() { # NAME ISSUER EXTENSIONS DAYS
+    issue() { # NAME ISSUER EXTENSIONS
         key "$1"
         openssl req -new -key "$1.key" -subj "/O=Shop, Inc./CN=$1" |
-            openssl x509 -req -CA "$2.crt" -CAkey "$2.key" -days "${4:-1}" ${3:+-extfile <(echo "$3")} -out "$1.crt"
+            openssl x509 -req -CA "$2.crt" -CAkey "$2.key" -days 1 ${3:+-extfile <(echo "$3")} -out "$1.crt"
         [ "$2" = ca ] || cat "$2.crt" >>"$1.crt"
     }
+    # Newer versions of OpenSSL refuse a negative -days.
+    expired() { LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=-2d issue "$@"; }
     for ca in ca other; do key $ca; openssl req -x509 -key $ca.key -subj /CN=ca -out $ca.crt; done
     client=extendedKeyUsage=clientAuth
-    issue ann ca $client; issue old ca; issue revoked ca; issue late ca $client -1; issue late-old ca '' -1
+    issue ann ca $client; issue old ca; issue revoked ca; expired late ca $client; expired late-old ca
     issue stranger other $client; issue old-stranger other; issue server ca extendedKeyUsage=serverAuth
     issue middle ca basicConstraints=CA:TRUE; issue deep middle $client; issue forged ann $client
     issue lower middle basicConstraints=CA:TRUE; issue deeper lower $client
     names=subjectAltName=DNS:web.test,URI:spiffe://shop/web
-    issue web middle $names; issue late-web ca $names -1; issue stranger-web other $names
+    issue web middle $names; expired late-web ca $names; issue stranger-web other $names
     key own; openssl req -x509 -key own.key -subj /CN=own -addext $names -out own.crt
     touch index; printf '[ca]\ndefault_ca=a\n[a]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=1\n' >ca.cnf
     for step in '-revoke revoked.crt' '-gencrl -out ca.crl'; do openssl ca -config ca.cnf -cert ca.crt -keyfile ca.key $step; done
