@@ -68,7 +68,7 @@ pub fn purge(world: &mut World) -> Result<()> {
     if world.shape.network == Network::Host {
         assert!(!links.contains("cnio0"), "{links}");
     }
-    assert!(!links.contains(&format!("keelson{slot}")) && !links.contains(&format!("kl{slot}-")), "{links}");
+    assert!(!links.contains(&format!("keelson{slot}:")) && !links.contains(&format!("kl{slot}-")), "{links}");
     let namespaces = run("ip", &["netns", "list"], None)?.stdout;
     assert!(!namespaces.contains(&format!("keelson{slot}-")), "{namespaces}");
     let tables = run("nft", &["list", "tables"], None)?.stdout;

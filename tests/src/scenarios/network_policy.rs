@@ -30,6 +30,13 @@ struct Case {
     allows: fn(&str, &str) -> bool,
 }
 
+impl Case {
+    /// A pod always reaches itself.
+    fn admits(&self, from: &Peer, to: &Peer) -> bool {
+        from.name == to.name || (self.allows)(&from.name, &to.name)
+    }
+}
+
 fn who_reaches_whom(world: &World) -> Result<()> {
     let peers = peers(world)?;
     let in_x = peers[0].kubectl.clone();
@@ -143,19 +150,17 @@ fn cases(peers: &[Peer]) -> Vec<Case> {
     ]
 }
 
-/// A pod always reaches itself.
 fn reached(peers: &[Peer], case: &Case) -> Result<()> {
     let expected: Vec<String> = peers
         .iter()
         .map(|from| {
-            let allows = |to: &Peer| from.name == to.name || (case.allows)(&from.name, &to.name);
-            let row: String = peers.iter().map(|to| if allows(to) { '.' } else { 'X' }).collect();
+            let row: String = peers.iter().map(|to| if case.admits(from, to) { '.' } else { 'X' }).collect();
             format!("{} {row}", from.name)
         })
         .collect();
     eventually(case.name, || {
         let seen = thread::scope(|scope| {
-            let rows: Vec<_> = peers.iter().map(|from| scope.spawn(|| row(from, peers, case.port))).collect();
+            let rows: Vec<_> = peers.iter().map(|from| scope.spawn(|| row(from, peers, case))).collect();
             rows.into_iter().map(|row| row.join().expect("a probe does not panic")).collect::<Result<Vec<_>>>()
         })?;
         if seen == expected { Ok(()) } else { Err(format!("{seen:#?} instead of {expected:#?}").into()) }
@@ -163,8 +168,12 @@ fn reached(peers: &[Peer], case: &Case) -> Result<()> {
 }
 
 /// All peers are asked at once, for those that are denied answer by silence.
-fn row(from: &Peer, peers: &[Peer], port: u16) -> Result<String> {
-    let ask = |to: &Peer| format!("timeout 2 wget -q -O - http://{}:{port}/ 2>/dev/null &", to.address);
+fn row(from: &Peer, peers: &[Peer], case: &Case) -> Result<String> {
+    let ask = |to: &Peer| {
+        // On a busy machine some of the 81 requests are late, and that must not pass for a denial.
+        let seconds = if case.admits(from, to) { 30 } else { 2 };
+        format!("timeout {seconds} wget -q -O - http://{}:{}/ 2>/dev/null &", to.address, case.port)
+    };
     let script = peers.iter().map(ask).collect::<Vec<_>>().join(" ") + " wait";
     let answers = from.kubectl.run_words(&["exec", pod_of(&from.name), "--", "sh", "-c", &script])?;
     let row: String =

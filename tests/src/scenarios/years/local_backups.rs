@@ -144,8 +144,11 @@ pub fn on_a_bad_disk() -> Result<()> {
             while round % 3 == 0 && !taking.is_finished() {
                 std::thread::yield_now();
             }
-            machine.within(|| disk.write_back(|_| round % 2 == 0).and_then(|()| disk.cut()))?;
-            Result::Ok(taking.join().expect("nothing in there panics"))
+            machine.within(|| disk.write_back(|_| round % 2 == 0))?;
+            // A file system that is shut down may report success for a sync that it has abandoned.
+            let was_before_the_cut = taking.is_finished();
+            machine.within(|| disk.cut())?;
+            Result::Ok(taking.join().expect("nothing in there panics").filter(|_| was_before_the_cut))
         })?;
         machine.within(|| disk.unmount().and_then(|()| disk.mount()))?;
         let left = machine.within(|| local_backups(&machine))?;
