@@ -14,6 +14,8 @@ need_root() {
     [ "$(id -u)" = 0 ] || die "this needs root: type 'sudo $0 $*'"
 }
 
+used_gib() { du --summarize --block-size=1G "$1" | cut -f1; }
+
 # Installs those of the named Debian packages that are missing. Starts no service of theirs.
 install_packages() {
     local missing=() package

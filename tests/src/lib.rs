@@ -2,3 +2,5 @@
 
 pub mod harness;
 pub mod scenarios;
+#[doc(hidden)]
+pub mod suite;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! chaos                                    a minute of all faults, by a seed that it prints
-//! chaos --quick                            the short fixed run that deploy/test makes
+//! chaos --quick                            the short fixed runs that deploy/test all makes
 //! chaos --seconds 3600 --seed 7            an hour, in rounds of a minute
 //! chaos --fault kill,partition --members 5
 //! chaos --kube-apiserver PROGRAM           what upstream's API server makes of it

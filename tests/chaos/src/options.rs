@@ -47,7 +47,7 @@ pub struct Options {
     /// An environment variable for all members, as NAME=VALUE; may be given again
     #[arg(long = "member-env")]
     pub member_environment: Vec<String>,
-    /// The short fixed run that every check of the project makes; no other flag counts
+    /// The short fixed runs that `deploy/test all` makes; no other flag counts
     #[arg(long)]
     pub quick: bool,
     /// Members that kill themselves at chosen points now and then (raftstore-failpoints)

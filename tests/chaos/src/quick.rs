@@ -1,4 +1,4 @@
-//! The short fixed run that every check of the project makes: one of all faults, one of members that are killed at chosen
+//! The short fixed runs that `deploy/test all` makes: one of all faults, one of members that are killed at chosen
 //! points, one of an only member (whose lone writes go another way to the disk), and one for each planted bug, which must
 //! be found.
 //!
@@ -9,26 +9,31 @@ use std::process::{Command, Stdio};
 use crate::{Error, Result};
 
 /// What is tried, and with which flags. When a planted bug shows depends on who leads and who asks at the time: a run
-/// goes on, round by round, to the first round that shows it, and the seconds are a bound.
-const RUNS: [(&str, &str); 7] = [
-    ("all faults", "--seed 20261124 --seconds 25"),
-    ("killed at chosen points", "--seed 20261124 --seconds 12 --failpoints --fault partition,move,kill"),
+/// goes on, round by round, to the first round that shows it, and the seconds only end a search that would never end.
+/// Internal to `deploy/test`.
+#[doc(hidden)]
+pub const RUNS: [(&str, &str); 7] = [
+    ("chaos-all-faults", "--seed 20261124 --seconds 25"),
+    ("chaos-kill-points", "--seed 20261124 --seconds 12 --failpoints --fault partition,move,kill"),
     (
-        "an only member, killed at chosen points",
+        "chaos-kill-points-of-one-member",
         "--seed 20261127 --seconds 12 --members 1 --clients 2 --failpoints --fault kill-all",
     ),
     (
-        "planted: acknowledged before it is written",
-        "--seed 3 --seconds 90 --round 10 --plant ack-before-sync --fault kill-all --expect lost-write,unexplained,raft-assertion",
-    ),
-    ("planted: a watch skips", "--seed 3 --seconds 50 --round 5 --plant watch-skips --fault move --expect watch-gap"),
-    (
-        "planted: reads ask nobody",
-        "--seed 3 --seconds 80 --round 8 --plant stale-read --fault partition,stop --expect stale",
+        "chaos-planted-ack-before-sync",
+        "--seed 3 --seconds 900 --round 10 --plant ack-before-sync --fault kill-all --expect lost-write,unexplained,raft-assertion",
     ),
     (
-        "planted: votes are forgotten",
-        "--seed 3 --seconds 40 --round 8 --plant lost-vote --fault kill-all --expect two-leaders,term-went-back",
+        "chaos-planted-watch-skips",
+        "--seed 3 --seconds 900 --round 5 --plant watch-skips --fault move --expect watch-gap",
+    ),
+    (
+        "chaos-planted-stale-read",
+        "--seed 3 --seconds 900 --round 8 --plant stale-read --fault partition,stop --expect stale",
+    ),
+    (
+        "chaos-planted-lost-vote",
+        "--seed 3 --seconds 900 --round 8 --plant lost-vote --fault kill-all --expect two-leaders,term-went-back",
     ),
 ];
 

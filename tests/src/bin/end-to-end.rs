@@ -2,6 +2,8 @@
 //!
 //!     end-to-end [WORD ...]     runs the scenarios whose names contain a word; all without one
 //!     end-to-end --long WORD    the same among those that take minutes, or Docker
+//!
+//! `deploy/test` runs it in a sandbox, where no other cluster can take a slot or a name that a scenario checks.
 
 use std::process::ExitCode;
 

@@ -14,6 +14,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, StreamOwned};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::Result;
+use super::command::TIMEOUT;
 use super::http::{Answer, begin, exchange};
 
 /// Where the objects stand that tests look at: a kind as kubectl takes it, its API, and whether it lives in namespaces.
@@ -66,7 +67,7 @@ impl Api {
             Some(patience) => TcpStream::connect_timeout(&self.address.parse()?, patience)?,
             None => TcpStream::connect(&self.address)?,
         };
-        stream.set_read_timeout(self.patience)?;
+        stream.set_read_timeout(self.patience.or(Some(TIMEOUT)))?;
         stream.set_nodelay(true)?;
         Ok(StreamOwned::new(tls, stream))
     }

@@ -17,7 +17,7 @@ pub fn catching<Seen>(work: impl FnOnce() -> Result<Seen>) -> Result<Seen> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         set_hook(Box::new(|panic| match SAID.take() {
-            Some(_) => SAID.set(Some(panic.to_string())),
+            Some(_) => SAID.set(Some(panic.to_string().replacen('\n', " ", 1))),
             None => eprintln!("{panic}"),
         }));
     });

@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::{Kubectl, Output, Result, eventually, eventually_within, program, run};
+use super::{Kubectl, Output, Result, eventually, eventually_within, kept_logs, program, run};
 
 /// For every node of a test: a machine whose disk is rather full is no reason to keep pods away, or to remove images that a test has
 /// brought.
@@ -173,8 +173,18 @@ impl Cluster {
         text
     }
 
+    /// Whether the test fails is known only when the cluster is gone.
+    fn save_logs(&self) {
+        let Some(kept) = kept_logs() else { return };
+        let kept = kept.join(self.root.file_name().unwrap_or_default());
+        for log in std::fs::read_dir(self.root.join("var/log/keelson")).into_iter().flatten().flatten() {
+            let _ = std::fs::create_dir_all(&kept).and_then(|()| std::fs::copy(log.path(), kept.join(log.file_name())));
+        }
+    }
+
     /// Leaves the cluster as it is at the end.
     pub fn keep(&mut self) {
+        self.save_logs();
         self.purged = true;
     }
 
@@ -189,6 +199,7 @@ impl Cluster {
 
     /// `keelson down --purge`.
     pub fn purge(&mut self) -> Result<Output> {
+        self.save_logs();
         self.purged = true;
         self.keelson("down", &["--purge".to_owned()])
     }

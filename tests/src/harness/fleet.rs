@@ -11,37 +11,17 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Background, Cluster, Result, catching, eventually, run};
+use super::{Background, Cluster, Result, catching, eventually, run, scratch_directory};
 
 /// Of the wire's own end, where a test's servers stand (of the block for tests between networks, RFC 2544).
 pub const WIRE: &str = "198.18.0.1";
 
 /// Makes a machine of a new set of namespaces: `$0` is its name, `$1` that of its control groups.
-const BOOT: &str = r#"
-set -e
-hostname "$0"
-ip link set lo up
-mount -t tmpfs none /run
-if [ ! -e /sys/fs/cgroup/cgroup.controllers ]; then
-    mkdir /run/groups
-    mount -t tmpfs none /run/groups
-    for hierarchy in $(ls /sys/fs/cgroup | grep -v unified); do
-        group=/sys/fs/cgroup/$hierarchy/$1
-        mkdir -p "$group" "/run/groups/$hierarchy"
-        for file in cpuset.cpus cpuset.mems; do
-            [ ! -e "$group/$file" ] || cat "$group/../$file" >"$group/$file"
-        done
-        mount --bind "$group" "/run/groups/$hierarchy"
-    done
-    umount -l /sys/fs/cgroup
-    mount --move /run/groups /sys/fs/cgroup
-else
-    mkdir -p "/sys/fs/cgroup/$1"
-    mount --bind "/sys/fs/cgroup/$1" /sys/fs/cgroup
-fi
-echo ready
-exec sleep infinity
-"#;
+const BOOT: &str = concat!(
+    "set -e; hostname \"$0\"; ip link set lo up; mount -t tmpfs none /run\n",
+    include_str!("../../own-cgroups.sh"),
+    "echo ready; exec sleep infinity"
+);
 
 /// The namespaces, kept by a process that does nothing.
 struct Place {
@@ -148,7 +128,7 @@ impl Fleet {
     /// One more machine, with nothing on it.
     pub fn machine(&self, name: &str) -> Result<Machine> {
         let number = self.machines.fetch_add(1, Ordering::Relaxed) + 2;
-        let directory = tempfile::Builder::new().prefix("keelson-e2e-").tempdir_in("/tmp")?;
+        let directory = scratch_directory()?;
         let cluster = Cluster::at(directory.path())?;
         let address = format!("198.18.0.{number}");
         let place = Some(self.plug(name, &address)?);

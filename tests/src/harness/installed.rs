@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Machine, Result, program, run};
+use super::{Machine, Result, program, run, scratch_directory};
 
 const PROGRAMS: [&str; 9] = [
     "keelson",
@@ -21,7 +21,7 @@ pub struct Installed(tempfile::TempDir);
 impl Installed {
     /// With a new containerd.
     pub fn new() -> Result<Self> {
-        let installed = Self(tempfile::Builder::new().prefix("keelson-programs-").tempdir_in("/tmp")?);
+        let installed = Self(scratch_directory()?);
         PROGRAMS.iter().try_for_each(|name| installed.install(name))?;
         installed
             .install_as("containerd", run("sh", &["-c", "command -v containerd"], None)?.stdout.trim().as_ref())?;

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::{Api, Background, Output, Result, run};
+use super::{Api, Background, Output, Result, eventually, run};
 
 /// A kubectl that talks to one cluster, in one namespace. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -106,6 +106,18 @@ impl Kubectl {
         demand(words, self.attempt(words, Some(input))?)
     }
 
+    /// Writes a ConfigMap until that is acknowledged. A `create` whose response was lost would fail at every later try, and an
+    /// `apply` would write nothing.
+    pub(crate) fn write_until_acknowledged(&self, name: &str, word: &str) -> Result<()> {
+        let mut tries = 0;
+        eventually(&format!("the write of {name}={word} is acknowledged"), || {
+            tries += 1;
+            let map = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name },
+                "data": { "word": word, "try": tries.to_string() } });
+            self.feed("apply --server-side --validate=false --filename=-", &map.to_string()).map(drop)
+        })
+    }
+
     /// An object or a list in JSON, named as for `kubectl get`, which does not run for it: tests ask this while they wait.
     pub fn get(&self, what: &str) -> Result<Value> {
         self.api.get(&self.namespace, what)
@@ -125,5 +137,5 @@ fn demand(words: &str, output: Output) -> Result<String> {
     if output.succeeded() {
         return Ok(output.stdout);
     }
-    Err(format!("kubectl {words} failed ({}): {}{}", output.code, output.stdout, output.stderr).into())
+    Err(format!("kubectl {words} failed ({}): {}{}", output.code, output.stderr, output.stdout).into())
 }

@@ -12,7 +12,8 @@ const SIDE_BY_SIDE: usize = 4;
 
 /// One end-to-end test.
 pub struct Scenario<World> {
-    name: &'static str,
+    pub(crate) name: &'static str,
+    pub(crate) is_slow: bool,
     run: Run<World>,
 }
 
@@ -25,17 +26,26 @@ enum Run<World> {
 impl<World> Scenario<World> {
     /// Leaves the shared world as it is for others, and so runs beside them.
     pub const fn beside(name: &'static str, run: fn(&World) -> Result<()>) -> Self {
-        Self { name, run: Run::Beside(run) }
+        Self { name, is_slow: false, run: Run::Beside(run) }
     }
 
     /// Disturbs the shared world, and so runs when all that stand before it have ended, and before all that follow.
     pub const fn alone(name: &'static str, run: fn(&mut World) -> Result<()>) -> Self {
-        Self { name, run: Run::Alone(run) }
+        Self { name, is_slow: false, run: Run::Alone(run) }
     }
 
     /// Makes a world of its own, and so runs beside whatever happens in the shared one.
     pub const fn apart(name: &'static str, run: fn() -> Result<()>) -> Self {
-        Self { name, run: Run::Apart(run) }
+        Self { name, is_slow: false, run: Run::Apart(run) }
+    }
+
+    /// A repetition, a search for a planted bug or a slow variant of another scenario, which is left to `deploy/test all`.
+    pub(crate) const fn slow(self) -> Self {
+        Self { is_slow: true, ..self }
+    }
+
+    pub(crate) fn runs_apart(&self) -> bool {
+        matches!(self.run, Run::Apart(_))
     }
 
     pub fn runs_alone(&self) -> bool {
@@ -43,8 +53,13 @@ impl<World> Scenario<World> {
     }
 }
 
-/// Runs the scenarios that the words name (all, without words), and prints the sum in one line. A word that is no whole name is a
-/// part of names.
+/// Whether a word selects one of these names. A word that is no whole name is a part of names.
+pub fn is_named(names: &[&str], name: &str, word: &str) -> bool {
+    name == word || (name.contains(word) && !names.contains(&word))
+}
+
+/// Runs the scenarios that the words name (all, without words), and prints the sum in one line. Those that make their own worlds
+/// come last, one at a time: `deploy/test` runs them side by side, each in a sandbox.
 pub fn run_all<World: Sync>(
     world: &mut World,
     scenarios: Vec<Scenario<World>>,
@@ -53,36 +68,27 @@ pub fn run_all<World: Sync>(
 ) -> ExitCode {
     let (start, all) = (Instant::now(), scenarios.len());
     let names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name).collect();
-    let has_shared_world = scenarios.iter().any(|scenario| !matches!(scenario.run, Run::Apart(_)));
-    let is_named = |name: &str, word: &str| if names.contains(&word) { name == word } else { name.contains(word) };
     let is_wanted =
-        |scenario: &Scenario<World>| words.is_empty() || words.iter().any(|word| is_named(scenario.name, word));
-    let (apart, shared): (Vec<_>, Vec<_>) =
-        scenarios.into_iter().filter(is_wanted).partition(|scenario| matches!(scenario.run, Run::Apart(_)));
+        |scenario: &Scenario<World>| words.is_empty() || words.iter().any(|word| is_named(&names, scenario.name, word));
+    let (apart, shared): (Vec<_>, Vec<_>) = scenarios.into_iter().filter(is_wanted).partition(Scenario::runs_apart);
     let sum = Sum::default();
-    let next = AtomicUsize::new(0);
-    let run_apart = || {
-        while let Some(scenario) = apart.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Run::Apart(run) = scenario.run {
-                sum.add(scenario.name, Outcome::of(run), String::new);
-            }
+    for step in shared.chunk_by(|one, next| !one.runs_alone() && !next.runs_alone()) {
+        if let [Scenario { name, run: Run::Alone(run), .. }] = step {
+            let outcome = Outcome::of(|| run(world));
+            sum.add(name, outcome, || on_failure(world));
+        } else {
+            side_by_side(SIDE_BY_SIDE, step, |scenario| {
+                if let Run::Beside(run) = scenario.run {
+                    sum.add(scenario.name, Outcome::of(|| run(world)), || on_failure(world));
+                }
+            });
         }
-    };
-    thread::scope(|scope| {
-        scope.spawn(run_apart);
-        for step in shared.chunk_by(|one, next| !one.runs_alone() && !next.runs_alone()) {
-            if let [Scenario { name, run: Run::Alone(run) }] = step {
-                let outcome = Outcome::of(|| run(world));
-                sum.add(name, outcome, || on_failure(world));
-            } else {
-                side_by_side(world, step, &sum, &on_failure);
-            }
+    }
+    for scenario in apart {
+        if let Run::Apart(run) = scenario.run {
+            sum.add(scenario.name, Outcome::of(run), String::new);
         }
-        // The shared world has left room for a second one. Long scenarios, which have none, measure and so run one at a time.
-        if has_shared_world {
-            run_apart();
-        }
-    });
+    }
     let (passed, failed) = (sum.passed.into_inner(), sum.failed.into_inner());
     println!(
         "{passed} passed, {failed} failed, {} skipped, in {:.0} s",
@@ -92,25 +98,19 @@ pub fn run_all<World: Sync>(
     if failed == 0 && passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Each of the threads takes the next scenario that nobody has begun.
-fn side_by_side<World: Sync>(
-    world: &World,
-    scenarios: &[Scenario<World>],
-    sum: &Sum,
-    on_failure: &(impl Fn(&World) -> String + Sync),
-) {
+/// Each of the threads takes the next item that nobody has begun. The results are in no order.
+pub fn side_by_side<Item: Sync, Done: Send>(
+    threads: usize,
+    items: &[Item],
+    work: impl Fn(&Item) -> Done + Sync,
+) -> Vec<Done> {
     let next = AtomicUsize::new(0);
+    let take_turns =
+        || std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).map(&work).collect::<Vec<_>>();
     thread::scope(|scope| {
-        for _ in 0..SIDE_BY_SIDE.min(scenarios.len()) {
-            scope.spawn(|| {
-                while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if let Run::Beside(run) = scenario.run {
-                        sum.add(scenario.name, Outcome::of(|| run(world)), || on_failure(world));
-                    }
-                }
-            });
-        }
-    });
+        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(take_turns)).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("the work catches its panics")).collect()
+    })
 }
 
 struct Outcome {

@@ -6,6 +6,13 @@ use super::Result;
 
 const LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+const RAN_OUT: &str = ": not within ";
+
+/// Whether the first line of a failure tells of a wait that ran out, here or in kubectl, and not of an assertion.
+pub fn is_timeout(cause: &str) -> bool {
+    (cause.contains(RAN_OUT) || cause.contains("timed out waiting for the condition")) && !cause.contains("panicked at")
+}
 
 /// Asks until the answer is Ok; the last refusal is the failure.
 pub fn eventually<Seen>(what: &str, ask: impl FnMut() -> Result<Seen>) -> Result<Seen> {
@@ -15,12 +22,14 @@ pub fn eventually<Seen>(what: &str, ask: impl FnMut() -> Result<Seen>) -> Result
 pub fn eventually_within<Seen>(limit: Duration, what: &str, mut ask: impl FnMut() -> Result<Seen>) -> Result<Seen> {
     let start = Instant::now();
     loop {
+        let asked = Instant::now();
         match ask() {
             Ok(seen) => return Ok(seen),
             Err(error) if start.elapsed() > limit => {
-                return Err(format!("{what}: not within {} s: {error}", limit.as_secs()).into());
+                return Err(format!("{what}{RAN_OUT}{} s: {error}", limit.as_secs()).into());
             }
-            Err(_) => std::thread::sleep(PAUSE),
+            // Asking may start a process, and must leave the CPUs to what it waits for.
+            Err(_) => std::thread::sleep((asked.elapsed() * 2).clamp(PAUSE, MAX_PAUSE)),
         }
     }
 }

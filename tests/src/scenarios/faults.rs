@@ -10,23 +10,35 @@ use super::World;
 use super::walk::{name_of, pods_of};
 use crate::harness::{Kubectl, Result, Scenario, eventually};
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::alone("kill-each-process-during-a-rollout", kill_each)];
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::alone("kill-each-process-during-a-rollout", |world| {
+        kill_each(world, "faults", |it| !is_of_another_node(it))
+    }),
+    Scenario::alone("kill-each-process-of-the-other-nodes", |world| {
+        kill_each(world, "more-faults", is_of_another_node)
+    })
+    .slow(),
+];
 
-/// Every process is killed once, each while a rollout runs. Every rollout completes, a bystander's containers run on
+fn is_of_another_node(process: &str) -> bool {
+    process.contains("-node-") && !process.ends_with("-node-1")
+}
+
+/// Every chosen process is killed once, each while a rollout runs. Every rollout completes, a bystander's containers run on
 /// untouched, and every write that was acknowledged is there at the end.
-fn kill_each(world: &mut World) -> Result<()> {
-    let kubectl = world.namespace("faults")?;
+fn kill_each(world: &mut World, namespace: &str, is_chosen: fn(&str) -> bool) -> Result<()> {
+    let kubectl = world.namespace(namespace)?;
     let images = [world.image("nginx:1")?, world.image("nginx:2")?];
     for name in ["bystander", "subject"] {
         kubectl.run(&format!("create deployment {name} --image={} --replicas=3", images[0]))?;
         kubectl.run(&format!("rollout status deployment/{name} --timeout=180s"))?;
     }
-    // All replicas are replaced at once: sixteen rollouts take their time.
+    // All replicas are replaced at once: so many rollouts take their time.
     let at_once = r#"{"spec":{"strategy":{"rollingUpdate":{"maxSurge":"100%"}}}}"#;
     kubectl.run_words(&["patch", "deployment", "subject", "--patch", at_once])?;
     let before = containers(&kubectl)?;
     let mut acknowledged = Vec::new();
-    for (round, process) in world.cluster.processes()?.iter().enumerate() {
+    for (round, process) in world.cluster.processes()?.iter().filter(|process| is_chosen(process)).enumerate() {
         let image = &images[(round + 1) % 2];
         kubectl.run(&format!("set image deployment/subject nginx={image}"))?;
         let pid = world.cluster.pid_of(process)?;
@@ -36,19 +48,20 @@ fn kill_each(world: &mut World) -> Result<()> {
             world.cluster.up(world.shape, &world.flags())?;
         }
         let note = format!("round-{round}");
-        eventually(&format!("a write is acknowledged after {process} was killed"), || {
-            kubectl.run(&format!("create configmap {note} --from-literal=killed={process}"))
-        })?;
+        kubectl.write_until_acknowledged(&note, process)?;
         acknowledged.push((note, process.clone()));
         eventually(&format!("the rollout completes after {process} was killed"), || {
             kubectl.run("rollout status deployment/subject --timeout=60s")
         })?;
-        let restarted = world.cluster.pid_of(process)?;
-        assert_ne!(restarted, pid, "{process} was started again");
+        // A rollout does not need every process. 0 is recorded for one that is just being started.
+        eventually(&format!("{process} is started again"), || match world.cluster.pid_of(process)? {
+            now if now == pid || now == 0 => Err(format!("its process ID is {now}").into()),
+            _ => Ok(()),
+        })?;
     }
     for (note, process) in &acknowledged {
         let found = kubectl.get(&format!("configmap {note}"))?;
-        assert_eq!(found["data"]["killed"].as_str(), Some(process.as_str()));
+        assert_eq!(found["data"]["word"].as_str(), Some(process.as_str()));
     }
     assert_eq!(containers(&kubectl)?, before, "the bystander's containers ran on");
     kubectl.run("delete deployment bystander subject").map(drop)

@@ -3,7 +3,7 @@
 use super::{World, life_cycle};
 use crate::harness::{
     Cluster, MACHINE, MINDS_NO_FULL_DISK, Network, Result, Scenario, Shape, catching, eventually,
-    on_a_machine_of_its_own, on_the_machine_beside, run,
+    on_a_machine_of_its_own, on_the_machine_beside, run, scratch_directory,
 };
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("a-machine-joins", joining)];
@@ -30,7 +30,7 @@ fn story(world: &mut World) -> Result<()> {
     let words: Vec<&str> = command.split_whitespace().collect();
     let [_, _, _, server, _, token] = words[..] else { return Err(format!("another command: {command}").into()) };
     let kubectl = world.namespace("joined")?;
-    let directory = tempfile::Builder::new().prefix("keelson-e2e-").tempdir_in("/tmp")?;
+    let directory = scratch_directory()?;
     let mut second = Cluster::at(directory.path())?;
     on_the_machine_beside(|| {
         let for_disk = MINDS_NO_FULL_DISK.map(|flag| format!("--flag={flag}"));

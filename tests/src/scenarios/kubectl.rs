@@ -2,27 +2,47 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::ops::Range;
 
 use serde_json::json;
 
 use super::World;
 use crate::harness::{Kubectl, Result, Scenario, eventually};
 
-pub const SCENARIOS: [Scenario<World>; 5] = [
-    Scenario::beside("kubectl-objects", |world| with_each(world, "objects", objects)),
-    Scenario::beside("kubectl-rollouts", |world| with_each(world, "rollouts", rollouts)),
-    Scenario::beside("kubectl-streams", |world| with_each(world, "streams", streams)),
+pub const SCENARIOS: [Scenario<World>; 7] = [
+    Scenario::beside("kubectl-objects", |world| with_each(world, FIRST, "objects", objects)),
+    Scenario::beside("kubectl-rollouts", |world| with_each(world, FIRST, "rollouts", rollouts)),
+    Scenario::beside("kubectl-streams", |world| with_each(world, FIRST, "streams", streams)),
     Scenario::beside("kubectl-spdy", |world| {
         let as_before_1_30 = ["KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false", "KUBECTL_PORT_FORWARD_WEBSOCKETS=false"];
         streams(world, &world.namespace("spdy")?.with_environment(&as_before_1_30))
     }),
     // It drains a node.
-    Scenario::alone("kubectl-nodes-and-cascades", |world| with_each(world, "nodes", nodes_and_cascades)),
+    Scenario::alone("kubectl-nodes-and-cascades", |world| with_each(world, FIRST, "nodes", nodes_and_cascades)),
+    Scenario::beside("kubectl-of-other-versions", |world| {
+        with_each(world, OTHERS, "objects", objects)?;
+        with_each(world, OTHERS, "rollouts", rollouts)?;
+        with_each(world, OTHERS, "streams", streams)
+    })
+    .slow(),
+    Scenario::alone("kubectl-of-other-versions-on-nodes", |world| {
+        with_each(world, OTHERS, "nodes", nodes_and_cascades)
+    })
+    .slow(),
 ];
 
-/// A session with each kubectl, in a namespace of its own that is deleted at the end.
-fn with_each(world: &World, name: &str, session: fn(&World, &Kubectl) -> Result<()>) -> Result<()> {
-    for (number, program) in Kubectl::programs().iter().enumerate() {
+/// Positions in `KUBECTLS`.
+const FIRST: Range<usize> = 0..1;
+const OTHERS: Range<usize> = 1..usize::MAX;
+
+/// A session with each of these kubectls, in a namespace of its own that is deleted at the end.
+fn with_each(
+    world: &World,
+    which: Range<usize>,
+    name: &str,
+    session: fn(&World, &Kubectl) -> Result<()>,
+) -> Result<()> {
+    for (number, program) in Kubectl::programs().iter().enumerate().filter(|(number, _)| which.contains(number)) {
         let namespace = format!("{name}-{number}");
         let kubectl = world.namespace(&namespace)?.by(program);
         session(world, &kubectl).map_err(|error| format!("with {}: {error}", program.display()))?;

@@ -4,7 +4,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::World;
-use crate::harness::{Result, Scenario, Shape, eventually};
+use crate::harness::{Result, Scenario, Shape};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::alone("lost-quorum", lost_quorum)];
 
@@ -45,9 +45,7 @@ fn lost_quorum(world: &mut World) -> Result<()> {
     let members = world.cluster.keelson("store", &list)?.stdout;
     assert_eq!(members.matches("voter").count(), 3, "{members}");
     kill(Pid::from_raw(world.cluster.pid_of("raftstore-member-1")?), Signal::SIGKILL)?;
-    eventually("a write is acknowledged after that", || {
-        kubectl.run("create configmap newer --from-literal=word=written")
-    })?;
+    kubectl.write_until_acknowledged("newer", "written")?;
     let kept = kubectl.run("get configmap kept new newer --output=jsonpath={.items[*].data.word}")?;
     assert_eq!(kept, "acknowledged written written");
     Ok(())

@@ -98,12 +98,12 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(joining::SCENARIOS);
     scenarios.extend(servers::SCENARIOS);
     scenarios.extend(incarnations::SCENARIOS);
-    scenarios.push(store_power::SCENARIO);
+    scenarios.extend(store_power::SCENARIOS);
     scenarios.push(tutorial::SCENARIO);
     scenarios
 }
 
-/// Those that `deploy/test` leaves out.
+/// Those that run only when they are named: they take long, measure, or need Docker.
 pub fn long() -> Vec<Scenario<World>> {
     servers::LONG
         .into_iter()

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::harness::{
     Background, Cluster, Collector, Image, Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, Shape,
-    busybox, eventually, nginx, peer, program, redis,
+    busybox, eventually, nginx, peer, program, redis, scratch_directory,
 };
 
 /// What most scenarios run on.
@@ -35,8 +35,7 @@ impl World {
     }
 
     pub fn of(shape: Shape) -> Result<Self> {
-        // A short path, since sockets lie below it.
-        let directory = tempfile::Builder::new().prefix("keelson-e2e-").tempdir_in("/tmp")?;
+        let directory = scratch_directory()?;
         let cluster = Cluster::at(directory.path())?;
         Ok(Self {
             registry: None,

@@ -21,7 +21,7 @@ mod watch;
 use std::thread;
 
 use super::World;
-use crate::harness::{Result, Scenario, catching};
+use crate::harness::{Result, Scenario, catching, is_timeout};
 use stage::{Spec, Stage};
 
 pub const SCENARIOS: [Scenario<World>; 11] = [
@@ -41,16 +41,18 @@ pub const SCENARIOS: [Scenario<World>; 11] = [
 
 /// Runs the specs of an area side by side, and fails with all that do not hold.
 fn enact(world: &World, area: &str, specs: &[Spec]) -> Result<()> {
-    let failures: Vec<String> = thread::scope(|scope| {
+    let mut failures: Vec<String> = thread::scope(|scope| {
         let start = |(number, &(name, run)): (usize, &Spec)| {
             scope.spawn(move || {
                 let outcome = catching(|| run(&Stage::new(world, format!("conformance-{area}-{number}"))?));
-                outcome.err().map(|error| format!("\n  {name}: {error}"))
+                outcome.err().map(|error| format!("{name}: {error}"))
             })
         };
         let running: Vec<_> = specs.iter().enumerate().map(start).collect();
         running.into_iter().filter_map(|spec| spec.join().expect("its panic was caught")).collect()
     });
     println!("conformance of {area}: {} of {} specs hold", specs.len() - failures.len(), specs.len());
-    if failures.is_empty() { Ok(()) } else { Err(failures.concat().into()) }
+    // The first decides whether there is a second try.
+    failures.sort_by_key(|failure| is_timeout(failure));
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }

@@ -169,7 +169,7 @@ impl Bench {
         let listed: Vec<String> = damaged.iter().map(|it| format!("{}: {}", it.file.display(), it.how)).collect();
         self.start(&mut damaged).and_then(|()| self.check(&mut damaged)).map_err(|error| {
             let logs = victim.within(|| Ok(victim.cluster.log_tails())).unwrap_or_default();
-            format!("{logs}\n{error}\nafter this damage:\n{}", listed.join("\n")).into()
+            format!("{error}\nafter this damage:\n{}\n{logs}", listed.join("\n")).into()
         })
     }
 

@@ -16,11 +16,12 @@ use super::World;
 use super::years::call;
 use crate::harness::{
     Disk, FileSystem, Fleet, Machine, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, Scenario, WIRE, eventually,
-    self_checking,
+    kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
-    Scenario::apart("disks-power-cuts", power_cuts::a_few),
+pub const SCENARIOS: [Scenario<World>; 4] = [
+    Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
+    Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
     Scenario::apart("disks-lost-volumes", volumes::never_replaced_by_nothing),
 ];
@@ -159,5 +160,5 @@ fn agent_metrics(server: &Machine, node: &str) -> Result<String> {
 
 /// Where a machine's disk is kept after a failure.
 fn kept_disk(what: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("keelson-failed-{what}.img"))
+    kept_logs().unwrap_or_else(std::env::temp_dir).join(format!("keelson-failed-{what}.img"))
 }

@@ -56,10 +56,8 @@ enum Acknowledged {
 }
 
 /// A cut in the first `up`, and then one just after a pod has started from a new image.
-pub fn a_few() -> Result<()> {
-    let site = Site::new()?;
-    run(&site, 0, 1)?;
-    run(&site, 1, 1)
+pub fn a_few(seed: u64) -> Result<()> {
+    run(&Site::new()?, seed, 1)
 }
 
 pub fn many() -> Result<()> {
@@ -86,7 +84,7 @@ fn run(site: &Site, seed: u64, cuts: usize) -> Result<()> {
     trial.machine.power_cut()?;
     let kept = kept_disk(&format!("cut-{seed}"));
     trial.disk.copy_to(&kept)?;
-    Err(format!("{logs}\nseed {seed} on {file_system:?}: {error}\nthe disk is kept in {}", kept.display()).into())
+    Err(format!("seed {seed} on {file_system:?}: {error}\nthe disk is kept in {}\n{logs}", kept.display()).into())
 }
 
 fn has_tmpfs(seed: u64) -> bool {

@@ -11,8 +11,11 @@ use serde_json::Value;
 use super::{World, life_cycle};
 use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
 
-pub const SCENARIOS: [Scenario<World>; 2] =
-    [Scenario::apart("explain", quick), Scenario::apart("explain-on-several-machines", machines::run)];
+pub const SCENARIOS: [Scenario<World>; 3] = [
+    Scenario::apart("explain", quick),
+    Scenario::apart("explain-more-plans", more_plans).slow(),
+    Scenario::apart("explain-on-several-machines", machines::run),
+];
 pub const LONG: [Scenario<World>; 2] =
     [Scenario::apart("why-everything", all_situations), Scenario::apart("plan-against-reality", all_seeds)];
 
@@ -31,10 +34,14 @@ fn quick() -> Result<()> {
         assert_eq!(healthy, "Nothing is wrong in the cluster (1 node, 0 pods).\n");
         situations::run(world, true)?;
         rights::run(world)?;
-        // Not the seeds that lose a node, which takes half a minute.
-        [0, 1, 2, 7, 18].into_iter().try_for_each(|seed| reality::run(world, seed))?;
+        reality::run(world, 2)?;
         costs::run(world)
     })
+}
+
+/// Not the seeds that lose a node, which takes half a minute.
+fn more_plans() -> Result<()> {
+    on_a_cluster(|world| [0, 1, 7, 18].into_iter().try_for_each(|seed| reality::run(world, seed)))
 }
 
 fn all_situations() -> Result<()> {

@@ -10,7 +10,7 @@ use crate::harness::Scenario;
 pub const SCENARIOS: [Scenario<World>; 3] = [
     Scenario::apart("a-restore-supersedes", superseding::by_a_restore),
     Scenario::apart("servers-compare-their-encryption", encryption::at_join_and_start),
-    Scenario::apart("a-sequence-of-operations", sequences::short),
+    Scenario::apart("a-sequence-of-operations", sequences::short).slow(),
 ];
 
 pub const LONG: [Scenario<World>; 2] =

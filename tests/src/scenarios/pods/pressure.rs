@@ -6,7 +6,7 @@ use super::{create, event, idle, phase, shell, shows};
 use crate::harness::{Network, Result, Scenario, Shape, catching, eventually};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("pods-are-evicted-for-process-ids", short_of_pids)];
+pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("pods-are-evicted-for-process-ids", short_of_pids).slow()];
 
 fn short_of_pids() -> Result<()> {
     let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;

@@ -14,11 +14,16 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::World;
-use crate::harness::{Disk, FileSystem, Result, Scenario, on_a_machine_of_its_own, run as run_command};
+use crate::harness::{
+    Disk, FileSystem, Result, Scenario, on_a_machine_of_its_own, run as run_command, scratch_directory,
+};
 use members::Members;
 use writes::{Progress, Writer};
 
-pub const SCENARIO: Scenario<World> = Scenario::apart("store-power-cuts", || on_a_machine_of_its_own(quick));
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::apart("store-power-cuts", || on_a_machine_of_its_own(quick)),
+    Scenario::apart("store-power-cuts-find-a-planted-bug", || on_a_machine_of_its_own(planted)).slow(),
+];
 pub const LONG: Scenario<World> = Scenario::apart("thousand-power-cuts", || on_a_machine_of_its_own(long));
 
 /// One disk takes so many, so that sled reuses its segments and the log its files.
@@ -29,13 +34,18 @@ const PLANTED: &str = "unsynced-state";
 
 fn quick() -> Result<()> {
     // Both file systems, and one member and three.
-    [0, 1, 2].into_iter().try_for_each(|seed| run(seed, 4, None))?;
-    let found =
-        (0..20).filter(|seed| seed % 3 != 2).find_map(|seed| run(seed, CUTS_FOR_EACH_SEED, Some(PLANTED)).err());
-    let found = found.ok_or("the planted bug was not found")?.to_string();
-    // sled may panic on such a file before the member says that it is damaged.
-    let is_damage = ["is damaged", "/sled-"].iter().any(|sign| found.contains(sign));
-    if is_damage { Ok(()) } else { Err(format!("with the planted bug, something else failed: {found}").into()) }
+    [0, 1, 2].into_iter().try_for_each(|seed| run(seed, 4, None))
+}
+
+/// What a member says about the damage depends on which pages were lost. So the bug counts as found when a seed fails that passes
+/// both without the cuts and without the bug.
+fn planted() -> Result<()> {
+    let mut of_one_member = (0..200).filter(|seed| seed % 3 != 2);
+    let found = of_one_member.find_map(|seed| Some((seed, run(seed, CUTS_FOR_EACH_SEED, Some(PLANTED)).err()?)));
+    let (seed, error) = found.ok_or("the planted bug was not found")?;
+    println!("with the planted bug, {error}");
+    run(seed, 0, Some(PLANTED))?;
+    run(seed, CUTS_FOR_EACH_SEED, None)
 }
 
 fn long() -> Result<()> {
@@ -62,7 +72,7 @@ fn run(seed: u64, cuts: u32, bug: Option<&str>) -> Result<()> {
     nix::mount::mount::<str, _, str, str>(None, "/", None, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None)?;
     let mut random = StdRng::seed_from_u64(seed);
     let file_system = if seed.is_multiple_of(2) { FileSystem::Ext4 } else { FileSystem::Xfs };
-    let directory = tempfile::Builder::new().prefix("keelson-e2e-").tempdir_in("/tmp")?;
+    let directory = scratch_directory()?;
     // A cut loses the same wherever the disk's file is, and in memory a sync costs nothing.
     let _memory = Tmpfs::mount(directory.path())?;
     let mount_point = directory.path().join("disk");

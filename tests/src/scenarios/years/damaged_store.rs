@@ -66,7 +66,7 @@ pub fn among_three_servers() -> Result<()> {
         until(1, "out of space", || alpha.keelson("why", &[]))?;
         assert_refused(alpha.kubectl("create configmap refused"), "space exceeded");
         gamma.power_cut()?;
-        eventually("the others take writes", || alpha.kubectl("create configmap taken"))?;
+        alpha.within(|| alpha.cluster.kubectl()?.write_until_acknowledged("taken", "by-the-others"))?;
 
         beta.power_cut()?;
         for command in ["status", "why"] {

@@ -21,7 +21,7 @@ pub const SCENARIOS: [Scenario<World>; 12] = [
     Scenario::apart("years-repaired-store", damaged_store::among_three_servers),
     Scenario::apart("years-full-disk", disks::full_and_free_again),
     Scenario::apart("years-node-out-of-space", disks::out_of_space),
-    Scenario::apart("years-node-out-of-inodes", disks::out_of_inodes),
+    Scenario::apart("years-node-out-of-inodes", disks::out_of_inodes).slow(),
     Scenario::apart("years-own-disks", disks::emptied_by_a_purge),
     Scenario::apart("years-linked-disk", disks::volumes_outlive_a_purge),
     Scenario::apart("years-upgrades", upgrades::from_the_oldest_data_forth_and_back),

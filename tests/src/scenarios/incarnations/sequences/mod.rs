@@ -17,7 +17,7 @@ use model::Model;
 use model::Operation::{self, *};
 use operations::Site;
 
-/// What `deploy/test` has time for.
+/// What `deploy/test all` has time for.
 pub fn short() -> Result<()> {
     run_all(&[
         JoinAsServer(1),

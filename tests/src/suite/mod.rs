@@ -1,0 +1,95 @@
+//! The part of `deploy/test` that follows the build: it chooses tests, runs them in sandboxes, and says how they went.
+//! Internal to that script, which calls it from the top of the checkout.
+
+mod job;
+mod nextest;
+mod plan;
+mod report;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use clap::Parser;
+
+use crate::harness::{Result, side_by_side};
+use nextest::Nextest;
+use plan::{Plan, Selection};
+use report::{Report, Verdict};
+
+#[derive(Parser)]
+struct Options {
+    /// An empty directory for the logs of tests that fail
+    #[arg(long)]
+    logs: PathBuf,
+    /// A stage that is over already, as NAME=SECONDS
+    #[arg(long)]
+    stage: Vec<String>,
+    /// Nothing, `all`, `quick`, or names of tests
+    words: Vec<String>,
+    /// The options with which cargo has built the tests
+    #[arg(last = true)]
+    cargo: Vec<String>,
+}
+
+pub fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(report) => {
+            println!("{report}");
+            if report.is_green() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Err(error) => {
+            eprintln!("test: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: &Options) -> Result<Report> {
+    let mut report = Report::default();
+    for stage in &options.stage {
+        let (name, seconds) = stage.split_once('=').ok_or("a stage is NAME=SECONDS")?;
+        report.stages.push((name.to_owned(), seconds.parse()?));
+    }
+    let (selection, nextest) = (Selection::of(&options.words), Nextest { cargo: &options.cargo });
+    let plan = Plan::new(&selection, &nextest.list()?)?;
+    // Tests wait for a good part of their time, so there are more of them than CPUs.
+    let lanes = std::thread::available_parallelism()?.get() + 1;
+
+    if let Some(filter) = &plan.nextest {
+        let outcomes = stage(&mut report, "Unit and component tests", || nextest.run(filter, lanes, &options.logs))?;
+        report.outcomes.extend(outcomes);
+    }
+    // Each cluster takes some of the 128 inotify instances that a user has by default.
+    let clusters = lanes.min(3);
+    for (name, jobs, lanes) in [
+        ("Chaos on the store", &plan.chaos, clusters),
+        ("End-to-end tests", &plan.scenarios, clusters),
+        ("Long end-to-end tests", &plan.long, 1),
+    ] {
+        if !jobs.is_empty() {
+            let outcomes = stage(&mut report, name, || side_by_side(lanes, jobs, |job| job.run(&options.logs)));
+            report.outcomes.extend(outcomes.into_iter().flatten());
+        }
+    }
+    if selection == Selection::Default {
+        for (index, job) in plan::second_tries(&report.outcomes) {
+            let name = format!("Once more, alone: {}", report.outcomes[index].name);
+            let again = stage(&mut report, &name, || job.run(&options.logs.join(format!("again-{index}"))));
+            if again.iter().all(|outcome| outcome.verdict == Verdict::Passed) {
+                report.outcomes[index].verdict = Verdict::Flaky;
+            }
+        }
+    }
+    // It stays if a test has left logs in it.
+    let _ = std::fs::remove_dir(&options.logs);
+    Ok(report)
+}
+
+fn stage<Value>(report: &mut Report, name: &str, work: impl FnOnce() -> Value) -> Value {
+    println!("\n== {name}");
+    let start = Instant::now();
+    let value = work();
+    report.stages.push((name.to_owned(), start.elapsed().as_secs()));
+    value
+}
