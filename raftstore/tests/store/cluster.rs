@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::os::unix::fs::MetadataExt as _;
+use std::ops::Bound;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use keelson_wire::etcdserverpb as etcd;
+use raftstore::disk::{SledStorage, Storage as _};
 use tokio::sync::Mutex;
 
 use crate::harness::{Cluster, Member, get, prefix, put};
@@ -329,35 +331,33 @@ async fn a_snapshot_goes_on_where_its_connection_broke() {
     assert_eq!(log.matches("snapshot installed").count(), 1, "{log}");
 }
 
-/// Bytes on the disk below a directory.
-fn size_of(directory: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
-    let size = |entry: std::fs::DirEntry| match entry.file_type() {
-        Ok(kind) if kind.is_dir() => size_of(&entry.path()),
-        _ => entry.metadata().map_or(0, |metadata| metadata.blocks() * 512),
-    };
-    entries.flatten().map(size).sum()
+/// The bytes of the values that a database in use would have after a crash. The size of its files does not tell.
+fn recoverable_bytes(database: &Path) -> Option<usize> {
+    let copy = tempfile::tempdir().expect("a directory");
+    let copied = Command::new("cp").arg("-rT").args([database, copy.path()]).output().expect("cp runs");
+    let storage = copied.status.success().then(|| SledStorage::open(copy.path(), 1 << 20))?.ok()?;
+    storage.scan(Bound::Unbounded, Bound::Unbounded).map(|record| Some(record.ok()?.1.len())).sum()
 }
 
 /// The receiver is killed in the middle, and stays away for a while.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_goes_on_where_its_receiver_was_killed() {
-    const BYTES: u64 = 300 * 30_000;
-    let gate = Arc::new(Gate { open_for: AtomicU64::new(5 << 20), carried: AtomicU64::new(0) });
-    let (mut cluster, mut joiner, _) = adds_one_that_needs_a_snapshot(30_000, async |joiner| {
+    const BYTES: u64 = 300 * 60_000;
+    // Nothing is synced on the way, so a crash loses the last megabytes that came through the gate.
+    let gate = Arc::new(Gate { open_for: AtomicU64::new(14 << 20), carried: AtomicU64::new(0) });
+    let (mut cluster, mut joiner, _) = adds_one_that_needs_a_snapshot(60_000, async |joiner| {
         Some(gated_proxy(joiner.peer_address(), gate.clone()).await)
     })
     .await;
-    // sled takes some 12 MB for what comes up to the gate, and has the last of it in its buffers.
     let received = joiner.data_dir.join("state-2");
-    crate::harness_wait(|| async { size_of(&received) > 8 << 20 }).await;
+    crate::harness_wait(|| async { recoverable_bytes(&received) > Some(3 << 20) }).await;
     joiner.kill();
     let before = gate.carried.load(Ordering::Acquire);
     // Whoever sends to a member that is away waits for it.
     tokio::time::sleep(Duration::from_secs(2)).await;
     gate.open_for.store(u64::MAX, Ordering::Release);
     joiner.start();
-    has_all(&joiner, 30_000).await;
+    has_all(&joiner, 60_000).await;
     let after = gate.carried.load(Ordering::Acquire) - before;
     let log = log_of(&joiner);
     assert!(log.contains("resuming an interrupted snapshot transfer"), "{log}");
@@ -378,7 +378,7 @@ async fn a_snapshot_goes_on_where_its_receiver_was_killed() {
     // Another restart finds a state like any other, and nothing beside it.
     joiner.kill();
     joiner.start();
-    has_all(&joiner, 30_000).await;
+    has_all(&joiner, 60_000).await;
     assert!(!joiner.data_dir.join("state-1").exists());
     cluster.members[0].kill();
 }
