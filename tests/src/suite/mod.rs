@@ -17,6 +17,9 @@ use nextest::Nextest;
 use plan::{Plan, Selection};
 use report::{Report, Verdict};
 
+/// Three keep two CPUs busy, and each takes some of the 128 inotify instances that a user has by default.
+const CLUSTERS_AT_ONCE: usize = 3;
+
 #[derive(Parser)]
 struct Options {
     /// An empty directory for the logs of tests that fail
@@ -53,18 +56,13 @@ fn run(options: &Options) -> Result<Report> {
     }
     let (selection, nextest) = (Selection::of(&options.words), Nextest { cargo: &options.cargo });
     let plan = Plan::new(&selection, &nextest.list()?)?;
-    // Tests wait for a good part of their time, so there are more of them than CPUs.
-    let lanes = std::thread::available_parallelism()?.get() + 1;
-
     if let Some(filter) = &plan.nextest {
-        let outcomes = stage(&mut report, "Unit and component tests", || nextest.run(filter, lanes, &options.logs))?;
+        let outcomes = stage(&mut report, "Unit and component tests", || nextest.run(filter, &options.logs))?;
         report.outcomes.extend(outcomes);
     }
-    // Each cluster takes some of the 128 inotify instances that a user has by default.
-    let clusters = lanes.min(3);
     for (name, jobs, lanes) in [
-        ("Chaos on the store", &plan.chaos, clusters),
-        ("End-to-end tests", &plan.scenarios, clusters),
+        ("Chaos on the store", &plan.chaos, CLUSTERS_AT_ONCE),
+        ("End-to-end tests", &plan.scenarios, CLUSTERS_AT_ONCE),
         ("Long end-to-end tests", &plan.long, 1),
     ] {
         if !jobs.is_empty() {

@@ -36,13 +36,13 @@ impl Nextest<'_> {
         Ok(tests)
     }
 
-    pub fn run(&self, filter: &str, threads: usize, logs: &Path) -> Result<Vec<Outcome>> {
+    pub fn run(&self, filter: &str, logs: &Path) -> Result<Vec<Outcome>> {
         let directory = tempfile::tempdir_in(logs)?;
         let (settings, results) = (directory.path().join("nextest.toml"), directory.path().join("junit.xml"));
         fs::write(&settings, format!("profile.default.junit.path = {}\n", json!(results)))?;
         let status = sandbox()
             .args(["cargo", "nextest", "run", "--offline", filter])
-            .args([format!("--test-threads={threads}"), format!("--tool-config-file=suite:{}", settings.display())])
+            .arg(format!("--tool-config-file=suite:{}", settings.display()))
             .args(self.cargo)
             .status()?;
         let results = fs::read_to_string(results).map_err(|_| format!("nextest ended without results ({status})"))?;

@@ -1,8 +1,9 @@
-//! Checks of the repository itself: its layout, and that its documentation is current.
+//! Checks of the repository itself: its layout, its test sandbox, and that its documentation is current.
 
 mod commands;
 mod layout;
 mod links;
+mod sandbox;
 mod writes;
 
 use std::path::Path;

@@ -82,9 +82,11 @@ fn extended(world: &World) -> Result<()> {
 
 /// So many moorings on each node.
 fn offer(kubectl: &Kubectl, moorings: &Value) -> Result<()> {
-    NODES.into_iter().try_for_each(|node| {
+    for node in NODES {
         let status = json!({ "status": { "capacity": { MOORING: moorings } } });
         kubectl.api.call("PATCH", &format!("/api/v1/nodes/{node}/status"), Some(&status))?;
+    }
+    NODES.into_iter().try_for_each(|node| {
         eventually("the node offers them", || {
             let offered = &kubectl.get(&format!("node {node}"))?["status"]["allocatable"];
             if offered[MOORING] == *moorings { Ok(()) } else { Err(offered.to_string().into()) }
