@@ -11,6 +11,7 @@ pub(crate) mod json_file;
 #[cfg(test)]
 pub(crate) mod memory;
 mod monitored;
+mod quiesce;
 mod sled_storage;
 mod synchronous;
 

@@ -19,6 +19,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::RwLock;
 
 use super::bundles::Engine;
+use super::quiesce::{WRITE_EACH_ID, quiesce, run_deferred};
 use super::{Batch, Error, Records, Result, Storage, synchronous};
 
 const SEGMENT: usize = 256 << 10;
@@ -168,6 +169,7 @@ impl SledStorage {
     /// Opens or makes the database in `path`; `cache` bounds sled's page cache in bytes.
     pub fn open(path: &Path, cache: u64) -> Result<Self> {
         let config = sled::Config::new().path(path).cache_capacity(cache).segment_size(SEGMENT).flush_every_ms(None);
+        let config = config.idgen_persist_interval(WRITE_EACH_ID);
         let file =
             synchronous::open(path).map_err(|source| Error::File { what: "open", path: path.to_owned(), source })?;
         let started = Instant::now();
@@ -246,7 +248,6 @@ impl Storage for SledStorage {
 
     fn write(&self, batch: Batch) -> Result<()> {
         let mut changes = sled::Batch::default();
-        let count = batch.len();
         for (key, value) in batch.changes {
             let Some(value) = value else {
                 for part in 1..=self.reader.parts_of(&key)? {
@@ -267,10 +268,11 @@ impl Storage for SledStorage {
             let mark: &[u8] = if following == 0 { &[WHOLE] } else { &[IS_HEAD, high, low] };
             changes.insert(key, marked(mark, first));
         }
+        guarded(&self.reader.path, || quiesce(&self.reader.database))?;
         let no_reader = self.reader.batches.write();
         guarded(&self.reader.path, || self.reader.database.apply_batch(changes))?;
         drop(no_reader);
-        free_replaced(count);
+        run_deferred();
         Ok(())
     }
 
@@ -301,15 +303,6 @@ impl Engine for SledStorage {
         }
         let value = self.reader.assemble(&found, head)?;
         Ok(Some((Bytes::from_owner(found), value)))
-    }
-}
-
-/// Frees the pages that a batch of so many changes has replaced. sled leaves that to crossbeam-epoch, which takes a little
-/// at every 128th operation of a thread: a thread of few and large batches would free less than it replaces, for ever.
-fn free_replaced(changes: usize) {
-    const CHANGES_PER_STEP: usize = 8;
-    for _ in 0..=changes / CHANGES_PER_STEP {
-        crossbeam_epoch::pin().flush();
     }
 }
 

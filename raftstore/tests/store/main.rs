@@ -11,6 +11,7 @@ mod interoperability;
 mod operators;
 mod renewals;
 mod retention;
+mod slow_disk;
 mod socket;
 mod space;
 mod tls;
