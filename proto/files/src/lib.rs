@@ -7,6 +7,7 @@
 #![doc(hidden)]
 
 mod checksum;
+pub mod damage;
 mod draft;
 #[cfg(test)]
 mod tests;
