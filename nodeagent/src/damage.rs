@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use keelson_files::damage::{Failure, examine};
 use keelson_objects::storage::damage::{IMAGES_DAMAGED, RUNTIME_RESET_FILE, VOLUMES_LOST};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -153,6 +154,15 @@ impl Damage {
         };
         all.into_iter().filter_map(condition).collect()
     }
+}
+
+/// One of the agent's JSON files, or `None` if it is not there. Blocks.
+pub fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>, Failure<std::io::Error>> {
+    use std::io::ErrorKind::{NotADirectory, NotFound};
+    examine(|| match keelson_files::read(path) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+        text => Ok(Some(serde_json::from_slice(&text?)?)),
+    })
 }
 
 fn is_of_the_disk(error: &std::io::Error) -> bool {

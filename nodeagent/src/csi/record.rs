@@ -2,9 +2,10 @@
 //!
 //! Paths and the file's keys are the kubelet's: drivers and backup programs look for them.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use keelson_files::damage::Failure;
 use keelson_files::{Durable, PARENTS, Volatile};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -97,12 +98,10 @@ impl Record {
     pub fn all(root: &Path) -> Vec<Record> {
         let below = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten();
         let volumes = below(root.join("pods")).flat_map(|pod| below(pod.path().join(FOLDER)));
-        let read = |path: PathBuf| match keelson_files::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?))
-        {
-            Ok(record) => Some(record),
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => None,
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a volume's file is damaged");
+        let read = |path: PathBuf| match crate::damage::read_json(&path) {
+            Ok(record) => record,
+            Err(Failure::Damaged(error) | Failure::Inconclusive(error)) => {
+                tracing::warn!(path = %path.display(), %error, "cannot read a volume's file");
                 None
             }
         };

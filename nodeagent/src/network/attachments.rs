@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
+use keelson_files::damage::Failure;
 use keelson_files::{Durable, PARENTS, Volatile};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -126,11 +127,12 @@ impl Attachments {
                 continue;
             }
             let path = entry.path();
-            let attachment = match keelson_files::read(&path) {
+            let attachment = match crate::damage::read_json(&path) {
                 // Removed while we listed.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
-                text => serde_json::from_slice(&text.map_err(Error::io("reading", &path))?).ok(),
+                Ok(None) => continue,
+                Ok(attachment) => attachment,
+                Err(Failure::Damaged(_)) => None,
+                Err(Failure::Inconclusive(error)) => return Err(Error::io("reading", &path)(error)),
             };
             found.extend(attachment.or_else(|| {
                 tracing::warn!(path = %path.display(), "a network attachment is damaged");

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 use keelson_files::Durable;
+use keelson_files::damage::{Failure, examine};
 use serde_json::{Value, json};
 
 use crate::network::{self, OWN_CONFIGURATION};
@@ -96,8 +97,8 @@ pub(super) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu
 /// Pods start before the configuration is compared with the Node, and must not be attached by a damaged one.
 pub(crate) fn discard_if_damaged(directory: &std::path::Path) -> io::Result<()> {
     let path = directory.join(OWN_CONFIGURATION);
-    match keelson_files::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Durable.remove(&path),
+    match examine(|| keelson_files::read(&path)) {
+        Err(Failure::Damaged(_)) => Durable.remove(&path),
         _ => Ok(()),
     }
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
+use keelson_files::damage::Failure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -38,6 +39,11 @@ pub fn save(directory: &Path, state: &Durable) -> io::Result<()> {
 /// the restart counts).
 pub fn load(directory: &Path) -> Option<Durable> {
     read(&directory.join(STATE))
+}
+
+/// The same for a caller that will write the file: one that cannot be read just now is an error.
+pub(super) fn try_load(directory: &Path) -> io::Result<Option<Durable>> {
+    try_read(&directory.join(STATE))
 }
 
 /// Whether the directory knows its pod.
@@ -72,12 +78,17 @@ fn write<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    match keelson_files::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-        Ok(value) => Some(value),
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => None,
-        Err(error) => {
+    let unread = |error: &io::Error| tracing::warn!(path = %path.display(), %error, "cannot read a pod's file");
+    try_read(path).inspect_err(unread).ok().flatten()
+}
+
+fn try_read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    match crate::damage::read_json(path) {
+        Ok(value) => Ok(value),
+        Err(Failure::Inconclusive(error)) => Err(error),
+        Err(Failure::Damaged(error)) => {
             tracing::warn!(path = %path.display(), %error, "a pod's file is damaged and is left out");
-            None
+            Ok(None)
         }
     }
 }
@@ -104,6 +115,9 @@ mod tests {
         assert!(!is_prepared(&directory));
         assert_eq!(all_pods(root.path()).expect("readable"), [pod]);
         std::fs::write(directory.join(STATE), "{").expect("damaged");
-        assert_eq!(load(&directory), None);
+        assert_eq!(try_load(&directory).expect("damage is no error"), None);
+        std::fs::remove_file(directory.join(STATE)).expect("removed");
+        std::os::unix::fs::symlink(STATE, directory.join(STATE)).expect("a loop");
+        try_load(&directory).expect_err("nothing is known of its content");
     }
 }

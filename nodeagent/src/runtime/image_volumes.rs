@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use containerd_client::services::v1::snapshots::ViewSnapshotRequest;
-use tonic::Code;
 
 use super::containerd::failed;
 use super::snapshot::LABELS;
@@ -34,12 +33,10 @@ impl Runtime {
             parent: unpacked.chain_id.clone(),
             labels: HashMap::from(LABELS.map(|label| (label.to_string(), "agent".to_string()))),
         };
-        let mounts = match inner.containerd.snapshots().view(inner.containerd.request(request)).await {
-            Ok(answer) => answer.into_inner().mounts,
-            // Of an agent that died before it could mount it.
-            Err(status) if status.code() == Code::AlreadyExists => self.snapshot_mounts(&key).await?,
-            Err(status) => return Err(failed("preparing snapshot")(status)),
-        };
+        // One from before a restart may show layers that have been replaced since.
+        self.remove_snapshot(&key).await?;
+        let viewed = inner.containerd.snapshots().view(inner.containerd.request(request)).await;
+        let mounts = viewed.map_err(failed("preparing snapshot"))?.into_inner().mounts;
         let target = target.to_owned();
         super::blocking(move || mounting::mount_snapshot(&mounts, &target).map_err(Error::io("mounting", &target)))
             .await

@@ -57,6 +57,8 @@ pub fn write(directory: &Path, payload: &Payload) -> Result<bool, Error> {
         && shows(&directory.join(current), payload)
     {
         link_visible(directory, payload)?;
+        // A copy in two passes brings back the sets and links that were removed in between.
+        remove_stale(directory, payload, &current.to_string_lossy())?;
         return Ok(false);
     }
     let set = new_set(directory)?;

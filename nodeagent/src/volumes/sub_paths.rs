@@ -25,14 +25,14 @@ pub(super) fn make_directory(path: &Path, mode: Permissions) -> io::Result<()> {
 pub fn pin(pod_directory: &Path, container: &Container, mounts: &mut [Mount]) -> io::Result<()> {
     let home = pod_directory.join(FOLDER).join(&container.name);
     unmount_below(&home)?;
+    // The instance before may have had others, and a copy of the running node has put their files there.
+    crate::untrusted::remove_tree(&home)?;
     for (number, (asked, one)) in container.volume_mounts.iter().flatten().zip(mounts).enumerate() {
         if asked.sub_path.iter().chain(&asked.sub_path_expr).all(String::is_empty) {
             continue;
         }
         let (held, place) = (Handle::open_without_symlinks(&one.source)?, home.join(number.to_string()));
         fs::create_dir_all(&home)?;
-        // The instance before may have had one, of either kind.
-        let _ = fs::remove_dir(&place).or_else(|_| fs::remove_file(&place));
         if held.metadata().is_dir() { fs::create_dir(&place) } else { File::create_new(&place).map(drop) }?;
         mount(Some(&held.path()), &place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         if one.propagation != MountPropagation::Bidirectional {

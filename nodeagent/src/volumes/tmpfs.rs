@@ -37,6 +37,9 @@ pub(super) fn ensure_mount(path: &Path, kind: &str, options: &str) -> Result<(),
     if is_mount_point(path).map_err(Failure::at("stat", path))? {
         return Ok(());
     }
+    // A copy of the running node has put the files on the disk, and Secrets must not stay there.
+    let emptied = crate::untrusted::remove_tree(path).and_then(|()| std::fs::create_dir(path));
+    emptied.map_err(Failure::at("empty", path))?;
     mount(Some(kind), path, Some(kind), MsFlags::empty(), Some(options))
         .map_err(|errno| Failure::at("mount a file system in memory at", path)(errno.into()))
 }

@@ -18,7 +18,7 @@ impl PodRole {
     pub(super) async fn recover(&mut self) -> Result<(), BoxError> {
         let uid = spec::uid(&self.pod).to_owned();
         let first = self.memory.durable == Durable::default();
-        let saved = if first { state_file::load(&self.directory) } else { None };
+        let saved = if first { state_file::try_load(&self.directory)? } else { None };
         let is_lost = first && saved.is_none();
         if let Some(durable) = saved {
             self.memory.prepared = state_file::is_prepared(&self.directory);

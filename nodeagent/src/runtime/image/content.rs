@@ -9,6 +9,7 @@ use containerd_client::services::v1::{
     WriteAction, WriteContentRequest,
 };
 use futures::{Stream, StreamExt};
+use keelson_files::damage::{AsEvidence, Evidence, Failure, examine};
 use sha2::Digest as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,6 +28,25 @@ pub type Labels = HashMap<String, String>;
 /// Other algorithms are left to containerd.
 pub fn has_digest(document: &[u8], digest: &str) -> bool {
     digest.strip_prefix("sha256:").is_none_or(|expected| hex::encode(sha2::Sha256::digest(document)) == expected)
+}
+
+/// Why a blob that containerd lists did not arrive whole.
+struct Unreadable(tonic::Status);
+
+impl AsEvidence for Unreadable {
+    fn evidence(&self) -> Evidence {
+        if matches!(self.0.code(), Code::NotFound | Code::DataLoss) {
+            return Evidence::WrongBytes;
+        }
+        // containerd passes an errno on only as Go's text for it.
+        let texts = [
+            ("input/output error", libc::EIO),
+            ("bad message", libc::EBADMSG),
+            ("structure needs cleaning", libc::EUCLEAN),
+        ];
+        let code = texts.into_iter().find(|(text, _)| self.0.message().contains(text)).map(|(_, code)| code);
+        code.map_or(Evidence::Nothing, |code| std::io::Error::from_raw_os_error(code).evidence())
+    }
 }
 
 /// A blob to be.
@@ -70,12 +90,19 @@ impl Containerd {
         if self.blob_info(digest).await?.is_none() {
             return Ok(false);
         }
-        match self.sha256_of(digest).await {
-            Ok(found) if found == expected => return Ok(false),
-            Err(status) if status.code() != Code::NotFound && !status.message().contains("input/output error") => {
-                return Err(failed("reading content")(status));
+        let (containerd, name, expected) = (self.clone(), digest.to_owned(), expected.to_owned());
+        let tasks = tokio::runtime::Handle::current();
+        let compare = move || match tasks.block_on(containerd.sha256_of(&name)) {
+            Ok(found) if found == expected => Ok(()),
+            Ok(_) => Err(Unreadable(tonic::Status::data_loss("its content does not match its digest"))),
+            Err(status) => Err(Unreadable(status)),
+        };
+        match crate::runtime::blocking(move || Ok(examine(compare))).await? {
+            Ok(()) => return Ok(false),
+            Err(Failure::Inconclusive(Unreadable(status))) => return Err(failed("reading content")(status)),
+            Err(Failure::Damaged(Unreadable(status))) => {
+                tracing::warn!(digest, why = status.message(), "removing a damaged blob");
             }
-            _ => tracing::warn!(digest, "removing a damaged blob"),
         }
         let request = self.request(DeleteContentRequest { digest: digest.to_owned() });
         missing_is_fine(self.content().delete(request).await, "removing content")?;

@@ -1,7 +1,7 @@
 //! From layers to a snapshot that containers start from, and that is known to hold what the layers do.
 //!
 //! containerd commits a snapshot in its database without syncing the files. So a layer is synced here before it is committed, and
-//! gets a label with its checksum, which each agent compares before it first uses the layer. A snapshot without the label, of an
+//! gets labels with its checksums, which each agent compares before it first uses the layer. A snapshot without them, of an
 //! earlier release or of `ctr`, is compared with a fresh copy.
 //!
 //! A damaged snapshot cannot be removed while containers have it, so its replacement gets another name. containerd's garbage collector
@@ -9,7 +9,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use containerd_client::services::v1::ApplyRequest;
 use containerd_client::services::v1::snapshots::{
@@ -17,17 +17,19 @@ use containerd_client::services::v1::snapshots::{
     StatSnapshotRequest, UpdateSnapshotRequest, ViewSnapshotRequest,
 };
 use containerd_client::types;
+use keelson_files::damage::{Failure, examine};
 use parking_lot::Mutex;
 use tonic::Code;
 
 use super::documents::{Config, Descriptor, Manifest, chain_ids};
-use super::tree;
+use super::tree::{self, Checksums};
 use crate::fairness::KeyedSemaphore;
 use crate::runtime::containerd::{Containerd, Lease, failed, missing_is_fine};
 use crate::runtime::{Error, blocking, random_id};
 
-/// Labels of committed snapshots. The second has the chain ID that the snapshot could not have as its name.
+/// Labels of committed snapshots. The last has the chain ID that the snapshot could not have as its name.
 const CHECKSUM: &str = "keelson.dev/checksum";
+const ATTRIBUTES: &str = "keelson.dev/attributes";
 const REPLACES: &str = "keelson.dev/replaces";
 /// In the place of a checksum.
 const DAMAGED: &str = "damaged";
@@ -62,7 +64,7 @@ struct Layer<'a> {
 struct Extracted {
     key: String,
     directory: Option<PathBuf>,
-    checksum: String,
+    checksums: Checksums,
 }
 
 impl Layers {
@@ -115,7 +117,7 @@ impl Layers {
                 return Ok(Some(self.remember(info.name)));
             }
             attempt.has_found_damage = true;
-            self.label(&info.name, DAMAGED).await?;
+            self.label(&info.name, [(CHECKSUM.to_owned(), DAMAGED.to_owned())].into()).await?;
         }
         attempt.has_found_damage |= was_damaged;
         let Some(extracted) = self.extract(layer, attempt).await? else { return Ok(None) };
@@ -153,12 +155,15 @@ impl Layers {
         };
         let Some(directory) = tree::directory(&mounts) else { return Ok(true) };
         let read = directory.clone();
-        let found = match blocking(move || Ok(tree::checksum(&read))).await? {
-            Err(error) if is_of_damage(&error) => return Ok(false),
-            found => found.map_err(Error::io("reading", &directory))?,
+        let found = match blocking(move || Ok(checksums_of_committed(&read))).await? {
+            Ok(found) => found,
+            Err(Failure::Damaged(_)) => return Ok(false),
+            Err(Failure::Inconclusive(error)) => return Err(Error::io("reading", &directory)(error)),
         };
-        if let Some(written) = info.labels.get(CHECKSUM) {
-            return Ok(found == *written);
+        match (info.labels.get(CHECKSUM), info.labels.get(ATTRIBUTES)) {
+            (Some(files), _) if *files != found.files => return Ok(false),
+            (Some(_), Some(attributes)) => return Ok(*attributes == found.attributes),
+            _ => {}
         }
         // Where there is nothing to compare it with, it serves as it did before the upgrade.
         if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
@@ -168,13 +173,14 @@ impl Layers {
             Err(error) if error.to_string().contains("no space left on device") => return Ok(true),
             fresh => fresh?,
         };
-        let Some(Extracted { key, checksum, .. }) = fresh else { return Ok(false) };
+        // With the right files, a layer whose blob turns out to be damaged still serves.
+        let Some(Extracted { key, checksums, .. }) = fresh else { return Ok(info.labels.contains_key(CHECKSUM)) };
         self.remove(key).await;
-        if found == checksum {
+        if found == checksums {
             sync(Some(directory)).await?;
-            self.label(&info.name, &checksum).await?;
+            self.label(&info.name, labels(&checksums)).await?;
         }
-        Ok(found == checksum)
+        Ok(found == checksums)
     }
 
     /// `None` if the blob is missing or damaged.
@@ -193,7 +199,7 @@ impl Layers {
         let mounts = prepared.map_err(failed("preparing snapshot"))?.into_inner().mounts;
         let directory = tree::directory(&mounts);
         let error = match self.apply(layer, mounts, attempt.lease).await {
-            Ok(checksum) => return Ok(Some(Extracted { key, directory, checksum })),
+            Ok(checksums) => return Ok(Some(Extracted { key, directory, checksums })),
             Err(error) => error,
         };
         self.remove(key).await;
@@ -204,8 +210,8 @@ impl Layers {
         Ok(None)
     }
 
-    /// Returns the checksum of what was unpacked.
-    async fn apply(&self, layer: &Layer<'_>, mounts: Vec<types::Mount>, lease: &Lease) -> Result<String, Error> {
+    /// Returns the checksums of what was unpacked.
+    async fn apply(&self, layer: &Layer<'_>, mounts: Vec<types::Mount>, lease: &Lease) -> Result<Checksums, Error> {
         let diff = types::Descriptor {
             media_type: layer.blob.media_type.clone(),
             digest: layer.blob.digest.clone(),
@@ -219,15 +225,15 @@ impl Layers {
         if applied.digest != layer.diff_id {
             return Err(Error::InvalidSpec(format!("wrong diff id calculated on extraction {:?}", applied.digest)));
         }
-        let Some(directory) = directory else { return Ok(String::new()) };
-        blocking(move || tree::checksum(&directory).map_err(Error::io("reading", &directory))).await
+        let Some(directory) = directory else { return Ok(Checksums::default()) };
+        blocking(move || tree::checksums(&directory).map_err(Error::io("reading", &directory))).await
     }
 
     /// Returns the snapshot's name.
     async fn commit(&self, extracted: &Extracted, chain_id: &str, lease: &Lease) -> Result<String, Error> {
         sync(extracted.directory.clone()).await?;
         let commit_as = async |name: String| {
-            let mut labels = HashMap::from([(CHECKSUM.to_owned(), extracted.checksum.clone())]);
+            let mut labels = labels(&extracted.checksums);
             labels.extend((name != chain_id).then(|| (REPLACES.to_owned(), chain_id.to_owned())));
             let (snapshotter, key) = (self.snapshotter.clone(), extracted.key.clone());
             let request = CommitSnapshotRequest { snapshotter, name: name.clone(), key, labels };
@@ -259,12 +265,12 @@ impl Layers {
         Ok(found)
     }
 
-    async fn label(&self, name: &str, checksum: &str) -> Result<(), Error> {
-        let labels = HashMap::from([(CHECKSUM.to_owned(), checksum.to_owned())]);
+    async fn label(&self, name: &str, labels: HashMap<String, String>) -> Result<(), Error> {
+        let paths = labels.keys().map(|key| format!("labels.{key}")).collect();
         let request = UpdateSnapshotRequest {
             snapshotter: self.snapshotter.clone(),
             info: Some(Info { name: name.to_owned(), labels, ..Info::default() }),
-            update_mask: Some(prost_types::FieldMask { paths: vec![format!("labels.{CHECKSUM}")] }),
+            update_mask: Some(prost_types::FieldMask { paths }),
         };
         let updated = self.containerd.snapshots().update(self.containerd.request(request)).await;
         missing_is_fine(updated, "labelling snapshot").map(drop)
@@ -277,13 +283,20 @@ impl Layers {
     }
 }
 
+fn labels(checksums: &Checksums) -> HashMap<String, String> {
+    [(CHECKSUM.to_owned(), checksums.files.clone()), (ATTRIBUTES.to_owned(), checksums.attributes.clone())].into()
+}
+
 fn is_marked(info: &Info) -> bool {
     info.labels.get(CHECKSUM).is_some_and(|checksum| checksum == DAMAGED)
 }
 
-/// ext4 and XFS report a bad checksum of their own as EBADMSG, and a broken structure as EUCLEAN.
-fn is_of_damage(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EIO | libc::EBADMSG | libc::EUCLEAN))
+/// The files of a snapshot that containerd lists cannot be missing.
+fn checksums_of_committed(directory: &Path) -> Result<Checksums, Failure<io::Error>> {
+    examine(|| match tree::checksums(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+        found => found,
+    })
 }
 
 /// Of another snapshotter it is not known where the files are.

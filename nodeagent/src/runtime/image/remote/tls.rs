@@ -102,7 +102,7 @@ impl ServerCertVerifier for Verifier {
             check_validity(leaf, now)?;
         } else {
             let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(trusted);
+            roots.add_parsable_certificates(trusted.into_iter().filter(|ca| may_sign(ca, now)));
             verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
         }
         verify_server_name(&parsed, name)?;
@@ -139,6 +139,14 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// webpki takes any certificate for a trust anchor, and does not read its dates. One of version 1 cannot say that it is a CA, and
+/// counts as one, as in containerd.
+fn may_sign(certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
+    let parsed = x509_parser::parse_x509_certificate(certificate);
+    parsed.is_ok_and(|(_, it)| it.is_ca() || it.version() == x509_parser::x509::X509Version::V1)
+        && check_validity(certificate, now).is_ok()
+}
+
 fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
     match i64::try_from(now.as_secs()).unwrap_or(i64::MAX) {
@@ -164,4 +172,28 @@ pub async fn is_spoken_at(address: &str) -> bool {
         Ok(!response.starts_with(b"HTTP/") || response.ends_with(b" 400"))
     };
     matches!(tokio::time::timeout(Duration::from_secs(5), probe).await, Ok(Ok(true)))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn only_a_ca_that_is_valid_signs_for_a_registry() -> Result<(), rcgen::Error> {
+        let ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        for (is_ca, ends, is_accepted) in [(ca, 4000, true), (ca, 2001, false), (IsCa::ExplicitNoCa, 4000, false)] {
+            let (mut signer, key) = (CertificateParams::new(["other.test".to_owned()])?, KeyPair::generate()?);
+            (signer.is_ca, signer.not_after) = (is_ca, date_time_ymd(ends, 1, 1));
+            let configured = vec![signer.self_signed(&key)?.der().clone()];
+            let leaf = CertificateParams::new(["registry.test".to_owned()])?;
+            let leaf = leaf.signed_by(&KeyPair::generate()?, &Issuer::new(signer, key))?;
+            let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+            let name = "registry.test".try_into().expect("a name");
+            let verifier = Verifier { skip_verify: false, configured, algorithms };
+            assert_eq!(verifier.verify_server_cert(leaf.der(), &[], &name, &[], UnixTime::now()).is_ok(), is_accepted);
+        }
+        Ok(())
+    }
 }
