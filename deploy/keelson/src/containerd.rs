@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use crate::error::Result;
 use crate::layout::Layout;
 
+/// In containerd's directory: the blobs of images, and their unpacked layers.
+pub const CONTENT: &str = "io.containerd.content.v1.content";
+pub const OVERLAYFS: &str = "io.containerd.snapshotter.v1.overlayfs";
+
 pub fn configuration_file(layout: &Layout, node: &str) -> PathBuf {
     layout.configuration().join(format!("containerd-{node}.toml"))
 }

@@ -1,15 +1,13 @@
-//! Ends a node's containers by their cgroups, and takes their mounts away, without its agent and without containerd if need be.
+//! Ends a node's containers by their cgroups, without its agent and without containerd if need be.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::cluster::Cluster;
-use crate::error::{Error, Result};
 use crate::layout::Layout;
 
 /// With their shims. `grace` is in seconds.
@@ -114,16 +112,4 @@ pub fn remove_group(group: &str) {
             let _ = std::fs::remove_dir(directory);
         });
     }
-}
-
-/// The newest first.
-pub fn mount_points() -> Result<Vec<PathBuf>> {
-    let mounts = Path::new("/proc/self/mounts");
-    let text = std::fs::read(mounts).map_err(|error| Error::file("read", mounts, error))?;
-    let point = |line: &str| Some(PathBuf::from(line.split(' ').nth(1)?.replace("\\040", " ")));
-    Ok(String::from_utf8_lossy(&text).lines().rev().filter_map(point).collect())
-}
-
-pub fn unmount(point: &Path) -> Result<()> {
-    umount2(point, MntFlags::MNT_DETACH).map_err(|error| Error::tried(format!("unmount {}", point.display()), error))
 }

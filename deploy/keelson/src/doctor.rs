@@ -13,7 +13,7 @@ use crate::families::Family;
 use crate::layout::Layout;
 use crate::networking::{CNI_CONFIGURATIONS, Part};
 use crate::output::{self, say};
-use crate::{machine, supervisor};
+use crate::{disks, machine, runtime_repair, supervisor};
 
 /// No release is older than this (2025-01-01), so an earlier time is a clock that was never set.
 const EARLIEST: i64 = 1_735_689_600;
@@ -52,16 +52,21 @@ pub fn preflight(layout: &Layout) -> Result<()> {
 }
 
 fn checks(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outcome)> {
-    vec![
+    let nodes = cluster.map_or_else(|| vec!["node-1".to_owned()], Cluster::node_names);
+    let mut all = vec![
         ("cgroups", cgroups(Path::new("/sys/fs/cgroup"))),
         ("kernel modules", modules()),
         ("containerd", containerd(&printed(&machine::facts().containerd, "--version"))),
         ("ports", ports(layout, cluster)),
-        ("disk", disk(&layout.state())),
         ("clock", clock(jiff::Timestamp::now())),
         ("CA certificates", certificates()),
         ("SELinux", selinux()),
-    ]
+    ];
+    all.extend(disks::check(layout, &nodes, uses_overlayfs(layout, cluster)).into_iter().map(|it| ("disk", it)));
+    let obstacles =
+        nodes.iter().filter(|_| cluster.is_some()).filter_map(|node| runtime_repair::obstacle(layout, node));
+    all.extend(obstacles.map(|error| ("disk", Outcome::of(Status::Fail, &error))));
+    all
 }
 
 fn printed(program: &Path, argument: &str) -> String {
@@ -156,25 +161,14 @@ fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
     }
 }
 
-fn disk(state: &Path) -> Outcome {
-    let Some(disk) = state.ancestors().find_map(|path| nix::sys::statvfs::statvfs(path).ok()) else {
-        return pass("not known");
-    };
-    let free = disk.blocks_available().saturating_mul(disk.fragment_size());
-    let seen = format!("{} MiB are free for {}", free >> 20, state.display());
-    if disk.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY) {
-        return fail(
-            format!("{} is on a read-only file system", state.display()),
-            "mount a writable disk there, or use --root",
-        );
-    }
-    match free < crate::room::ENOUGH || disk.blocks_available() < disk.blocks() / 10 {
-        true => warn(
-            format!("{seen}, and the disk is nearly full"),
-            "free some space, since by default pods are evicted below 10 %",
-        ),
-        false => pass(seen),
-    }
+/// Whether the nodes have the default snapshotter. A new cluster's flags have not been read yet, so any mention of another counts.
+fn uses_overlayfs(layout: &Layout, cluster: Option<&Cluster>) -> bool {
+    let more = crate::files::entries(&layout.config_file().with_added_extension("d"));
+    let files = more.into_iter().chain([layout.config_file()]).filter_map(|file| crate::files::text(&file).ok());
+    let stored = cluster.iter().flat_map(|cluster| cluster.extra_flags.values().flatten().cloned());
+    let typed = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let names_another = |line: &str| line.contains("snapshotter") && !line.contains("overlayfs");
+    !files.chain(stored).chain(typed).any(|text| text.lines().any(names_another))
 }
 
 fn clock(now: jiff::Timestamp) -> Outcome {

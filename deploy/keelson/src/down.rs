@@ -1,18 +1,19 @@
-//! `keelson down`: stops processes and containers; with `--purge` nothing of the cluster is left on the machine.
+//! `keelson down`: stops processes and containers, and unmounts what pods had; with `--purge` nothing of the cluster is left on the machine.
 
-use std::collections::HashSet;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeSet, HashSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::containers::{self, processes_in, remove_group};
 use crate::error::Result;
 use crate::layout::Layout;
+use crate::mounts::{self, Mount, Table, real};
 use crate::output::say;
 use crate::progress::Progress;
 use crate::standing::Mark;
 use crate::supervisor;
-use crate::{machine, network, person, plan, slot, volumes};
+use crate::{disks, files, machine, network, person, plan, slot, volumes};
 
 /// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
 const SHORT_GRACE: u32 = 10;
@@ -37,8 +38,9 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     let grace = options.grace_period.unwrap_or(if purge { SHORT_GRACE } else { LONGEST_GRACE });
     let Some(cluster) = Cluster::load(layout)? else {
         if purge && Mark::Joining.is_set(layout) {
+            mounts::unmount(|table| in_the_way(layout, table))?;
             for directory in [layout.pki(), layout.state(), layout.runtime(), layout.logs(), layout.configuration()] {
-                crate::files::remove_with_place(&directory, layout.root())?;
+                files::remove_with_place(&directory, layout.root())?;
             }
         }
         say!("There is no cluster below {}.", layout.root().display());
@@ -46,32 +48,45 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     };
     machine::need_root()?;
     if purge {
-        volumes::confirm_purge(layout, &cluster, &to_unmount(layout, &cluster)?, options.yes).await?;
+        let unmounted = points(in_the_way(layout, &Table::read()?));
+        volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
     }
-    let mut progress = Progress::new(if purge { 4 } else { 2 });
+    let mut progress = Progress::new(if purge { 5 } else { 3 });
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     progress.step("Stopping the processes", supervisor::stop(layout, &cluster, &facts)).await?;
+    progress.step("Unmounting the pods' volumes", async { mounts::unmount(|table| table.of_pods(layout)) }).await?;
+    let table = Table::read()?;
     if !purge {
         say!("\nThe cluster is stopped. `keelson up` starts it again; `keelson down --purge` removes it.");
+        let state = real(&layout.state());
+        let disks = points(table.within(&state).filter(|mount| mount.point != state).collect());
+        if !disks.is_empty() {
+            say!("Unmount these disks before you move or delete {}: {}", layout.state().display(), listed(&disks));
+        }
         return Ok(());
     }
+    let (unmounted, linked) = (points(in_the_way(layout, &table)), disks::link_targets(layout));
     progress.step("Removing network, mounts and cgroups", remove_kernel_state(layout, &cluster)).await?;
-    let linked = linked_places(layout);
     progress.step("Removing the data", async { remove_files(layout, &cluster) }).await?;
-    match linked.is_empty() {
-        true => say!("\nNothing of the cluster is left."),
-        false => say!("\nLinks are not followed. Remove the cluster's files yourself from: {}", linked.join(", ")),
+    if unmounted.is_empty() && linked.is_empty() {
+        say!("\nNothing of the cluster is left.");
+    }
+    if !unmounted.is_empty() {
+        say!("\nWhat was mounted here has been unmounted, and keeps its files: {}", listed(&unmounted));
+    }
+    if !linked.is_empty() {
+        say!("\nLinks are not followed. Remove the cluster's files yourself from: {}", listed(&linked));
     }
     Ok(())
 }
 
-/// Where those of the cluster's directories lead that somebody has replaced by links.
-fn linked_places(layout: &Layout) -> Vec<String> {
-    let below = ["store", "nodes"].map(|name| layout.state().join(name));
-    let places = [layout.configuration(), layout.state(), layout.logs(), layout.runtime()].into_iter().chain(below);
-    let targets = places.filter(|place| place.is_symlink()).filter_map(|link| link.canonicalize().ok());
-    targets.map(|target| target.display().to_string()).collect()
+fn points(mounts: Vec<&Mount>) -> Vec<PathBuf> {
+    mounts.into_iter().map(|mount| mount.point.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn listed(paths: &[PathBuf]) -> String {
+    paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", ")
 }
 
 /// Ends the agents first, so that nothing starts containers anew, then every container of every node.
@@ -114,7 +129,7 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
 
 async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {
     network::remove(cluster).await?;
-    to_unmount(layout, cluster)?.iter().try_for_each(|point| containers::unmount(point))?;
+    mounts::unmount(|table| in_the_way(layout, table))?;
     for node in cluster.node_names() {
         remove_group(&cluster.cgroup_root(&node));
     }
@@ -125,59 +140,83 @@ async fn remove_kernel_state(layout: &Layout, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// What is mounted below the cluster's directories, the newest mount first. Disks that somebody has given to the store, to a node or to
-/// all of it stay, to be emptied: else their data would outlive the purge.
-fn to_unmount(layout: &Layout, cluster: &Cluster) -> Result<Vec<PathBuf>> {
-    // The kernel names mounts without links. One that is missed here would be emptied with the directory that it lies in.
-    let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
-    let nodes: Vec<_> = cluster.node_names().iter().map(|node| real(layout.node_state(node))).collect();
-    let mut directories = nodes.clone();
-    // What else lies where a link leads may be somebody else's, and is not removed.
-    directories.extend([layout.state(), layout.runtime()].into_iter().filter(|path| !path.is_symlink()).map(real));
-    let store = real(layout.state().join("store"));
-    let is_disk = |target: &Path| {
-        target.starts_with(&store) || nodes.iter().any(|node| node.join("containerd").starts_with(target))
-    };
-    let mut mounts = containers::mount_points()?;
-    mounts.retain(|point| directories.iter().any(|directory| point.starts_with(directory)) && !is_disk(point));
-    Ok(mounts)
+/// The mounts through which a purge would delete. A disk that somebody has given to one of the cluster's main directories is not
+/// among them: it stays, to be emptied, or else its data would outlive the purge.
+fn in_the_way<'a>(layout: &Layout, table: &'a Table) -> Vec<&'a Mount> {
+    let mut removed = vec![layout.configuration(), layout.state(), layout.runtime(), layout.logs()];
+    let (store, nodes) = (layout.state().join("store"), layout.state().join("nodes"));
+    let mut emptied =
+        [removed.clone(), files::entries(&nodes), vec![layout.pki(), store.clone(), nodes.clone()]].concat();
+    emptied.extend(files::entries(&store).into_iter().filter(|member| member.join("member.json").exists()));
+    emptied.extend(files::names(&nodes).iter().map(|node| crate::containerd::root(layout, node)));
+    let emptied: Vec<PathBuf> = emptied.iter().map(|directory| real(directory)).collect();
+    let is_ours = is_of_our_pods(layout);
+    removed.extend(
+        files::names(&layout.pod_logs()).iter().filter(|name| is_ours(name)).map(|name| layout.pod_logs().join(name)),
+    );
+    // What lies where a link leads may be somebody else's, and is not removed.
+    let within =
+        removed.iter().filter(|directory| !directory.is_symlink()).flat_map(|directory| table.within(directory));
+    within.filter(|mount| !emptied.contains(&mount.point)).collect()
+}
+
+/// For the name of a pod's log directory, `<namespace>_<name>_<uid>`.
+fn is_of_our_pods(layout: &Layout) -> impl Fn(&str) -> bool + use<> {
+    let nodes = files::entries(&layout.state().join("nodes"));
+    let pods: HashSet<String> = nodes.iter().flat_map(|node| files::names(&node.join("agent/pods"))).collect();
+    move |name| name.rsplit('_').next().is_some_and(|uid| pods.contains(uid))
 }
 
 fn remove_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
     person::take_back(layout, cluster)?;
-    remove_pod_logs(layout, cluster)?;
+    remove_pod_logs(layout)?;
     for directory in [layout.state(), layout.runtime(), layout.logs()] {
-        crate::files::remove_with_place(&directory, layout.root())?;
+        files::remove_with_place(&directory, layout.root())?;
     }
     slot::release(cluster.slot)?;
     // The configuration last: while it is there, a purge that was cut short can be run again.
-    crate::files::remove_with_place(&layout.configuration(), layout.root())
+    files::remove_with_place(&layout.configuration(), layout.root())
 }
 
 /// Those of this cluster's pods: others may keep theirs in the same place.
-fn remove_pod_logs(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    let names = |directory: PathBuf| -> Vec<String> {
-        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-        entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
-    };
-    let pods = cluster.node_names().into_iter().flat_map(|node| names(layout.node_state(&node).join("agent/pods")));
-    let pods: HashSet<String> = pods.collect();
-    // A directory is `<namespace>_<name>_<uid>`.
-    let is_ours = |name: &str| name.rsplit('_').next().is_some_and(|uid| pods.contains(uid));
-    for name in names(layout.pod_logs()).iter().filter(|name| is_ours(name)) {
-        crate::files::remove_with_place(&layout.pod_logs().join(name), layout.root())?;
+fn remove_pod_logs(layout: &Layout) -> Result<()> {
+    let is_ours = is_of_our_pods(layout);
+    for name in files::names(&layout.pod_logs()).iter().filter(|name| is_ours(name)) {
+        files::remove_with_place(&layout.pod_logs().join(name), layout.root())?;
     }
-    for link in names(layout.container_logs()).iter().map(|name| layout.container_logs().join(name)) {
+    for link in files::entries(&layout.container_logs()) {
         let log = std::fs::read_link(&link).unwrap_or_default();
         let pod =
             log.strip_prefix(layout.pod_logs()).ok().and_then(|log| log.iter().next()?.to_str().map(str::to_owned));
         if pod.is_some_and(|pod| is_ours(&pod)) {
-            crate::files::remove_with_place(&link, layout.root())?;
+            files::remove_with_place(&link, layout.root())?;
         }
     }
     // Of pods that went before the purge.
     for directory in [layout.pod_logs(), layout.container_logs()] {
-        crate::files::remove_if_empty(&directory, layout.root());
+        files::remove_if_empty(&directory, layout.root());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mounts::tests::in_a_namespace;
+
+    #[test]
+    fn a_purge_empties_the_disks_of_the_main_directories_and_no_other() {
+        in_a_namespace(|layout, shell| {
+            let emptied = "etc/keelson run/keelson var/lib/keelson/store var/lib/keelson/nodes/n/containerd";
+            let spared = [
+                "etc/keelson/shared",
+                "var/lib/keelson/nodes/n/agent/volumes",
+                "var/lib/keelson/store/other",
+                "var/log/keelson/archive",
+            ];
+            shell(&format!("for d in {emptied} {}; do mkdir -p $d; mount -t tmpfs none $d; done", spared.join(" ")));
+            let table = Table::read().expect("read");
+            assert_eq!(points(in_the_way(layout, &table)), spared.map(|below| real(&layout.root().join(below))));
+        });
+    }
 }

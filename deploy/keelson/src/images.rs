@@ -47,6 +47,7 @@ pub async fn act(layout: &Layout, action: &Action) -> Result<()> {
     for node in cluster.node_names() {
         let socket = layout.containerd_socket(&node);
         if !matches!(action, Action::Reset) && UnixStream::connect(&socket).is_err() {
+            runtime_repair::obstacle(layout, &node).map_or(Ok(()), Err)?;
             return Err(Error::new(format!("{node} does not run"))
                 .hint(format!("type `keelson up`, which also loads the archives in {}", layout.images().display())));
         }
@@ -87,6 +88,7 @@ pub async fn act(layout: &Layout, action: &Action) -> Result<()> {
 pub fn problems<'a>(layout: &Layout, cluster: &Cluster, nodes: impl Iterator<Item = &'a Node>) -> Vec<String> {
     let mut problems: Vec<String> =
         cluster.node_names().iter().flat_map(|node| loaded_images::problems(layout, node)).collect();
+    problems.extend(runtime_repair::problems(layout, cluster));
     for node in nodes {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());

@@ -80,7 +80,8 @@ pub async fn why(options: &remote::Options, question: &Options) -> Result<()> {
     };
     if let (Some((layout, cluster)), None, Some(notes)) = (own, &question.object, report["notes"].as_array_mut()) {
         let problems = [records::problems(&layout, &cluster), crate::integrity::problems(&layout, &cluster)];
-        let problems = problems.into_iter().flatten().map(|problem| format!("On this machine, {problem}."));
+        let problems = problems.into_iter().chain([crate::runtime_repair::problems(&layout, &cluster)]);
+        let problems = problems.flatten().map(|problem| format!("On this machine, {problem}."));
         notes.extend(problems.chain(records::notes(&layout, &cluster)).map(Value::from));
     }
     match options.output {

@@ -211,6 +211,7 @@ async fn chores(layout: Layout) {
     tokio::join!(
         supervised!("backups", backup::keep(&layout)),
         supervised!("disk-space", crate::room::keep(&layout)),
+        supervised!("containerd-files", runtime_repair::keep(&layout)),
         supervised!("manifests", crate::manifests::keep(&layout)),
         supervised!("log-rotation", own_log()),
     );

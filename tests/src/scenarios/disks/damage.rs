@@ -137,11 +137,7 @@ impl Bench {
     }
 
     fn stop(&self) -> Result<()> {
-        // As at a reboot, what is mounted for pods goes too.
-        self.victim().keelson("down", &["--grace-period=0"])?;
-        let root = self.victim().cluster.root().display();
-        let unmount = format!("findmnt -rno TARGET | grep '^{root}/var/' | sort -r | xargs -r umount --lazy");
-        self.victim().shell(&unmount).map(drop)
+        self.victim().keelson("down", &["--grace-period=0"]).map(drop)
     }
 
     /// All that have content, but for what users keep in volumes.

@@ -2,6 +2,7 @@
 
 mod claims;
 mod damage;
+mod moves;
 mod power_cuts;
 mod volumes;
 
@@ -19,10 +20,11 @@ use crate::harness::{
     kept_logs, self_checking,
 };
 
-pub const SCENARIOS: [Scenario<World>; 4] = [
+pub const SCENARIOS: [Scenario<World>; 5] = [
     Scenario::apart("disks-power-cuts", || power_cuts::a_few(0)),
     Scenario::apart("disks-power-cuts-on-xfs", || power_cuts::a_few(1)).slow(),
     Scenario::apart("disks-damaged-files", damage::a_few),
+    Scenario::apart("disks-moved-data", moves::copied_unmounted_and_deleted),
     Scenario::apart("disks-lost-volumes", volumes::never_replaced_by_nothing),
 ];
 
