@@ -66,7 +66,13 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     let descriptors = usize::try_from(raise_limit()).unwrap_or(usize::MAX);
     open_peer_doors(&options, &entrance, descriptors, &process.shutdown).await?;
     tracing::info!(name = options.name, data_dir = %data_dir.display(), "checking the data");
-    let opening = Opening { options: &options, data_dir, record: &record, entrance: &entrance, tls: peer_tls.clone() };
+    let opening = Opening {
+        options: &options,
+        data_dir: data_dir.clone(),
+        record: &record,
+        entrance: &entrance,
+        tls: peer_tls.clone(),
+    };
     let Opened { identity, instance, founders, log, machine } = tokio::select! {
         opened = opening.open() => opened?,
         () = process.shutdown.begun() => return Err(Error::Stopped),
@@ -109,7 +115,7 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     let own = consensus.clone();
     spawn_until_shutdown(process, async move {
         supervised!("comparison", async {
-            repair::finish(&own, &record).await;
+            repair::finish(&own, &record, &data_dir).await;
             repair::compare_regularly(&own, &record).await
         })
         .await

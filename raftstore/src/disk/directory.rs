@@ -3,19 +3,19 @@
 //! ```text
 //! <data-dir>/member.json   format, cluster and member id, the name of the state database in use
 //! <data-dir>/log/          the Raft log's journal; log-<n>/ after a recovery
-//! <data-dir>/state-<n>/    the replicated state; n grows when it is replaced as a whole. A second one may be on its way
+//! <data-dir>/state-<n>/    the replicated state; n grows with each start and each replacement. A second one may be on its way
+//! <data-dir>/damaged/      what a repair has replaced, until the member has caught up
 //! ```
 //! `member.json` is replaced in one step, so a crash leaves the old state in use or the new one, never half of one. A
 //! restore writes it last; until then the directory holds `restore-unfinished`, and no member starts on it.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use keelson_files::Durable;
 use serde::{Deserialize, Serialize};
 
-use super::{Buffered, Bundled, Error, NextState, Result, SledStorage, States, Storage, json_file};
+use super::{Buffered, Bundled, Error, Result, SledStorage, json_file, state_files};
 
 /// The layout of everything below the data directory. 1 had the log in a database of sled's; 2 knew one name for the log;
 /// 3 had each record of the history by itself, and other segments.
@@ -24,6 +24,9 @@ const ADVICE: &str = "use the version that wrote it, or save a backup with it (s
                       (snapshot restore)";
 const FILE: &str = "member.json";
 const UNFINISHED: &str = "restore-unfinished";
+const SET_ASIDE: &str = "damaged";
+/// A directory that is a mount point has it.
+const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
@@ -73,7 +76,7 @@ fn is_log_or_state((name, path): &(String, PathBuf)) -> bool {
 /// The database of the replicated state.
 pub type State = Buffered<Bundled<SledStorage>>;
 
-fn open(path: &Path, cache: u64) -> Result<State> {
+pub(super) fn open(path: &Path, cache: u64) -> Result<State> {
     Buffered::new(Bundled::new(SledStorage::open(path, cache)?)?)
 }
 
@@ -103,6 +106,15 @@ impl DataDirectory {
     /// Opens the directory, or makes it for `identity` when it is new. A directory that belongs to another member, or
     /// that is not ours, is refused.
     pub fn open(root: &Path, identity: &Identity) -> Result<Self> {
+        let directory = Self::claim(root, identity)?;
+        directory.remove_unused();
+        // An earlier release writes none, and the member can do without.
+        let _ = keelson_files::add_checksum(&root.join(FILE));
+        Ok(directory)
+    }
+
+    /// The same, but what is in the directory stays as it is.
+    pub(crate) fn claim(root: &Path, identity: &Identity) -> Result<Self> {
         make_private(root).map_err(|source| Error::File { what: "make", path: root.to_owned(), source })?;
         let Some(description) = Self::read(root)? else { return Self::found(root, identity) };
         if description.identity != *identity {
@@ -121,11 +133,7 @@ impl DataDirectory {
                 advice: "start it under the name that it was made with, or give this member an empty --data-dir",
             });
         }
-        let directory = Self::of(root, description);
-        directory.remove_unused();
-        // An earlier release writes none, and the member can do without.
-        let _ = keelson_files::add_checksum(&root.join(FILE));
-        Ok(directory)
+        Ok(Self::of(root, description))
     }
 
     fn of(root: &Path, description: Description) -> Self {
@@ -162,7 +170,7 @@ impl DataDirectory {
     /// A member that has lost its data must not begin anew among somebody else's files.
     pub(crate) fn refuse_foreign_files(root: &Path) -> Result<()> {
         let is_known = |name: &str| {
-            [FILE, "record.json", "before-recovery-", "lost+found"].iter().any(|own| name.starts_with(own))
+            [FILE, "record.json", "before-recovery-", SET_ASIDE, LOST_AND_FOUND].iter().any(|own| name.starts_with(own))
         };
         match entries(root).find(|entry| !is_log_or_state(entry) && !is_known(&entry.0)) {
             Some((stray, _)) if !root.join(FILE).exists() => Err(Self::foreign_file(root, &stray)),
@@ -175,18 +183,42 @@ impl DataDirectory {
         Error::Foreign { path: root.to_owned(), found, advice: "give this member an empty --data-dir of its own" }
     }
 
-    /// Removes the data of a member that was replaced, and makes the directory its replacement's. The description goes first, so
+    /// Sets the data of a member that was replaced aside, and makes the directory its replacement's. The description goes first, so
     /// that no member starts on what a crash leaves.
     pub(crate) fn begin_anew(root: &Path, identity: &Identity) -> Result<Self> {
-        let emptied = || {
-            make_private(root)?;
-            Durable.remove(&root.join(FILE))?;
-            entries(root).filter(is_log_or_state).try_for_each(|(_, path)| Durable.remove(&path))
-        };
-        emptied().map_err(|source| Error::File { what: "empty", path: root.to_owned(), source })?;
+        make_private(root).map_err(|source| Error::File { what: "make", path: root.to_owned(), source })?;
+        let data = entries(root).filter(is_log_or_state).map(|(_, path)| path);
+        Self::set_aside(root, [root.join(FILE)].into_iter().chain(data).collect())?;
         let directory = Self::of(root, Description::new(identity));
         directory.save()?;
         Ok(directory)
+    }
+
+    /// The next start begins with an empty state.
+    pub(crate) fn set_state_aside(&self) -> Result<()> {
+        Self::set_aside(&self.root, vec![self.current_state_path()])
+    }
+
+    pub(crate) fn set_aside_path(root: &Path) -> PathBuf {
+        root.join(SET_ASIDE)
+    }
+
+    /// Removes them instead if the disk has no room for their replacement beside them. What an earlier repair has set aside under the
+    /// same name stays, since its replacement was never verified.
+    fn set_aside(root: &Path, mut paths: Vec<PathBuf>) -> Result<()> {
+        paths.retain(|path| path.exists());
+        let aside = Self::set_aside_path(root);
+        let has_room = state_files::has_room(root, paths.iter().map(|path| state_files::size(path)).sum());
+        for path in paths {
+            let target = aside.join(path.file_name().unwrap_or_default());
+            let moved = if has_room && !target.exists() {
+                Durable.create_directory(&aside, 0o700).and_then(|()| Durable.rename(&path, &target))
+            } else {
+                Durable.remove(&path)
+            };
+            moved.map_err(|source| Error::File { what: "set aside", path, source })?;
+        }
+        Ok(())
     }
 
     /// A directory for a member that is restored; it is nobody's until [`finish_restore`](Self::finish_restore). What a
@@ -197,6 +229,9 @@ impl DataDirectory {
         let is_unfinished = root.join(UNFINISHED).exists() && !root.join(FILE).exists();
         for entry in std::fs::read_dir(root).map_err(failed("read"))? {
             let entry = entry.map_err(failed("read"))?;
+            if entry.file_name() == LOST_AND_FOUND {
+                continue;
+            }
             if !is_unfinished && !keelson_files::is_draft(entry.file_name()) {
                 return Err(Error::Foreign {
                     path: root.to_owned(),
@@ -240,7 +275,7 @@ impl DataDirectory {
         self.description.log += 1;
         self.save()?;
         for old in [old_state, old_log] {
-            if let Some(name) = old.file_name() {
+            if let Some(name) = old.file_name().filter(|_| old.exists()) {
                 Durable.rename(&old, &kept.join(name)).map_err(failed(&kept))?;
             }
         }
@@ -278,7 +313,7 @@ impl DataDirectory {
             });
         }
         // A crash during the very first start can leave the file's draft, and a new file system has its own directory.
-        if let Some((stray, _)) = entries(root).find(|(name, _)| !name.starts_with(FILE) && name != "lost+found") {
+        if let Some((stray, _)) = entries(root).find(|(name, _)| !name.starts_with(FILE) && name != LOST_AND_FOUND) {
             return Err(Self::foreign_file(root, &stray));
         }
         let description = Description::new(identity);
@@ -300,6 +335,12 @@ impl DataDirectory {
 
     /// An empty database beside the one in use, and its number.
     pub fn begin_state(&mut self, cache: u64) -> Result<(u64, State)> {
+        let number = self.next_state()?;
+        Ok((number, open(&self.state_path(number), cache)?))
+    }
+
+    /// The number of a state that does not exist.
+    pub(super) fn next_state(&mut self) -> Result<u64> {
         let number = self.newest + 1;
         let path = self.state_path(number);
         match std::fs::remove_dir_all(&path) {
@@ -308,9 +349,8 @@ impl DataDirectory {
             }
             _ => {}
         }
-        let state = open(&path, cache)?;
         self.newest = number;
-        Ok((number, state))
+        Ok(number)
     }
 
     /// From now on this state is the state. It must have been synced.
@@ -358,7 +398,7 @@ impl DataDirectory {
         &self.root
     }
 
-    fn state_path(&self, number: u64) -> PathBuf {
+    pub(super) fn state_path(&self, number: u64) -> PathBuf {
         self.root.join(format!("state-{number}"))
     }
 
@@ -387,62 +427,9 @@ impl DataDirectory {
 
 /// Whoever still reads it keeps its open files.
 pub(super) fn remove_state(path: &Path) {
-    if let Err(error) = std::fs::remove_dir_all(path) {
+    if let Err(error) = keelson_files::Volatile.remove(path) {
         tracing::warn!(%error, state = %path.display(), "cannot remove an unused state");
     }
-}
-
-/// The states of a data directory, each with as much cache.
-pub struct StateDirectory {
-    directory: DataDirectory,
-    cache: u64,
-}
-
-impl StateDirectory {
-    pub fn new(directory: DataDirectory, cache: u64) -> Self {
-        Self { directory, cache }
-    }
-}
-
-impl States for StateDirectory {
-    fn open(&self) -> Result<Arc<dyn Storage>> {
-        Ok(Arc::new(self.directory.open_state(self.cache)?))
-    }
-
-    fn begin(&mut self) -> Result<NextState> {
-        let (number, state) = self.directory.begin_state(self.cache)?;
-        Ok(NextState::new(number, Arc::new(state), Some(self.directory.state_path(number))))
-    }
-
-    fn adopt(&mut self, next: &NextState) -> Result<()> {
-        // Before: after an error nobody knows which state is in use until the next start.
-        next.stay();
-        self.directory.adopt_state(next.number)
-    }
-
-    fn keep(&mut self, next: &NextState) -> Result<()> {
-        self.directory.keep_state(next.number)?;
-        next.stay();
-        Ok(())
-    }
-
-    fn take_kept(&mut self) -> Result<Option<NextState>> {
-        let kept = self.directory.take_kept_state(self.cache)?;
-        Ok(kept.map(|(number, state)| NextState::new(number, Arc::new(state), Some(self.directory.state_path(number)))))
-    }
-}
-
-/// Bytes that are free to us on the file system of this file or directory. It is open, since to find it by its path anew
-/// each time would take longer than the look.
-pub fn free_space(on: &std::fs::File) -> std::io::Result<u64> {
-    use std::os::fd::AsRawFd as _;
-    // SAFETY: statvfs is plain data for which all zeroes is a value.
-    let mut status: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the descriptor is open, and the kernel fills the structure.
-    if unsafe { libc::fstatvfs(on.as_raw_fd(), &mut status) } != 0 {
-        return Err(std::io::Error::last_os_error());
-    }
-    Ok(status.f_bavail.saturating_mul(status.f_frsize))
 }
 
 #[cfg(test)]
@@ -501,67 +488,5 @@ mod tests {
         let state = directory.open_state(1 << 20).expect("the state");
         assert_eq!(state.get(b"key").expect("read").as_deref(), Some(&b"new"[..]));
         assert!(!root.path().join("state-1").exists());
-    }
-
-    #[test]
-    fn a_state_that_nobody_adopts_leaves_nothing_behind() {
-        let root = tempfile::tempdir().expect("a directory");
-        let directory = DataDirectory::open(root.path(), &identity(1)).expect("a new one");
-        let mut states = StateDirectory::new(directory, 1 << 20);
-        let (given_up, adopted) = (states.begin().expect("one"), states.begin().expect("another"));
-        let places = [2, 3].map(|number| root.path().join(format!("state-{number}")));
-        let there = || places.each_ref().map(|place| place.exists());
-        assert_eq!(there(), [true, true]);
-        let copy = given_up.clone();
-        drop(given_up);
-        assert_eq!(there(), [true, true], "somebody has it still");
-        drop(copy);
-        assert_eq!(there(), [false, true]);
-        states.adopt(&adopted).expect("adopted");
-        drop(adopted);
-        assert_eq!(there(), [false, true]);
-    }
-
-    #[test]
-    fn a_state_that_is_kept_is_there_after_a_restart_once() {
-        let root = tempfile::tempdir().expect("a directory");
-        let open = || {
-            let directory = DataDirectory::open(root.path(), &identity(1)).expect("a directory");
-            StateDirectory::new(directory, 1 << 20)
-        };
-        let there = || [2, 3, 4].map(|number| root.path().join(format!("state-{number}")).exists());
-        let mut states = open();
-        drop(states.open().expect("the state in use"));
-        assert!(states.take_kept().expect("read").is_none());
-        let (first, second) = (states.begin().expect("one"), states.begin().expect("another"));
-        states.keep(&first).expect("kept");
-        // One is kept at a time. The other is let go by who began it.
-        states.keep(&second).expect("kept");
-        first.let_go();
-        drop((first, second, states));
-        assert_eq!(there(), [false, true, false]);
-
-        let mut states = open();
-        assert_eq!(there(), [false, true, false]);
-        let kept = states.take_kept().expect("read").expect("it is there");
-        assert!(states.take_kept().expect("read").is_none());
-        let next = states.begin().expect("the next");
-        assert_eq!(there(), [false, true, true], "their places are not the same");
-        drop(next);
-        // Should what was kept end this process, the next one does not take it up again.
-        std::mem::forget(kept);
-        drop(states);
-        let mut states = open();
-        assert_eq!(there(), [false; 3]);
-        assert!(states.take_kept().expect("read").is_none());
-
-        // Adopted, it is the state and no longer kept.
-        let adopted = states.begin().expect("one");
-        states.keep(&adopted).expect("kept");
-        states.adopt(&adopted).expect("adopted");
-        drop((adopted, states));
-        let mut states = open();
-        assert!(states.take_kept().expect("read").is_none());
-        assert_eq!(there(), [true, false, false]);
     }
 }

@@ -107,6 +107,13 @@ impl Default for MemoryStates {
 }
 
 impl MemoryStates {
+    /// Another place, with the state in use as a crash might leave it.
+    pub fn image(&self, random: &mut StdRng) -> Self {
+        let image = Self::default();
+        image.0.lock().used = opened(self.0.lock().used.inner.survived(random));
+        image
+    }
+
     pub fn crash(&self, random: &mut StdRng) {
         let mut places = self.0.lock();
         places.used = opened(places.used.inner.survived(random));

@@ -13,6 +13,8 @@ pub(crate) mod memory;
 mod monitored;
 mod quiesce;
 mod sled_storage;
+mod state_files;
+mod states;
 mod synchronous;
 
 use std::ops::Bound;
@@ -21,12 +23,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use keelson_files::damage::{AsEvidence, Evidence};
 
 pub use buffered::Buffered;
 pub use bundles::Bundled;
-pub use directory::{DataDirectory, Identity, StateDirectory, free_space};
+pub use directory::{DataDirectory, Identity};
 pub(crate) use monitored::Damage;
 pub use sled_storage::SledStorage;
+pub use state_files::free_space;
+pub use states::StateDirectory;
 
 /// What a disk could not do.
 #[derive(Debug, thiserror::Error)]
@@ -47,19 +52,14 @@ pub enum Error {
     Record(#[from] prost::DecodeError),
 }
 
-impl Error {
-    /// Whether the data is at fault, and not the circumstances, such as a full disk or a missing permission.
-    pub(crate) fn is_damage(&self) -> bool {
-        let is_of_the_data = |error: &std::io::Error| {
-            // ext4 and XFS report broken metadata as EUCLEAN, and a wrong checksum as EBADMSG.
-            error.raw_os_error().is_none_or(|code| [libc::EIO, libc::EUCLEAN, libc::EBADMSG].contains(&code))
-        };
+impl AsEvidence for Error {
+    fn evidence(&self) -> Evidence {
         match self {
             Self::Engine { source: sled::Error::Io(source), .. } | Self::File { what: "read", source, .. } => {
-                is_of_the_data(source)
+                source.evidence()
             }
-            Self::Engine { .. } | Self::Damaged { .. } | Self::Record(_) => true,
-            Self::File { .. } | Self::InUse { .. } | Self::Foreign { .. } | Self::Buffer { .. } => false,
+            Self::Engine { .. } | Self::Damaged { .. } | Self::Record(_) => Evidence::WrongBytes,
+            Self::File { .. } | Self::InUse { .. } | Self::Foreign { .. } | Self::Buffer { .. } => Evidence::Nothing,
         }
     }
 }

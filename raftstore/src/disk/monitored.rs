@@ -4,6 +4,7 @@ use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use keelson_files::damage::{AsEvidence as _, Evidence};
 
 use super::{Batch, Error, Records, Result, Storage};
 
@@ -20,8 +21,9 @@ impl Damage {
         self.0.get().map(String::as_str)
     }
 
+    /// A suspicion is enough, since the member only ends. Its next start examines the data.
     pub fn report_if_damage(&self, error: &Error) {
-        if error.is_damage() {
+        if error.evidence() != Evidence::Nothing {
             self.report(error);
         }
     }

@@ -34,7 +34,7 @@ const IS_PART: u8 = 255;
 const PART_KEY: usize = 3;
 const MAX_PARTS: usize = u16::MAX as usize;
 /// The process that held the database before may still be going.
-const OPEN_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct SledStorage {
     reader: Reader,
@@ -177,7 +177,7 @@ impl SledStorage {
             match guarded(path, || config.open()) {
                 // Worded by sled, as an error of no kind of its own.
                 Err(error) if error.to_string().contains("could not acquire lock") => {
-                    if started.elapsed() > OPEN_PATIENCE {
+                    if started.elapsed() > LOCK_TIMEOUT {
                         return Err(Error::InUse { path: path.to_owned() });
                     }
                     std::thread::sleep(Duration::from_millis(20));

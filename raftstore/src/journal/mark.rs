@@ -4,7 +4,7 @@
 //! file that has lost its end. The mark tells them apart. It is written after each sync and is never synced itself, so it can be behind
 //! the truth but not ahead: after a power cut it is as old as the kernel's last writeback, half a minute by default.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use super::files::{File, Files};
@@ -16,11 +16,14 @@ pub struct Mark(Arc<dyn File>);
 
 impl Mark {
     /// The sequence number that follows the last synced frame; 0 if the mark is missing or damaged.
-    pub fn read(files: &dyn Files) -> u64 {
+    pub fn read(files: &dyn Files) -> io::Result<u64> {
         let mut bytes = [0; BYTES];
-        let read = files.open(NAME).and_then(|file| file.read_at(&mut bytes, 0));
+        match files.open(NAME).and_then(|file| file.read_at(&mut bytes, 0)) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => return Ok(0),
+            read => read?,
+        }
         let sequence = bytes.first_chunk().copied().map_or(0, u64::from_le_bytes);
-        if read.is_ok() && bytes == encode(sequence) { sequence } else { 0 }
+        Ok(if bytes == encode(sequence) { sequence } else { 0 })
     }
 
     pub fn open(files: &dyn Files) -> io::Result<Self> {

@@ -147,6 +147,17 @@ impl PowerDirectory {
         }
     }
 
+    /// Another directory with what is on the disk now.
+    pub fn image(&self) -> Self {
+        let state = self.0.lock();
+        let copy = |file: &MemoryFile| {
+            let certain = file.0.lock().certain.clone();
+            Arc::new(MemoryFile(Mutex::new(Content { length: certain.len(), certain, uncertain: Vec::new() })))
+        };
+        let certain = state.certain.iter().map(|(name, file)| (name.clone(), copy(file))).collect();
+        Self(Arc::new(Mutex::new(State { certain, salts: state.salts, ..State::default() })))
+    }
+
     /// Flips a bit in the middle of what a file holds: damage, not a tear.
     pub fn damage(&self, name: &str, offset: usize) {
         let state = self.0.lock();

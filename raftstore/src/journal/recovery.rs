@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keelson_files::damage::{AsEvidence as _, Evidence, Failure, examine};
 use keelson_wire::raft::JournalFrame;
 use parking_lot::RwLock;
 use prost::Message as _;
@@ -11,7 +12,7 @@ use prost::Message as _;
 use super::files::{Directory, File, Files};
 use super::frame::{self, ALIGNMENT, FRAME_HEADER, Found, SEGMENT_HEADER, SegmentHeader, SegmentStart};
 use super::index::{Index, Segment};
-use super::mark::Mark;
+use super::mark::{self, Mark};
 use super::{Head, Journal, Reader, SPARE, SUFFIX, segment_name};
 use crate::disk::{Error, Result};
 
@@ -70,54 +71,95 @@ fn segment_names(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
+/// The files of a journal, as far as they follow each other.
+#[derive(Default)]
+struct Chain {
+    content: Content,
+    /// The last file, and where its frames end.
+    active: Option<(Arc<Segment>, u64)>,
+    /// The last file has no frame that counts.
+    ends_unwritten: bool,
+}
+
+impl Chain {
+    fn take_file(&mut self, path: &Path, files: &dyn Files, name: &str, first: u64, is_last: bool) -> Result<()> {
+        let (file, bytes) = read(path, files, name)?;
+        let header = match SegmentHeader::parse(&bytes) {
+            SegmentStart::Header(header) if header.first_sequence == first => header,
+            // The file was named and then the power failed: its first frame was promised to nobody.
+            SegmentStart::Unwritten | SegmentStart::Header(_) if is_last => {
+                self.ends_unwritten = true;
+                return Ok(());
+            }
+            _ => return Err(Error::Damaged { path: path.join(name), what: "a file's header is broken" }),
+        };
+        self.content.next_sequence = first;
+        let segment = Arc::new(Segment { name: name.to_owned(), file, salt: header.salt, size: bytes.len() as u64 });
+        let end = self.content.take_frames(path, &segment, &bytes, is_last)?;
+        // Its first frame was torn, and no other may stand first: only a first one repeats the head.
+        self.ends_unwritten = is_last && end == SEGMENT_HEADER;
+        if !self.ends_unwritten {
+            self.content.index.segments.push_back(segment.clone());
+            self.active = is_last.then_some((segment, end as u64));
+        }
+        Ok(())
+    }
+
+    /// The last chain among `names`, the number of files before it, and what parts it from them.
+    fn last(path: &Path, files: &dyn Files, names: &[String]) -> Result<(Self, usize, Option<Error>)> {
+        let (mut chain, mut start, mut cause) = (Self::default(), 0, None);
+        for (at, name) in names.iter().enumerate() {
+            let misnamed = || Error::Damaged { path: path.join(name), what: "its name is not a sequence number" };
+            let first = first_sequence(name).ok_or_else(misnamed)?;
+            if at > start && first != chain.content.next_sequence {
+                let gap =
+                    Error::Damaged { path: path.join(&names[at - 1]), what: "frames are missing before the next file" };
+                // Files that overlap are of two journals.
+                if first < chain.content.next_sequence {
+                    return Err(gap);
+                }
+                (chain, start, cause) = (Self::default(), at, Some(gap));
+            }
+            match chain.take_file(path, files, name, first, at + 1 == names.len()) {
+                Err(error) if error.evidence() == Evidence::WrongBytes => {
+                    (chain, start, cause) = (Self::default(), at + 1, Some(error));
+                }
+                taken => taken?,
+            }
+        }
+        Ok((chain, start, cause))
+    }
+}
+
 impl Journal {
-    /// A journal that is damaged is left as it is.
+    /// A journal that is damaged is left as it is. Files that the log had already dropped may be back, in any condition: a copy in two
+    /// passes keeps them, and so does a power cut.
     pub(crate) fn recover(path: &Path, files: Box<dyn Files>, segment_bytes: u64) -> Result<Self> {
         let failed = |what| move |source| Error::File { what, path: path.to_owned(), source };
         let names = files.list().map_err(failed("list"))?;
         let has_spare = names.iter().any(|name| name == SPARE);
         let names = segment_names(names);
-        let mut content = Content::default();
-        let (mut active, mut unwritten) = (None, None);
-        // Where frames are missing, this is the file that has lost them.
-        let mut previous = path.to_owned();
-        for name in &names {
-            let is_last = Some(name) == names.last();
-            let damaged = |what| Error::Damaged { path: path.join(name), what };
-            let expected = first_sequence(name).ok_or_else(|| damaged("its name is not a sequence number"))?;
-            if !content.index.segments.is_empty() && expected != content.next_sequence {
-                return Err(Error::Damaged { path: previous, what: "frames are missing before the next file" });
-            }
-            previous = path.join(name);
-            let (file, bytes) = read(path, files.as_ref(), name)?;
-            let header = match SegmentHeader::parse(&bytes) {
-                SegmentStart::Header(header) if header.first_sequence == expected => header,
-                // The file was named and then the power failed: its first frame was promised to nobody.
-                SegmentStart::Unwritten | SegmentStart::Header(_) if is_last => {
-                    unwritten = Some(name);
-                    break;
-                }
-                _ => return Err(damaged("a file's header is broken")),
-            };
-            content.next_sequence = expected;
-            let segment = Arc::new(Segment { name: name.clone(), file, salt: header.salt, size: bytes.len() as u64 });
-            let end = content.take_frames(path, &segment, &bytes, is_last)?;
-            if is_last && end == SEGMENT_HEADER {
-                // Its first frame was torn, and no other may stand first: only a first one repeats the head.
-                unwritten = Some(name);
-                break;
-            }
-            content.index.segments.push_back(segment.clone());
-            active = is_last.then_some((segment, end as u64));
-        }
-        if content.next_sequence < Mark::read(files.as_ref()) {
-            return Err(Error::Damaged { path: previous, what: "frames that were synced are missing at its end" });
-        }
+        let (Chain { content, active, ends_unwritten }, start, cause) = Chain::last(path, files.as_ref(), &names)?;
         let Content { head, index, next_sequence } = content;
-        if index.first().is_some_and(|first| first > head.purged.map_or(0, |purged| purged.index) + 1) {
+        let (dropped, chained) = names.split_at(start);
+        let synced = Mark::read(files.as_ref());
+        let synced = synced.map_err(|source| Error::File { what: "read", path: path.join(mark::NAME), source })?;
+        let has_oldest_entry = index.first().map(|first| first <= head.purged.map_or(0, |purged| purged.index) + 1);
+        if let Some(cause) = cause {
+            // The chain may also be what is left of an earlier journal with higher numbers, but then the mark lies before it.
+            let is_marked = chained.first().and_then(|name| first_sequence(name)).is_some_and(|first| first < synced);
+            if has_oldest_entry != Some(true) || !is_marked {
+                return Err(cause);
+            }
+        }
+        if next_sequence < synced {
+            let path = names.last().map_or_else(|| path.to_owned(), |last| path.join(last));
+            return Err(Error::Damaged { path, what: "frames that were synced are missing at its end" });
+        }
+        if has_oldest_entry == Some(false) {
             return Err(Error::Damaged { path: path.to_owned(), what: "its oldest files are missing" });
         }
-        if let Some(name) = unwritten {
+        for name in dropped.iter().chain(names.last().filter(|_| ends_unwritten)) {
             files.remove(name).map_err(failed("remove a file of"))?;
         }
         if let Some((segment, _)) = &active {
@@ -148,7 +190,11 @@ impl Journal {
         let files = Directory::open(path).map_err(failed)?;
         let mut content = Content::default();
         for name in segment_names(files.list().map_err(failed)?) {
-            let Ok((file, bytes)) = read(path, &files, &name) else { continue };
+            let (file, bytes) = match examine(|| read(path, &files, &name)) {
+                Ok(read) => read,
+                Err(Failure::Damaged(_)) => continue,
+                Err(Failure::Inconclusive(error)) => return Err(error),
+            };
             let SegmentStart::Header(SegmentHeader { salt, .. }) = SegmentHeader::parse(&bytes) else { continue };
             let segment = Arc::new(Segment { name, file, salt, size: bytes.len() as u64 });
             for (offset, found) in whole_frames(&bytes, SEGMENT_HEADER, salt) {

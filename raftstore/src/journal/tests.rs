@@ -1,7 +1,9 @@
 //! The journal against a model, on a disk that loses power.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
+use keelson_files::damage::{AsEvidence as _, Evidence};
 use keelson_wire::raft::{Entry, JournalFrame, JournalRun, LogId, Vote, entry::Payload};
 use prost::Message as _;
 use rand::Rng as _;
@@ -60,6 +62,16 @@ fn run(first: u64, sizes: &[usize]) -> JournalRun {
 
 fn open(directory: &PowerDirectory) -> Result<Journal, Error> {
     Journal::recover(Path::new("log"), Box::new(directory.clone()), SEGMENT)
+}
+
+/// With small files.
+fn open_on_disk(path: &Path) -> Result<Journal, Error> {
+    Journal::recover(path, Box::new(super::Directory::open(path).expect("opened")), 2 << 10)
+}
+
+fn files_in(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = std::fs::read_dir(path).expect("listed").flatten();
+    entries.map(|entry| (entry.path(), std::fs::read(entry.path()).expect("read"))).collect()
 }
 
 fn content(journal: &Journal) -> Model {
@@ -148,15 +160,7 @@ fn damage_of_what_was_acknowledged_is_refused() {
 #[test]
 fn no_damage_loses_a_frame_silently() {
     let directory = tempfile::tempdir().expect("a directory");
-    let open = || {
-        let files = super::Directory::open(directory.path()).expect("opened");
-        Journal::recover(directory.path(), Box::new(files), 2 << 10)
-    };
-    let files = || {
-        let entries = std::fs::read_dir(directory.path()).expect("listed").flatten();
-        let files = entries.map(|entry| (entry.path(), std::fs::read(entry.path()).expect("read")));
-        files.collect::<std::collections::BTreeMap<_, _>>()
-    };
+    let (open, files) = (|| open_on_disk(directory.path()), || files_in(directory.path()));
     let mut journal = open().expect("new");
     for index in 1..=20 {
         journal.write(JournalFrame { runs: vec![run(index, &[200])], ..JournalFrame::default() }).expect("written");
@@ -179,12 +183,61 @@ fn no_damage_loses_a_frame_silently() {
         match open() {
             Ok(journal) => assert!(content(&journal) == whole, "seed {seed}: {path:?} at {at}"),
             Err(error) => {
-                assert!(error.is_damage() && files() == damaged, "seed {seed}: {error}");
+                assert!(error.evidence() == Evidence::WrongBytes && files() == damaged, "seed {seed}: {error}");
                 refused += 1;
             }
         }
     }
     assert!(refused > 150, "{refused}");
+}
+
+/// Appends entries, and purges all but the last five.
+fn append_and_purge(journal: &mut Journal, indices: std::ops::Range<u64>) {
+    for index in indices {
+        let purged = index.checked_sub(5).map(log_id);
+        journal
+            .write(JournalFrame { runs: vec![run(index, &[200])], purged, ..JournalFrame::default() })
+            .expect("written");
+    }
+}
+
+/// The first pass copies a journal that is being written, and the second deletes nothing.
+#[test]
+fn files_that_the_log_has_dropped_may_come_back_in_any_condition() {
+    for seed in 0..20 {
+        let (directory, mut random) = (tempfile::tempdir().expect("a directory"), seeded(seed));
+        let (between, end) = (random.random_range(10..30), random.random_range(50..80));
+        let mut journal = open_on_disk(directory.path()).expect("new");
+        append_and_purge(&mut journal, 1..between);
+        let first_pass = files_in(directory.path());
+        append_and_purge(&mut journal, between..end);
+        let whole = content(&journal);
+        for (path, mut bytes) in first_pass.into_iter().filter(|(path, _)| !path.exists()) {
+            let at = random.random_range(0..bytes.len());
+            match seed % 3 {
+                0 => {}
+                1 => bytes[at..].fill(0),
+                _ => bytes[..at].fill(1),
+            }
+            std::fs::write(path, bytes).expect("written");
+        }
+        let journal = open_on_disk(directory.path()).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        assert!(content(&journal) == whole, "seed {seed}");
+    }
+}
+
+/// As when the store was restored between the passes.
+#[test]
+fn the_files_of_an_earlier_journal_do_not_pass_for_the_log() {
+    let directory = tempfile::tempdir().expect("a directory");
+    append_and_purge(&mut open_on_disk(directory.path()).expect("new"), 1..60);
+    let first_pass = files_in(directory.path());
+    std::fs::remove_dir_all(directory.path()).expect("removed");
+    append_and_purge(&mut open_on_disk(directory.path()).expect("new"), 1..10);
+    for (path, bytes) in first_pass.iter().filter(|(path, _)| !path.exists()) {
+        std::fs::write(path, bytes).expect("written");
+    }
+    assert_eq!(open_on_disk(directory.path()).err().expect("two journals").evidence(), Evidence::WrongBytes);
 }
 
 #[test]

@@ -7,12 +7,12 @@
 //!   a cut network, unless `--others-are-gone` says that it is not.
 //! - The new state and log are made beside the old ones and take their place in one step; the old ones are kept.
 
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use keelson_files::damage::{Failure, examine};
 use keelson_process::identity::TlsFiles;
 use keelson_wire::raft as wire;
 use keelson_wire::raft::JournalFrame;
@@ -23,13 +23,12 @@ use tokio::net::TcpStream;
 
 use super::id;
 use crate::Error;
-use crate::disk::{Batch, DataDirectory, Identity, Storage};
+use crate::disk::{DataDirectory, Identity, StateDirectory, Storage};
 use crate::journal::{Head, Journal, Reader};
 use crate::mvcc::Writer;
 use crate::raft::{Dialer, Peer, PeerTls};
 
 const CACHE: u64 = 24 << 20;
-const TOGETHER: usize = 256;
 const READ_BYTES: usize = 4 << 20;
 const PATIENCE: Duration = Duration::from_secs(3);
 
@@ -174,11 +173,11 @@ fn replay(next: Arc<dyn Storage>, reader: &Reader) -> Result<(Writer, u64), Erro
 }
 
 fn open_log(path: &Path, accept_loss: bool) -> Result<(Head, Reader), Error> {
-    let cause = match Journal::open(path) {
+    let cause = match examine(|| Journal::open(path)) {
         Ok(journal) if !journal.is_empty() => return Ok((journal.head().clone(), journal.reader())),
         Ok(_) => format!("{} has lost its files", path.display()),
-        Err(error) if error.is_damage() => error.to_string(),
-        Err(error) => return Err(error.into()),
+        Err(Failure::Damaged(error)) => error.to_string(),
+        Err(Failure::Inconclusive(error)) => return Err(error.into()),
     };
     match accept_loss {
         true => Ok(Journal::salvage(path)?),
@@ -187,34 +186,29 @@ fn open_log(path: &Path, accept_loss: bool) -> Result<(Head, Reader), Error> {
 }
 
 pub fn recover(options: &Options) -> Result<String, Error> {
-    let mut directory = DataDirectory::take(&options.data_dir)?
+    let directory = DataDirectory::take(&options.data_dir)?
         .ok_or_else(|| Error::Options(format!("{} is no member's data directory", options.data_dir.display())))?;
     let old = directory.owner().clone();
     // Its lock keeps a member away, and shows one that runs.
-    let current = directory.open_state(CACHE).map_err(|error| match error {
+    let mut states = StateDirectory::lock(directory, CACHE).map_err(|error| match error {
         crate::disk::Error::InUse { .. } => {
             Error::Options(format!("the member runs on {}: stop it first", options.data_dir.display()))
         }
         error => error.into(),
     })?;
-    let (head, reader) = open_log(&directory.log_path(), options.accept_loss)?;
-    let (_, next) = directory.begin_state(CACHE)?;
-    let next: Arc<dyn Storage> = Arc::new(next);
-    let mut batch = Batch::default();
-    for record in current.scan(Bound::Unbounded, Bound::Unbounded) {
-        let (key, value) = record?;
-        batch.put(key.to_vec(), value);
-        if batch.len() >= TOGETHER {
-            next.write(std::mem::take(&mut batch))?;
-        }
-    }
-    next.write(batch)?;
-    let (mut writer, replayed) = replay(next.clone(), &reader)?;
+    let (head, reader) = open_log(&states.directory().log_path(), options.accept_loss)?;
+    let next = states.open_copy()?.ok_or_else(|| {
+        Error::Options(format!(
+            "the disk of {} has no room for a copy of the state: free some",
+            options.data_dir.display()
+        ))
+    })?;
+    let (mut writer, replayed) = replay(next.storage.clone(), &reader)?;
     let applied = writer.state().position.applied.unwrap_or_default();
     let known = reader.last()?.and_then(|entry| entry.log_id).or(head.purged).map_or(0, |last| last.index);
     let lost = known.saturating_sub(applied.index);
     if applied.index == 0 || lost > 0 && !options.accept_loss {
-        let state = directory.current_state_path().join("db");
+        let state = states.directory().current_state_path().join("db");
         return Err(Error::Options(format!(
             "{} is damaged: it is older than its log. Restore a backup",
             state.display()
@@ -250,11 +244,11 @@ pub fn recover(options: &Options) -> Result<String, Error> {
     writer.bump_revision(options.bump_revision, options.mark_compacted);
     writer.forget_members();
     let state = writer.finish()?.state;
-    next.sync()?;
-    let mut log = Journal::open(&directory.next_log_path()?)?;
+    next.storage.sync()?;
+    let mut log = Journal::open(&states.directory().next_log_path()?)?;
     let vote = wire::Vote { term, node: member_id, committed: false };
     log.write(JournalFrame { vote: Some(vote), committed: Some(alone), purged: Some(alone), ..Default::default() })?;
-    let kept = directory.become_another(Identity { cluster_id, member_id, name: name.clone() })?;
+    let kept = states.become_another(&next, Identity { cluster_id, member_id, name: name.clone() })?;
     let loss = match options.accept_loss {
         true => format!("{lost} entries behind a gap in its log are lost, and any that were missing at its end.\n"),
         false => String::new(),

@@ -26,7 +26,6 @@ use super::proposer::{self, Proposed, Proposer};
 use super::solitude::Presence;
 use super::types::{Command, Peer, TypeConfig};
 use super::watch;
-use crate::failpoints::{Bug, planted};
 use crate::refusal::Refusal;
 
 /// How soon a failed disk ends the process. Whatever is proposed meanwhile is refused.
@@ -116,8 +115,8 @@ impl Consensus {
             // term after a crash would give the places of those it lost to other entries, under the same ids.
             enable_leader_restore: Some(false),
             // A follower whose whole machine was reverted has lost entries that it had acknowledged. Without this the leader would
-            // count them as stored there, and never send them again. Where tests look for lost entries, openraft's assertion stays.
-            allow_log_reversion: Some(!cfg!(test) && !planted(Bug::AckBeforeSync)),
+            // count them as stored there, and never send them again.
+            allow_log_reversion: Some(true),
             ..Default::default()
         };
         let config = config.validate().map_err(|error| crate::Error::Consensus(error.to_string()))?;

@@ -22,7 +22,7 @@ use super::off_thread;
 use super::snapshot::{Pin, Pinned, SnapshotData};
 use super::types::{LogId, Outcome, Payload, Peer, SnapshotMeta, StoredMembership, Term, TypeConfig};
 use super::watch;
-use crate::disk::{self, Batch, Damage, NextState, States};
+use crate::disk::{self, Batch, Damage, NextState, States, Storage};
 use crate::failpoints::{Point, reached};
 use crate::mvcc::{Compaction, State, Verifier, Writer};
 use crate::watch::Hub;
@@ -83,9 +83,15 @@ impl WriterPermit<'_> {
 }
 
 impl Machine {
+    #[cfg(test)]
     pub fn open(states: Box<dyn States>, hub: Arc<Hub>) -> disk::Result<Self> {
+        Self::on(states.open()?, states, hub)
+    }
+
+    /// `storage` is the database in use, or one that is to be [adopted](Self::adopt_state) before anything is applied.
+    pub fn on(storage: Arc<dyn Storage>, states: Box<dyn States>, hub: Arc<Hub>) -> disk::Result<Self> {
         let damage = Damage::default();
-        let writer = Writer::open(damage.monitor(states.open()?))?;
+        let writer = Writer::open(damage.monitor(storage))?;
         let state = writer.state().clone();
         hub.reset(state.revision);
         let applied = watch::Sender::new(state.applied_index());
@@ -248,6 +254,11 @@ impl Machine {
     /// An empty database that a snapshot can be received into.
     pub fn begin_state(&self) -> disk::Result<NextState> {
         self.states.lock().begin()
+    }
+
+    /// Makes the database that this machine was opened on the one in use.
+    pub fn adopt_state(&self, next: &NextState) -> disk::Result<()> {
+        self.states.lock().adopt(next)
     }
 
     /// From now on this one outlives the process, until it is installed or let go, or another one is kept.

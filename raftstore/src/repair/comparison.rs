@@ -20,6 +20,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 500;
 const RETRY_PAUSE_FACTOR: u32 = 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A voter of a release that cannot compare keys will decide a tie once it is upgraded, and may be down for so long meanwhile.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -29,26 +31,30 @@ enum Outcome {
     Outvoted(FingerprintResponse),
     /// Members differ, and no quorum tells who is right.
     Tied,
+    /// Members differ, and a voter that could tell who is right has yet to be upgraded.
+    Postponed,
     /// Too few have responded.
     Unknown,
 }
 
-fn decide(voters: usize, own: FingerprintResponse, others: &[FingerprintResponse]) -> Outcome {
+fn decide(voters: usize, own: FingerprintResponse, others: &[FingerprintResponse], has_old_voter: bool) -> Outcome {
     let have = |fingerprint: &FingerprintResponse| others.iter().filter(|other| *other == fingerprint).count();
     if have(&own) + 1 > voters / 2 {
         return Outcome::Agreed;
     }
     match others.iter().find(|other| have(other) > voters / 2) {
         Some(quorum) => Outcome::Outvoted(*quorum),
-        None if have(&own) < others.len() => Outcome::Tied,
-        None => Outcome::Unknown,
+        None if have(&own) == others.len() => Outcome::Unknown,
+        None if has_old_voter && others.len() + 1 < voters => Outcome::Postponed,
+        None => Outcome::Tied,
     }
 }
 
 /// Returns when this member is found wrong, which ends it.
 pub async fn compare_regularly(consensus: &Consensus, record: &Arc<RecordFile>) {
+    let mut saw_old_voter = None;
     while consensus.machine().damage().cause().is_none() {
-        let pause = match compare(consensus, record).await {
+        let pause = match compare(consensus, record, &mut saw_old_voter).await {
             Ok((Outcome::Agreed, took)) => INTERVAL.max(took * PAUSE_FACTOR),
             Ok((_, took)) => RETRY_INTERVAL.max(took * RETRY_PAUSE_FACTOR),
             Err(error) => {
@@ -61,7 +67,11 @@ pub async fn compare_regularly(consensus: &Consensus, record: &Arc<RecordFile>) 
 }
 
 /// Also returns how long this member's own pass took.
-async fn compare(consensus: &Consensus, record: &Arc<RecordFile>) -> Result<(Outcome, Duration), BoxError> {
+async fn compare(
+    consensus: &Consensus,
+    record: &Arc<RecordFile>,
+    saw_old_voter: &mut Option<Instant>,
+) -> Result<(Outcome, Duration), BoxError> {
     let voters: Vec<_> = consensus.members().into_iter().filter(|(.., is_learner)| !is_learner).collect();
     if voters.iter().all(|(id, ..)| *id != consensus.id()) {
         return Ok((Outcome::Unknown, Duration::ZERO));
@@ -78,15 +88,23 @@ async fn compare(consensus: &Consensus, record: &Arc<RecordFile>) -> Result<(Out
     let request = FingerprintRequest { cluster_id: consensus.cluster_id(), index, revision };
     let asked = voters.iter().filter(|(id, ..)| *id != consensus.id()).map(|(_, peer, _)| async move {
         let mut client = consensus.dialer().repair_client(peer).ok()?;
-        Some(tokio::time::timeout(RESPONSE_TIMEOUT, client.fingerprint(request)).await.ok()?.ok()?.into_inner())
+        tokio::time::timeout(RESPONSE_TIMEOUT, client.fingerprint(request)).await.ok()
     });
-    let others: Vec<_> = futures::future::join_all(asked).await.into_iter().flatten().collect();
+    let mut others = Vec::new();
+    for response in futures::future::join_all(asked).await.into_iter().flatten() {
+        match response {
+            Ok(response) => others.push(response.into_inner()),
+            Err(status) if status.code() == tonic::Code::Unimplemented => *saw_old_voter = Some(Instant::now()),
+            Err(_) => {}
+        }
+    }
     if others.is_empty() {
         return Ok((Outcome::Unknown, Duration::ZERO));
     }
     let began = Instant::now();
     let own = off_thread::run(move || pinned.fingerprint(revision)).await??;
-    let (outcome, took) = (decide(voters.len(), own, &others), began.elapsed());
+    let has_old_voter = saw_old_voter.is_some_and(|seen| seen.elapsed() < UPGRADE_TIMEOUT);
+    let (outcome, took) = (decide(voters.len(), own, &others, has_old_voter), began.elapsed());
     match outcome {
         Outcome::Agreed => {
             COMPARISONS.inc(&["equal"]);
@@ -105,6 +123,15 @@ async fn compare(consensus: &Consensus, record: &Arc<RecordFile>) -> Result<(Out
             COMPARISONS.inc(&["different"]);
             tracing::error!(revision, ?own, ?others, "the members' keys differ, and no quorum tells who is right");
             consensus.set_alarm(consensus.id(), AlarmType::Corrupt, true).await?;
+        }
+        Outcome::Postponed => {
+            COMPARISONS.inc(&["different"]);
+            tracing::error!(
+                revision,
+                ?own,
+                ?others,
+                "the members' keys differ: upgrade the other servers, so that a quorum can tell who is right"
+            );
         }
         Outcome::Unknown => {}
     }
@@ -131,7 +158,15 @@ mod tests {
             (5, &[own, other, other, other], Outcome::Outvoted(other)),
         ];
         for (voters, others, expected) in table {
-            assert_eq!(decide(voters, own, others), expected, "{voters} {others:?}");
+            assert_eq!(decide(voters, own, others, false), expected, "{voters} {others:?}");
         }
+    }
+
+    #[test]
+    fn a_tie_waits_for_a_voter_that_is_not_upgraded_yet() {
+        let [own, other, third] = [1, 2, 3].map(|hash| FingerprintResponse { keys: 9, hash });
+        assert_eq!(decide(3, own, &[other], true), Outcome::Postponed);
+        assert_eq!(decide(3, own, &[other, other], true), Outcome::Outvoted(other));
+        assert_eq!(decide(3, own, &[other, third], true), Outcome::Tied);
     }
 }

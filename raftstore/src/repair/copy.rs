@@ -13,22 +13,11 @@ use crate::raft::{Dialer, Peer, off_thread};
 /// A member that sends nothing for so long has stopped.
 const SILENCE: Duration = Duration::from_secs(30);
 
-fn states(root: &Path, cache: u64) -> Result<StateDirectory, BoxError> {
-    Ok(StateDirectory::new(DataDirectory::take(root)?.ok_or("the data directory is gone")?, cache))
-}
-
-/// For a log that was never purged, and so builds the whole state again.
-pub async fn start_empty(root: &Path, cache: u64) -> Result<(), BoxError> {
-    let mut states = states(root, cache)?;
-    let next = states.begin()?;
-    adopt(states, next).await
-}
-
 pub async fn from(dialer: &Dialer, peer: &Peer, root: &Path, cache: u64, least_index: u64) -> Result<(), BoxError> {
     let mut client = dialer.repair_client(peer)?;
     let asked = client.copy_state(CopyStateRequest { cluster_id: dialer.cluster_id(), least_index });
     let mut chunks = tokio::time::timeout(SILENCE, asked).await??.into_inner();
-    let mut states = states(root, cache)?;
+    let mut states = StateDirectory::new(DataDirectory::take(root)?.ok_or("the data directory is gone")?, cache);
     let next = states.begin()?;
     loop {
         let chunk = tokio::time::timeout(SILENCE, chunks.message()).await??.ok_or("its state ended early")?;

@@ -1,12 +1,13 @@
-//! Opens a member's log and state, and checks each and that they fit together. All of it blocks.
+//! Opens a member's log and state, and checks each and that they fit together. What fails is left as it was found. All of it blocks.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use keelson_files::damage::{self, examine};
 use keelson_wire::raft as wire;
 
 use super::record::Member;
-use crate::disk::{self, DataDirectory, Identity, StateDirectory};
+use crate::disk::{self, DataDirectory, Identity, NextState, StateDirectory};
 use crate::journal::Journal;
 use crate::raft::Machine;
 use crate::watch::Hub;
@@ -37,6 +38,15 @@ pub enum Remedy {
     Backup,
 }
 
+impl Failure {
+    pub fn of_log(failure: damage::Failure<disk::Error>, remedy: Remedy) -> Self {
+        match failure {
+            damage::Failure::Damaged(error) => Self::Log { cause: error.to_string(), remedy },
+            damage::Failure::Inconclusive(error) => error.into(),
+        }
+    }
+}
+
 impl From<crate::Error> for Failure {
     fn from(error: crate::Error) -> Self {
         Self::Other(error)
@@ -55,22 +65,45 @@ pub struct Data {
     pub instance: Option<u64>,
 }
 
-pub fn open(root: &Path, identity: &Identity, recorded: Option<Member>, cache: u64) -> Result<Data, Failure> {
-    let directory = DataDirectory::open(root, identity)?;
-    let (log_path, state_path, instance) = (directory.log_path(), directory.current_state_path(), directory.instance());
-    // The state's database first: its lock keeps a second process away from the log too.
-    let machine = match Machine::open(Box::new(StateDirectory::new(directory, cache)), Arc::<Hub>::default()) {
-        Err(error) if !error.is_damage() => return Err(error.into()),
-        opened => opened,
+/// A state that has passed its own checks.
+struct Candidate {
+    machine: Machine,
+    /// What the machine is opened on, unless the disk had no room for it. It is dropped after the machine.
+    copy: Option<NextState>,
+}
+
+fn open_state(root: &Path, identity: &Identity, cache: u64) -> disk::Result<Candidate> {
+    let mut states = StateDirectory::lock(DataDirectory::claim(root, identity)?, cache)?;
+    let copy = states.open_copy()?;
+    let storage = match &copy {
+        Some(copy) => copy.storage.clone(),
+        None => states.open_in_place()?,
     };
-    let remedy = if machine.is_ok() { Remedy::Salvage } else { Remedy::Backup };
-    let mut journal = Journal::open(&log_path).map_err(|error| match error.is_damage() {
-        true => Failure::Log { cause: error.to_string(), remedy },
-        false => error.into(),
-    })?;
+    Ok(Candidate { machine: Machine::on(storage, Box::new(states), Arc::<Hub>::default())?, copy })
+}
+
+pub fn open(root: &Path, identity: &Identity, recorded: Option<&Member>, cache: u64) -> Result<Data, Failure> {
+    match open_once(root, identity, recorded, cache) {
+        // sled hides the reads that fail during its recovery, so only a second copy shows that the bytes are wrong.
+        Err(Failure::State { .. }) => open_once(root, identity, recorded, cache),
+        outcome => outcome,
+    }
+}
+
+fn open_once(root: &Path, identity: &Identity, recorded: Option<&Member>, cache: u64) -> Result<Data, Failure> {
+    // The state first: its lock keeps a second process away from the log too.
+    let state = match examine(|| open_state(root, identity, cache)) {
+        Ok(state) => Ok(state),
+        Err(damage::Failure::Damaged(error)) => Err(error),
+        Err(damage::Failure::Inconclusive(error)) => return Err(error.into()),
+    };
+    let directory = DataDirectory::claim(root, identity)?;
+    let (log_path, state_path, instance) = (directory.log_path(), directory.current_state_path(), directory.instance());
+    let remedy = if state.is_ok() { Remedy::Salvage } else { Remedy::Backup };
+    let mut journal = examine(|| Journal::open(&log_path)).map_err(|failure| Failure::of_log(failure, remedy))?;
     let recorded = recorded.filter(|member| member.member_id == identity.member_id && member.instance == instance);
-    let applied = machine.as_ref().ok().and_then(|machine| machine.state().position.applied);
-    if journal.is_empty() && (applied.is_some() || recorded.as_ref().is_some_and(|member| member.term > 0)) {
+    let applied = state.as_ref().ok().and_then(|state| state.machine.state().position.applied);
+    if journal.is_empty() && (applied.is_some() || recorded.is_some_and(|member| member.term > 0)) {
         return Err(Failure::Log { cause: format!("{} has lost its files", log_path.display()), remedy });
     }
     let term = journal.head().vote.map_or(0, |vote| vote.term);
@@ -81,15 +114,20 @@ pub fn open(root: &Path, identity: &Identity, recorded: Option<Member>, cache: u
     }
     let purged = journal.head().purged.map(|purged| purged.index);
     let damaged = |cause| Failure::State { cause, identity: identity.clone(), purged };
-    let machine = machine.map_err(|error| damaged(describe(&state_path, error)))?;
+    let state = state.map_err(|error| damaged(describe(&state_path, error)))?;
     if applied.map(|applied| applied.index) < purged {
         let what = "it is older than its last checkpoint";
         return Err(damaged(describe(&state_path, disk::Error::Damaged { path: PathBuf::new(), what })));
     }
+    if let Some(copy) = &state.copy {
+        state.machine.adopt_state(copy)?;
+    }
+    // Only now is it certain that no other state in the directory is needed.
+    DataDirectory::open(root, identity)?;
     if let Some(applied) = applied {
         continue_from(&mut journal, applied, identity.member_id)?;
     }
-    Ok(Data { journal, machine, instance })
+    Ok(Data { journal, machine: state.machine, instance })
 }
 
 /// sled does not say which of its files is at fault.

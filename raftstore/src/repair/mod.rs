@@ -7,7 +7,7 @@
 //! | Its keys [differ](comparison) from those of a quorum | The same | The same |
 //!
 //! A member that has lost its log has lost its vote, and must never take part under its old ID again. Damaged data is removed only
-//! when other members have shown that it is not needed.
+//! when its replacement is verified.
 
 mod comparison;
 mod copy;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_files::damage::examine;
 use keelson_process::BoxError;
 use keelson_wire::repair::ReplaceRequest;
 use tokio::time::Instant;
@@ -80,7 +81,7 @@ impl Opening<'_> {
         let (root, recorded) = (self.data_dir.clone(), self.record.member());
         let (reserve, cache) = (self.options.disk_reserve_bytes, self.options.state_cache_bytes);
         let opened = off_thread::run(move || {
-            let Data { journal, machine, instance } = data::open(&root, &identity, recorded, cache)?;
+            let Data { journal, machine, instance } = data::open(&root, &identity, recorded.as_ref(), cache)?;
             let log = Log::open(journal, root, reserve)?;
             Ok(Opened { identity, instance, founders, log, machine: Arc::new(machine) })
         });
@@ -94,7 +95,7 @@ impl Opening<'_> {
     /// Whether the directory is the one that this member had last.
     fn check_directory(&self) -> Result<(), Failure> {
         let lost = |cause, remedy| Err(Failure::Log { cause, remedy });
-        let identity = match DataDirectory::identity(&self.data_dir) {
+        let identity = match examine(|| DataDirectory::identity(&self.data_dir)) {
             Ok(Some(identity)) => identity,
             Ok(None) if DataDirectory::is_half_restored(&self.data_dir) => return Ok(()),
             Ok(None) if DataDirectory::has_log_or_state(&self.data_dir) => {
@@ -104,8 +105,7 @@ impl Opening<'_> {
                 return lost(format!("this member has run before, and {}", self.has_no_data()), Remedy::Mount);
             }
             Ok(None) => return Ok(()),
-            Err(error) if error.is_damage() => return lost(error.to_string(), Remedy::Backup),
-            Err(error) => return Err(error.into()),
+            Err(failure) => return Err(Failure::of_log(failure, Remedy::Backup)),
         };
         // The data of another cluster is the result of a restore or a recovery.
         let Some(recorded) = self.record.member().filter(|member| member.cluster_id == identity.cluster_id) else {
@@ -126,7 +126,7 @@ impl Opening<'_> {
         let Some(least_index) = purged else {
             tracing::error!(cause, "building the state again from the log");
             self.record.enter(Phase::Waiting, Some(cause));
-            return copy::start_empty(root, cache).await.map_err(|error| Error::Options(format!("{cause}; {error}")));
+            return Ok(DataDirectory::claim(root, identity)?.set_state_aside()?);
         };
         let dialer = Dialer::new(identity.cluster_id, self.tls.clone());
         self.with_others(cause, Remedy::Backup, async |peer| copy::from(&dialer, peer, root, cache, least_index).await)

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt as _;
+use keelson_files::damage::{Failure, examine};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -68,13 +69,13 @@ pub struct RecordFile {
 impl RecordFile {
     /// A damaged record still says that the member had data.
     pub fn open(path: PathBuf) -> disk::Result<Arc<Self>> {
-        let record = match json_file::read(&path) {
+        let record = match examine(|| json_file::read(&path)) {
             Ok(found) => found.map(|value| serde_json::from_value(value).unwrap_or_default()),
-            Err(error) if error.is_damage() => {
+            Err(Failure::Damaged(error)) => {
                 tracing::warn!(%error, "the member's record will be written anew");
                 Some(Record::default())
             }
-            Err(error) => return Err(error),
+            Err(Failure::Inconclusive(error)) => return Err(error),
         };
         show(record.as_ref().and_then(|record: &Record| record.repair.as_ref()));
         Ok(Arc::new(Self { path, record: Mutex::new(record) }))

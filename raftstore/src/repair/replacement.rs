@@ -1,14 +1,17 @@
 //! A member that has lost its log comes back as a learner with a new ID, catches up, and becomes a voter again.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_files::Durable;
 use keelson_process::BoxError;
 use keelson_wire::raft as wire;
 use keelson_wire::raft::change_members_request::Change;
 use keelson_wire::repair::{ReplaceRequest, ReplaceResponse};
 
 use super::record::{Phase, RecordFile};
+use crate::disk::DataDirectory;
 use crate::raft::{Consensus, Dialer, Peer, off_thread};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,7 +44,8 @@ pub async fn request(dialer: &Dialer, peer: &Peer, request: &ReplaceRequest) -> 
 }
 
 /// Returns when a replacement has its vote back; at once if this member is none.
-pub async fn finish(consensus: &Consensus, record: &Arc<RecordFile>) {
+pub async fn finish(consensus: &Consensus, record: &Arc<RecordFile>, data_dir: &Path) {
+    remove_damaged_data(consensus, data_dir).await;
     let Some(repair) = record.repair().filter(|repair| repair.phase == Phase::CatchingUp) else { return };
     let is_voter = || consensus.members().iter().any(|(id, _, is_learner)| *id == consensus.id() && !is_learner);
     while repair.promotes && !is_voter() {
@@ -53,4 +57,18 @@ pub async fn finish(consensus: &Consensus, record: &Arc<RecordFile>) {
     tracing::warn!(cause = repair.cause, "this member has repaired itself; check its disk");
     let record = record.clone();
     let _ = off_thread::run(move || record.enter(Phase::Done, None)).await;
+}
+
+/// Removes what a repair has set aside, when this member has all that the cluster has committed.
+async fn remove_damaged_data(consensus: &Consensus, data_dir: &Path) {
+    let path = DataDirectory::set_aside_path(data_dir);
+    if !path.exists() {
+        return;
+    }
+    while consensus.read_barrier().await.is_err() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if let Ok(Err(error)) = off_thread::run(move || Durable.remove(&path)).await {
+        tracing::warn!(%error, "cannot remove the damaged data; the next start tries again");
+    }
 }

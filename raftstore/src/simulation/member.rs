@@ -61,6 +61,11 @@ impl Disk {
         self.states.crash(random);
     }
 
+    /// What a snapshot of a virtual machine keeps. The member must not run.
+    pub fn image(&self, random: &mut StdRng) -> Self {
+        Self { log: self.log.image(), states: self.states.image(random), slowness: Arc::default() }
+    }
+
     /// The power fails within so many steps of the log.
     pub fn fail_after(&self, steps: usize) {
         self.log.fail_after(steps);

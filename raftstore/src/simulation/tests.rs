@@ -177,6 +177,31 @@ fn a_leader_that_was_replaced_behind_a_cut_answers_no_read() {
     assert!(replaced > 5, "{replaced} leaders were replaced");
 }
 
+/// It has lost entries that it had acknowledged. The leader stays, and so still has them.
+#[test]
+fn a_follower_whose_machine_is_reverted_gets_its_entries_again() {
+    for (seed, millis) in [(1, 50), (2, 300), (3, 2_000)] {
+        seed_chance(seed);
+        let mut cluster = Cluster::new(Plan::of(seed));
+        let live = |cluster: &mut Cluster, millis: u64| {
+            (0..millis).try_for_each(|_| cluster.step()).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        };
+        live(&mut cluster, 1_500);
+        let leader = cluster.leader().expect("a leader");
+        let follower = cluster.running().into_iter().find(|id| *id != leader).expect("a follower");
+        cluster.stop(follower, false, 0);
+        let (image, before) = (cluster.members[&follower].disk.image(&mut cluster.random), cluster.evidence.last());
+        live(&mut cluster, 500 + millis);
+        let requests = cluster.members[&follower].process.as_ref().and_then(|process| process.requests());
+        assert!(requests.expect("it runs").machine().applied_index() > before, "seed {seed}: there is nothing to lose");
+        cluster.stop(follower, true, 0);
+        cluster.members.get_mut(&follower).expect("a member").disk = image;
+        live(&mut cluster, 1_000);
+        cluster.heal();
+        cluster.rest().unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+    }
+}
+
 #[test]
 fn a_forgotten_vote_is_found() {
     let violation = found(Bug::LostVote, true, 0..3).expect("it is found");

@@ -349,7 +349,7 @@ async fn a_snapshot_goes_on_where_its_receiver_was_killed() {
         Some(gated_proxy(joiner.peer_address(), gate.clone()).await)
     })
     .await;
-    let received = joiner.data_dir.join("state-2");
+    let received = joiner.data_dir.join("state-3");
     crate::harness_wait(|| async { recoverable_bytes(&received) > Some(3 << 20) }).await;
     joiner.kill();
     let before = gate.carried.load(Ordering::Acquire);
@@ -379,7 +379,8 @@ async fn a_snapshot_goes_on_where_its_receiver_was_killed() {
     joiner.kill();
     joiner.start();
     has_all(&joiner, 60_000).await;
-    assert!(!joiner.data_dir.join("state-1").exists());
+    let names = std::fs::read_dir(&joiner.data_dir).expect("listed").flatten().map(|entry| entry.file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("state-")).count(), 1);
     cluster.members[0].kill();
 }
 

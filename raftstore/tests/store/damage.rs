@@ -16,7 +16,7 @@ use raftstore::mvcc::{Key, state_records};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use crate::harness::{Cluster, Member, prefix, put};
+use crate::harness::{Cluster, Member, own_port, prefix, put};
 use crate::harness_wait;
 
 const KEYS: usize = 300;
@@ -67,7 +67,7 @@ async fn voters(member: &Member) -> BTreeMap<String, u64> {
 async fn repaired(member: &Member) {
     harness_wait(|| async { member.log().contains("this member has repaired itself") }).await;
     assert_whole(member).await;
-    std::fs::write(member.data_dir.with_extension("log"), "").expect("emptied");
+    member.clear_log();
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {
@@ -75,6 +75,20 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     let mut all: Vec<_> = entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect();
     all.sort();
     all
+}
+
+/// Without the member's record, which is no part of its data.
+fn contents(member: &Member) -> BTreeMap<PathBuf, Vec<u8>> {
+    let data = files(&member.data_dir).into_iter().filter(|file| !file.ends_with("record.json"));
+    data.map(|file| (file.clone(), std::fs::read(file).expect("read"))).collect()
+}
+
+/// From its next start on, reads of its last file with this ending fail with EIO. `when` counts them, as strace does.
+fn fail_reads(member: &mut Member, ending: &str, when: &str) {
+    let file = files(&member.data_dir).into_iter().rfind(|file| file.to_string_lossy().ends_with(ending));
+    let (file, inject) = (file.expect("there is one"), format!("--inject=read,pread64:error=EIO:when={when}"));
+    let words = ["strace", "-f", "--seccomp-bpf", "--trace=read,pread64", &inject, "-P", &file.to_string_lossy()];
+    member.wrapper = words.map(str::to_owned).into();
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -116,7 +130,7 @@ async fn the_only_member_has_everything_or_names_the_damaged_file() {
     for seed in 0..seeds {
         let mut random = StdRng::seed_from_u64(seed);
         copy(&good[random.random_range(0..2)], &member.data_dir);
-        std::fs::write(member.data_dir.with_extension("log"), "").expect("emptied");
+        member.clear_log();
         let mut all = files(&member.data_dir);
         // Most of the data is there.
         all.extend(all.clone().into_iter().filter(|file| file.ends_with("db")).cycle().take(4));
@@ -131,6 +145,7 @@ async fn the_only_member_has_everything_or_names_the_damaged_file() {
         }
         if how == 7 { std::fs::remove_file(file) } else { std::fs::write(file, bytes) }.expect("damaged");
         println!("seed {seed}: damage {how} to {file:?} at {at}");
+        let found = contents(member);
         member.start();
         if member.serves().await {
             assert_whole(member).await;
@@ -138,11 +153,81 @@ async fn the_only_member_has_everything_or_names_the_damaged_file() {
             let (log, directory) = (member.log(), file.parent().expect("a directory").to_string_lossy());
             let last = log.lines().last().unwrap_or_default();
             assert!(last.contains(&*directory) && last.contains("backup"), "{log}");
+            assert!(contents(member) == found, "a start that failed has changed the data");
             refused += 1;
         }
         member.kill();
     }
     assert!(refused > seeds / 5, "{refused} were refused");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_fails_at_the_start_destroys_nothing() {
+    let mut cluster = filled(1).await;
+    let member = &mut cluster.members[0];
+    for ending in ["/db", "member.json", "/synced"] {
+        member.kill();
+        member.clear_log();
+        fail_reads(member, ending, "1");
+        member.start();
+        member.serves().await;
+        member.kill();
+        let log = member.log();
+        assert!(log.contains("(INJECTED)") && !log.contains("backup"), "{ending}: {log}");
+        member.wrapper.clear();
+        member.start();
+        assert_whole(member).await;
+    }
+    member.kill();
+    let found = contents(member);
+    fail_reads(member, "/db", "1+");
+    member.start();
+    assert!(member.fails().await.contains("Input/output error"));
+    assert!(contents(member) == found, "a start that failed has changed the data");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_failed_read_of_its_log_does_not_get_a_member_replaced() {
+    let mut cluster = filled(3).await;
+    let before = voters(&cluster.members[2]).await;
+    let member = &mut cluster.members[2];
+    member.kill();
+    member.clear_log();
+    fail_reads(member, ".journal", "1");
+    member.start();
+    // strace counts for each thread, so a later read may end the member.
+    member.serves().await;
+    member.kill();
+    let log = member.log();
+    assert!(log.contains("(INJECTED)") && !log.contains("repairs itself"), "{log}");
+    member.wrapper.clear();
+    member.start();
+    assert_whole(member).await;
+    assert_eq!(voters(member).await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_data_stays_until_its_replacement_has_caught_up() {
+    let mut cluster = filled(3).await;
+    let member = &mut cluster.members[2];
+    member.kill();
+    empty_the_file(member, ".journal");
+    let (found, aside) = (contents(member), member.data_dir.join("damaged"));
+    member.clear_log();
+    // It reaches the others, and they do not reach it.
+    let port = member.peer_port;
+    (member.proxy, member.peer_port) = (Some(member.peer_address()), own_port());
+    member.start();
+    harness_wait(|| async { member.log().contains(" starting ") }).await;
+    member.kill();
+    for (file, bytes) in found {
+        let kept = aside.join(file.strip_prefix(&member.data_dir).expect("below it"));
+        assert!(std::fs::read(&kept).is_ok_and(|kept| kept == bytes), "{kept:?}");
+    }
+    member.peer_port = port;
+    member.start();
+    repaired(member).await;
+    assert!(!aside.exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

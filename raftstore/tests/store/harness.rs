@@ -142,6 +142,10 @@ impl Member {
         std::fs::read_to_string(self.data_dir.with_extension("log")).unwrap_or_default()
     }
 
+    pub fn clear_log(&self) {
+        std::fs::write(self.data_dir.with_extension("log"), "").expect("emptied");
+    }
+
     /// Waits until it is ready for clients, or has ended.
     pub async fn serves(&mut self) -> bool {
         let started = Instant::now();

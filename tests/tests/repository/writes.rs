@@ -42,6 +42,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("nodeagent/src/volumes/sub_paths.rs", &["File::create"], "a mount point"),
     ("proto/process/src/telemetry/span_file.rs", &[".append(true)"], "a log"),
     ("raftstore/src/disk/sled_storage.rs", &[".sync_all(", ".sync_data("], "sled's own files"),
+    ("raftstore/src/disk/state_files.rs", &["File::create", ".write(true)", ".sync_all("], "a copy of sled's files"),
     ("raftstore/src/disk/synchronous.rs", &[".write(true)", ".sync_all("], "sled's own file"),
     ("raftstore/src/journal/files.rs", &[".write(true)", ".sync_data("], "frames with checksums are appended"),
 ];
