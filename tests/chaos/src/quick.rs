@@ -21,7 +21,7 @@ pub const RUNS: [(&str, &str); 7] = [
     ),
     (
         "chaos-planted-ack-before-sync",
-        "--seed 3 --seconds 900 --round 10 --plant ack-before-sync --fault kill-all --expect lost-write,unexplained",
+        "--seed 3 --seconds 900 --round 10 --plant ack-before-sync --fault kill-all --expect lost-write,unexplained,raft-assertion",
     ),
     (
         "chaos-planted-watch-skips",
