@@ -296,7 +296,12 @@ async fn connect(options: &Options, node_ip: IpAddr, process: &Process) -> Resul
             Err(error) if begun.elapsed() > RUNTIME_PATIENCE => return Err(error.into()),
             Err(error) => error,
         };
-        tracing::info!(%error, "waiting for the container runtime");
+        // This is how containerd reports a record of its database that it cannot parse (`metadata/containers.go`).
+        if error.to_string().contains("failed to read container") {
+            tracing::error!(%error, "containerd's database is damaged; type `keelson images reset`");
+        } else {
+            tracing::info!(%error, "waiting for the container runtime");
+        }
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(250)) => {}
             () = process.shutdown.begun() => return Ok(None),

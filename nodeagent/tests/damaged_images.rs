@@ -104,3 +104,21 @@ async fn layers_that_vanish_under_a_running_agent_are_unpacked_again() {
     runtime.create_sandbox(&node.sandbox_spec("second")).await.expect_err("its layer is gone");
     runs_whole(&node, &runtime, IMAGE, "third").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_layer_with_only_the_checksum_of_an_earlier_release_is_compared_in_its_attributes_too() {
+    let node = Node::start();
+    runs_whole(&node, &node.connect().await, IMAGE, "first").await;
+    let layer = digest(&busybox().layer);
+    let forget = || node.ctr(&["snapshots", "label", &layer, "keelson.dev/attributes="]).expect("unlabelled");
+    let labels = || node.ctr(&["snapshots", "info", &layer]).expect("described");
+
+    forget();
+    runs_whole(&node, &node.connect().await, IMAGE, "second").await;
+    assert!(labels().contains("keelson.dev/attributes") && !labels().contains("damaged"), "{}", labels());
+
+    forget();
+    fs::hard_link(&unpacked(&node, "etc/group")[0], node.path("link")).expect("linked");
+    runs_whole(&node, &node.connect().await, IMAGE, "third").await;
+    assert!(labels().contains("damaged"), "{}", labels());
+}

@@ -52,7 +52,7 @@ pub fn write(layout: &Layout, node: &str, images: &[Image]) -> Result<()> {
 
 /// Returns the directory that the reset has to leave. May be repeated after a crash.
 pub fn salvage(layout: &Layout, node: &str) -> Result<PathBuf> {
-    let store = containerd::root(layout, node).join("io.containerd.content.v1.content/blobs/sha256");
+    let store = containerd::root(layout, node).join(containerd::CONTENT).join("blobs/sha256");
     let images = read(layout, node);
     if images.is_none() && !files::names(&store).is_empty() {
         files::write(&loss_note(layout, node), b"", 0o600)?;
@@ -80,7 +80,11 @@ fn link_blobs(top: &str, from: &Path, to: &Path) -> u64 {
     let size = |name: &str| to.join(name).metadata().map_or(0, |blob| blob.len());
     let (mut pending, mut seen) = (Vec::from_iter(file_name(top)), BTreeSet::new());
     while let Some(name) = pending.pop() {
-        let _ = std::fs::hard_link(from.join(&name), to.join(&name));
+        let linked = std::fs::hard_link(from.join(&name), to.join(&name));
+        if linked.is_err_and(|error| error.kind() == std::io::ErrorKind::CrossesDevices) {
+            // The blobs have a disk of their own.
+            let _ = files::copy(&from.join(&name), &to.join(&name), 0o600);
+        }
         if size(&name) > LARGEST_MANIFEST || !seen.insert(name.clone()) {
             continue;
         }
@@ -131,6 +135,19 @@ pub fn problems(layout: &Layout, node: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blobs_are_salvaged_from_a_disk_of_their_own() {
+        crate::mounts::tests::in_a_namespace(|layout, shell| {
+            let content = containerd::root(layout, "n").join(containerd::CONTENT).display().to_string();
+            shell(&format!(
+                "mkdir -p {content}; mount -t tmpfs none {content}; cd {content}; mkdir -p blobs/sha256; echo {{}} >blobs/sha256/00"
+            ));
+            let image = Image { name: "a".to_owned(), media_type: String::new(), digest: "sha256:00".to_owned() };
+            write(layout, "n", &[image]).and_then(|()| salvage(layout, "n")).expect("salvaged");
+            assert!(salvage_of(layout, "n", "a").join("blobs/sha256/00").exists());
+        });
+    }
 
     #[test]
     fn a_reset_without_the_list_is_reported_until_images_are_loaded() -> Result<()> {

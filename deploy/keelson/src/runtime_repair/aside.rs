@@ -81,7 +81,9 @@ mod tests {
             );
             for _ in 0..2 {
                 set_aside(&root, &root.join("kept")).and_then(|()| make_room(&root)).expect("set aside");
-                shell(&format!("ls root/{NAME}/plain/a root/mounted/{NAME}/b root/linked/{NAME}/c root/kept"));
+                shell(&format!(
+                    "ls root/{NAME}/plain/a root/mounted/{NAME}/b root/linked/{NAME}/c root/kept >/dev/null"
+                ));
                 shell("test ! -e root/plain -a ! -e root/mounted/b -a ! -e big/c");
             }
             shell("head -c 900k /dev/zero >root/mounted/new");

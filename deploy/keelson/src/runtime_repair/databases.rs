@@ -1,7 +1,7 @@
 //! Whether containerd can start with the files that it has.
 
 use std::collections::BTreeMap;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -13,8 +13,9 @@ use crate::{bolt, files};
 
 const METADATA: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const NATIVE: &str = "io.containerd.snapshotter.v1.native";
-/// In containerd's directory: what its databases held when it was last stopped, by their paths.
-const AT_STOP: &str = "keelson-databases.json";
+/// In containerd's directory: what its databases held when it was last stopped, by their paths. Twice, since a disk that damages a
+/// database may damage this too.
+const AT_STOP: [&str; 2] = ["keelson-databases.json", "keelson-databases.json.copy"];
 
 pub enum Finding {
     Whole(BTreeMap<String, bolt::State>),
@@ -26,7 +27,13 @@ pub enum Finding {
 /// Of a containerd that has ended. With it, the next start notices also a changed value in a page that is well formed.
 pub fn note_stop(root: &Path) -> Result<()> {
     let Ok(Finding::Whole(states)) = check(root) else { return Ok(()) };
-    files::write(&root.join(AT_STOP), &serde_json::to_vec(&states).expect("always JSON"), 0o600)
+    let json = serde_json::to_vec(&states).expect("always JSON");
+    AT_STOP.iter().try_for_each(|name| files::write(&root.join(name), &json, 0o600))
+}
+
+fn at_stop(root: &Path) -> BTreeMap<String, bolt::State> {
+    let read = |name: &&str| serde_json::from_slice(&keelson_files::read(&root.join(name)).ok()?).ok();
+    AT_STOP.iter().find_map(read).unwrap_or_default()
 }
 
 /// The paths below containerd's directory at which it may have databases.
@@ -40,8 +47,7 @@ pub fn names(root: &Path) -> Vec<String> {
 /// An error is no evidence of damage: containerd has to wait.
 pub fn check(root: &Path) -> Result<Finding> {
     refuse_missing_disk(root)?;
-    let at_stop = keelson_files::read(&root.join(AT_STOP)).ok().and_then(|json| serde_json::from_slice(&json).ok());
-    let at_stop: BTreeMap<String, bolt::State> = at_stop.unwrap_or_default();
+    let at_stop = at_stop(root);
     // The locks stay to the end, and keep containerd from starting.
     let (mut states, mut locked) = (BTreeMap::new(), Vec::new());
     for name in names(root) {
@@ -71,7 +77,7 @@ fn read(path: &Path, at_stop: Option<&bolt::State>) -> io::Result<Option<(File, 
         }
         opened => opened?,
     };
-    file.try_lock_shared().map_err(<io::Error as From<TryLockError>>::from)?;
+    file.try_lock_shared()?;
     let Some(state) = bolt::check(&file)? else { return Ok(None) };
     // After a later transaction the note says nothing.
     if at_stop.is_some_and(|before| state.transaction <= before.transaction && state != *before) {
@@ -80,11 +86,20 @@ fn read(path: &Path, at_stop: Option<&bolt::State>) -> io::Result<Option<(File, 
     Ok(Some((file, state)))
 }
 
+pub fn has_database(root: &Path, snapshotter: &str) -> bool {
+    root.join(snapshotter).join("metadata.db").exists()
+}
+
 /// containerd leaves none of these directories empty once it has used them, so an empty one is a mount point without its disk.
 pub fn refuse_missing_disk(root: &Path) -> Result<()> {
     let has_started = root.join(METADATA).exists();
-    let has_images = root.join(OVERLAYFS).join("metadata.db").exists();
-    let used = [(OVERLAYFS, has_started), (NATIVE, has_started), (CONTENT, has_images)];
+    let (has_overlays, has_copies) = (has_database(root, OVERLAYFS), has_database(root, NATIVE));
+    // A snapshotter that the disk cannot serve leaves its directory empty.
+    let used = [
+        (OVERLAYFS, has_started && !has_copies),
+        (NATIVE, has_started && !has_overlays),
+        (CONTENT, has_overlays || has_copies),
+    ];
     let used = used.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| root.join(name));
     let mut empty = used.filter(|path| path.is_dir() && files::names(path).iter().all(|name| name == "lost+found"));
     let mut all = [root.to_owned()].into_iter().chain(files::entries(root));
@@ -106,7 +121,8 @@ mod tests {
         assert!(matches!(check(root), Ok(Finding::Whole(_))));
 
         let at_stop = BTreeMap::from([(format!("{OVERLAYFS}/metadata.db"), state)]);
-        std::fs::write(root.join(AT_STOP), serde_json::to_vec(&at_stop)?)?;
+        std::fs::write(root.join(AT_STOP[0]), "{")?;
+        std::fs::write(root.join(AT_STOP[1]), serde_json::to_vec(&at_stop)?)?;
         assert!(matches!(check(root), Ok(Finding::Damaged(why)) if why.contains("missing")));
 
         std::fs::create_dir_all(&metadata)?;

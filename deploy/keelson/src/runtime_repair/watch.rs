@@ -41,6 +41,19 @@ async fn check(layout: &Layout, cluster: &Cluster, node: &str, compared: &mut Ve
         let tidied = tokio::task::spawn_blocking(move || tidy(&layout, &node)).await;
         tidied.map_err(|error| Error::tried("remove what a reset has set aside", error))??;
     }
+    let is_in_use = databases::has_database(&root, containerd::OVERLAYFS);
+    // containerd creates these only as it starts. The agent replaces what was in them.
+    let working = [root.join(containerd::CONTENT).join("ingest"), root.join(containerd::OVERLAYFS).join("snapshots")];
+    if is_in_use
+        && !working.iter().all(|path| path.exists())
+        && Record::of_running(layout, &super::process(node)).is_some()
+    {
+        if databases::refuse_missing_disk(&root).is_err() {
+            restart(layout, cluster, node).await;
+            return Ok(());
+        }
+        working.iter().try_for_each(|directory| files::directory(directory, 0o700))?;
+    }
     let mut now: Vec<Identity> = databases::names(&root).iter().map(|name| identity(&root.join(name))).collect();
     now.push(identity(&root));
     // One that was created and deleted since the last time would look the same.
@@ -59,11 +72,15 @@ async fn check(layout: &Layout, cluster: &Cluster, node: &str, compared: &mut Ve
     }
     tracing::error!(node, database = %first.display(), "containerd has lost a database; starting it again");
     files::write_volatile(&super::containers_unknown(layout, node), b"", 0o600)?;
+    restart(layout, cluster, node).await;
+    Ok(())
+}
+
+async fn restart(layout: &Layout, cluster: &Cluster, node: &str) {
     let processes = plan::processes(cluster, layout, &machine::facts());
     for process in processes.iter().filter(|process| process.name == super::process(node)) {
         supervisor::end_process(layout, process).await;
     }
-    Ok(())
 }
 
 fn tidy(layout: &Layout, node: &str) -> Result<()> {

@@ -45,6 +45,9 @@ pub fn copied_unmounted_and_deleted() -> Result<()> {
 
     start(&machine, "up")?;
     eventually("the pod runs", || in_pod(&machine, "db", "true"))?;
+    let content = "big/nodes/node-1/containerd/io.containerd.content.v1.content";
+    shell(&format!("mv {content} blobs"))?;
+    eventually("containerd can write blobs again", || shell(&format!("test -d {content}/ingest")))?;
     shell("mv big/nodes/node-1/containerd deleted; rm -r deleted")?;
     eventually("containerd is reset", || if was_reset(&machine)? { Ok(()) } else { Err("no such event".into()) })?;
     assert_eq!(eventually("the pod runs again", || in_pod(&machine, "db", "cat /data/table"))?, "rows");

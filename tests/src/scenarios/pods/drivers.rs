@@ -39,6 +39,13 @@ fn story(world: &mut World) -> Result<()> {
         "echo kept > /files/note; touch /inline/x; stat -c %g /files/note; head -c 3 /dev/raw | wc -c",
     )?;
     assert_eq!(seen, "2000\n3");
+    // `down` unmounts the driver's volumes behind its back, as a reboot does.
+    world.cluster.keelson("down", &["--grace-period=0".to_owned()])?;
+    let mounts = std::fs::read_to_string("/proc/self/mounts")?;
+    assert!(!mounts.contains(&format!(" {}/var/lib/keelson/", world.cluster.root().display())), "{mounts}");
+    world.cluster.up(world.shape, &world.flags())?;
+    let again = || shell(&kubectl, "first", "cat /files/note; head -c 3 /dev/raw | wc -c");
+    assert_eq!(eventually("the pod has its volumes again", again)?, "kept\n3");
     grow(&kubectl)?;
 
     // The disks are for one node at a time, and an agent that was killed still knows what to give back.
