@@ -1,7 +1,9 @@
 //! Which servers of S3 are trusted: those that curl would trust with the same CAs.
 //!
 //! That is more than webpki takes. What people make with two lines of `openssl` calls itself a CA, or is of version 1, or has its
-//! name as the common name only. Such a certificate counts if it is trusted itself, or is signed directly by one that is.
+//! name as the common name only. Such a certificate counts if it is trusted itself, or is signed directly by a CA that is.
+//!
+//! webpki takes any certificate for a trust anchor, and does not read an anchor's dates. So it is given only CAs that are valid now.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -75,14 +77,19 @@ fn has_common_name(certificate: &X509Certificate<'_>, name: &ServerName<'_>) -> 
     !others.any(|name| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_))) && common.is_some_and(is_it)
 }
 
+/// Any other trusted certificate stands for itself alone.
+fn may_sign(certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
+    let is_for_signing = certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
+    certificate.is_ca() && is_for_signing && check_validity(certificate, now).is_ok()
+}
+
 impl Verifier {
     /// For a certificate that has no extensions to check, or whose others webpki has checked.
-    fn is_signed_directly(&self, leaf: &X509Certificate<'_>) -> bool {
+    fn is_signed_directly(&self, leaf: &X509Certificate<'_>, now: UnixTime) -> bool {
         let is_issuer = |ca: &X509Certificate<'_>| {
             // A common name is not checked against name constraints.
-            let may_sign = (ca.is_ca() || (ca.version() == X509Version::V1 && ca.subject() == ca.issuer()))
-                && matches!(ca.name_constraints(), Ok(None));
-            may_sign && ca.subject() == leaf.issuer() && self.has_signed(ca, leaf)
+            let is_unconstrained = matches!(ca.name_constraints(), Ok(None));
+            may_sign(ca, now) && is_unconstrained && ca.subject() == leaf.issuer() && self.has_signed(ca, leaf)
         };
         self.trusted.iter().filter_map(|ca| parse(ca).ok()).any(|ca| is_issuer(&ca))
     }
@@ -124,20 +131,21 @@ impl ServerCertVerifier for Verifier {
         let (leaf, is_trusted) = (parse(certificate)?, self.trusted.contains(certificate));
         check_validity(&leaf, now)?;
         let by_extension = if leaf.version() == X509Version::V1 {
-            if !is_trusted && !self.is_signed_directly(&leaf) {
+            if !is_trusted && !self.is_signed_directly(&leaf, now) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
             Err(CertificateError::NotValidForName.into())
         } else {
             let (parsed, mut roots) = (ParsedCertificate::try_from(certificate)?, RootCertStore::empty());
             if !is_trusted {
-                roots.add_parsable_certificates(self.trusted.iter().cloned());
+                let authorities = self.trusted.iter().filter(|ca| parse(ca).is_ok_and(|ca| may_sign(&ca, now)));
+                roots.add_parsable_certificates(authorities.cloned());
                 verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
             }
             verify_server_name(&parsed, name)
         };
         match by_extension {
-            Err(error) if !(has_common_name(&leaf, name) && (is_trusted || self.is_signed_directly(&leaf))) => {
+            Err(error) if !(has_common_name(&leaf, name) && (is_trusted || self.is_signed_directly(&leaf, now))) => {
                 Err(error)
             }
             _ => Ok(ServerCertVerified::assertion()),
@@ -196,8 +204,11 @@ mod tests {
         sign -CA ca -CAkey ca.key -out version-1-of-ca
         sign -CA ca -CAkey ca.key -extfile extensions -out of-ca
         sign -CA of-ca -CAkey key -out of-no-ca
+        sign -CA of-ca -CAkey key -extfile extensions -out named-by-no-ca
+        sign -CA version-1 -CAkey key -extfile extensions -out named-by-version-1
         faked() { openssl x509 -in "$1" -outform DER | LC_ALL=C sed 's/\x17\r[0-9][0-9]/\x17\r01/g' | openssl x509 -inform DER; }
         faked self-signed >expired
+        faked ca >expired-ca
     "#;
 
     #[tokio::test]
@@ -223,7 +234,12 @@ mod tests {
             ("version-1-of-ca", "key", "other-ca", "s3.test", "invalid peer certificate"),
             ("of-ca", "key", "ca", "s3.test", ""),
             ("of-ca", "key", "ca", "other.test", "not valid for name"),
+            ("of-ca", "key", "of-ca", "s3.test", ""),
             ("of-no-ca", "key", "of-ca", "s3.test", "invalid peer certificate"),
+            ("named-by-no-ca", "key", "of-ca", "s3.test", "UnknownIssuer"),
+            ("named-by-version-1", "key", "version-1", "s3.test", "UnknownIssuer"),
+            ("of-ca", "key", "expired-ca", "s3.test", "UnknownIssuer"),
+            ("version-1-of-ca", "key", "expired-ca", "s3.test", "UnknownIssuer"),
         ] {
             for version in [&TLS12, &TLS13] {
                 let provider = Arc::new(aws_lc_rs::default_provider());
