@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use keelson_files::damage::{Failure, examine};
 use keelson_process::terminal::quoted;
 use serde::{Deserialize, Serialize};
 
@@ -223,10 +224,10 @@ impl Cluster {
     pub fn load(layout: &Layout) -> Result<Option<Self>> {
         let path = layout.cluster_file();
         let parse = |path: &std::path::Path| Ok(serde_json::from_slice::<Self>(&keelson_files::read_editable(path)?)?);
-        let cluster = match parse(&path).map_err(|error: std::io::Error| (error.kind(), error)) {
+        let cluster = match examine::<_, std::io::Error>(|| parse(&path)) {
             Ok(cluster) => cluster,
-            Err((ErrorKind::NotFound, _)) => return Ok(None),
-            Err((ErrorKind::InvalidData | ErrorKind::UnexpectedEof, error)) => {
+            Err(Failure::Inconclusive(error)) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(Failure::Damaged(error)) => {
                 let copy = Self::copy_file(layout);
                 let remedy = match parse(&copy) {
                     Ok(_) => format!(
@@ -239,7 +240,7 @@ impl Cluster {
                 return Err(Error::new(format!("{} is damaged: {error}", path.display()))
                     .hint(format!("{remedy}; or if you have edited it, add an empty line to its end")));
             }
-            Err((_, error)) => return Err(Error::file("read", &path, error)),
+            Err(Failure::Inconclusive(error)) => return Err(Error::file("read", &path, error)),
         };
         if cluster.format > FORMAT {
             return Err(Error::new(format!(

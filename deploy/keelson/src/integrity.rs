@@ -4,7 +4,9 @@
 //! Certificates and keys vouch for each other, which also serves for those of earlier releases, and for those that an administrator has
 //! replaced. The other files have only their checksums.
 
-use std::io::ErrorKind;
+mod reading;
+
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use rcgen::{KeyPair, PublicKeyData};
@@ -16,6 +18,9 @@ use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::output::say;
 use crate::{config, files, keys, pki, store};
+use reading::{Checked, Fault, is_damaged, read};
+
+pub use reading::{exists, if_intact, retried};
 
 const FROM_A_BACKUP: &str = "copy it from another server, or from a backup: `keelson backup --newest` names one, and \
                              `keelson backup verify BACKUP --extract DIR` takes its files out";
@@ -39,18 +44,27 @@ impl Damage {
     }
 }
 
+impl Fault {
+    fn with(self, remedy: impl FnOnce(&Path) -> Remedy) -> Result<Damage> {
+        match self {
+            Fault::Damaged(file, why) => Ok(Damage { remedy: remedy(&file), file, why }),
+            Fault::Unreadable(error) => Err(error),
+        }
+    }
+}
+
 /// For `keelson status`.
 pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     let line = |damage: Damage| match damage.remedy {
         Remedy::Manual(hint) => format!("{}; {hint}", damage.text()),
         Remedy::Remove(_) => format!("{}; `keelson up` repairs that", damage.text()),
     };
-    find(layout, cluster).into_iter().map(line).collect()
+    find(layout, cluster).map_or_else(|error| vec![error.to_string()], |found| found.into_iter().map(line).collect())
 }
 
 /// Before a start: repairs what can be repaired, and fails on the rest.
 pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    for damage in find(layout, cluster) {
+    for damage in find(layout, cluster)? {
         match &damage.remedy {
             Remedy::Manual(hint) => return Err(Error::new(damage.text()).hint(*hint)),
             Remedy::Remove(file) => {
@@ -73,8 +87,9 @@ pub fn refuse_store_without_settings(layout: &Layout) -> Result<()> {
     if file.exists() || !files::entries(&stores).iter().any(has_data) {
         return Ok(());
     }
-    Err(Error::new(format!("{} is missing, and {} has a cluster's data", file.display(), stores.display()))
-        .hint("mount the disk that has it, or restore a backup; for a new cluster, move that directory away"))
+    Err(Error::new(format!("{} is missing, and {} has a cluster's data", file.display(), stores.display())).hint(
+        "mount the disk that has it, or restore a backup; for a new cluster, move what is in that directory away",
+    ))
 }
 
 /// Earlier releases named a draft `FILE.PID.new`, and never removed one that a crash had left. It may hold a key.
@@ -86,26 +101,34 @@ fn remove_old_drafts(layout: &Layout) -> Result<()> {
     files::entries(&layout.pki()).iter().filter(|path| is_abandoned(path)).try_for_each(|path| files::remove(path))
 }
 
-fn find(layout: &Layout, cluster: &Cluster) -> Vec<Damage> {
+fn find(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
     let mut found = Vec::new();
-    for (file, remedy) in with_checksums(layout) {
-        let parsed = keelson_files::read_editable(&file)
-            .and_then(|json| Ok(serde_json::from_slice::<serde_json::Value>(&json)?));
-        if let Some(error) = parsed.err().filter(|error| is_of_content(error.kind())) {
-            found.push(Damage { file, why: error.to_string(), remedy });
-        }
+    let parse = |file: &Path| match keelson_files::read_editable(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(serde_json::Value::Null),
+        json => Ok(serde_json::from_slice(&json?)?),
+    };
+    for (file, remedy) in with_checksums(layout).into_iter().filter(|(file, _)| !file.is_dir()) {
+        found.extend(read(&file, parse).err().map(|fault| fault.with(|_| remedy)).transpose()?);
     }
-    found.extend(copies(layout, cluster));
+    found.extend(copies(layout, cluster)?);
     // A pair that is being replaced does not match.
-    let Ok(_pairs) = pki::Pairs::lock(layout) else { return found };
+    let Ok(_pairs) = pki::Pairs::lock(layout) else { return Ok(found) };
     if let Some(file) = missing_key(layout, cluster) {
         let why = "it is missing, and the cluster's data depends on it".to_owned();
         found.push(Damage { file, why, remedy: Remedy::Manual(FROM_A_BACKUP) });
-        return found;
+        return Ok(found);
     }
-    found.extend(identities(layout, cluster));
-    found.extend(signing_key(layout).filter(|_| cluster.is_server()));
-    found
+    found.extend(identities(layout, cluster)?);
+    if cluster.is_server()
+        && let Err(fault) = signing_key(layout)
+    {
+        let is_public = |file: &Path| file == layout.pki_file("sa", "pub");
+        found.push(fault.with(|file| match is_public(file) {
+            true => Remedy::Remove(file.to_owned()),
+            false => Remedy::Manual(FROM_A_BACKUP),
+        })?);
+    }
+    Ok(found)
 }
 
 /// When all files of a key are gone, nothing in `pki` tells this server from a new one. What it has written elsewhere does.
@@ -123,11 +146,7 @@ fn missing_key(layout: &Layout, cluster: &Cluster) -> Option<PathBuf> {
     }
     // Every release that keeps a record writes the API server's configuration, even without encryption.
     needed.extend((has_record && !layout.encryption_config().exists()).then_some(keyring));
-    needed.into_iter().find(|file| !file.exists())
-}
-
-fn is_of_content(kind: ErrorKind) -> bool {
-    matches!(kind, ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
+    needed.into_iter().find(|file| exists(file).is_ok_and(|exists| !exists))
 }
 
 fn with_checksums(layout: &Layout) -> Vec<(PathBuf, Remedy)> {
@@ -144,68 +163,71 @@ fn with_checksums(layout: &Layout) -> Vec<(PathBuf, Remedy)> {
 }
 
 /// The last good copies of the user's files are named by their digests.
-fn copies(layout: &Layout, cluster: &Cluster) -> Vec<Damage> {
-    let is_damaged = |file: &PathBuf| {
-        let digest = std::fs::read(file).map(|content| hex::encode(Sha256::digest(content)));
-        digest.is_ok_and(|digest| file.file_name().is_some_and(|name| !digest.starts_with(&*name.to_string_lossy())))
+fn copies(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
+    let check = |file: &Path| {
+        let digest = hex::encode(Sha256::digest(std::fs::read(file)?));
+        match file.file_name().is_some_and(|name| digest.starts_with(&*name.to_string_lossy())) {
+            true => Ok(()),
+            false => Err(io::Error::new(ErrorKind::InvalidData, "it does not match its digest")),
+        }
     };
-    let damage = |file: PathBuf| {
-        let is_in_force = cluster.extra_flags.values().flatten().any(|flag| flag.ends_with(&*file.to_string_lossy()));
-        let remedy = match is_in_force {
+    let remedy =
+        |file: &Path| match cluster.extra_flags.values().flatten().any(|flag| flag.ends_with(&*file.to_string_lossy()))
+        {
             true => Remedy::Manual("give `keelson up` the flag that named the original again"),
-            false => Remedy::Remove(file.clone()),
+            false => Remedy::Remove(file.to_owned()),
         };
-        Damage { file, why: "it does not match its digest".to_owned(), remedy }
-    };
-    files::entries(&config::copies(layout)).into_iter().filter(is_damaged).map(damage).collect()
+    let copies = files::entries(&config::copies(layout)).into_iter().filter(|file| file.is_file());
+    copies.filter_map(|file| read(&file, check).err()).map(|fault| fault.with(remedy)).collect()
 }
 
-fn identities(layout: &Layout, cluster: &Cluster) -> Vec<Damage> {
+fn identities(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
     let names = if cluster.is_server() { pki::file_names(cluster) } else { cluster.node_names() };
     let exists = |name: &str, extension| layout.pki_file(name, extension).exists();
     if !exists("ca", "crt") && !exists("ca", "key") && !names.iter().any(|name| exists(name, "crt")) {
-        return Vec::new();
+        return Ok(Vec::new());
     }
-    let authorities = blocks(&layout.pki_file("ca", "crt")).unwrap_or_default();
-    let authorities: Vec<X509Certificate<'_>> = authorities.iter().filter_map(|pem| pem.parse_x509().ok()).collect();
-    if let Err((file, why)) = pair(layout, "ca", &authorities, cluster.is_server()) {
+    let of_ca = |fault: Fault| {
         let hint = if cluster.is_server() { FROM_A_BACKUP } else { "copy it from a server" };
-        return vec![Damage { file, why, remedy: Remedy::Manual(hint) }];
+        Ok(vec![fault.with(|_| Remedy::Manual(hint))?])
+    };
+    let authorities = match blocks(&layout.pki_file("ca", "crt")) {
+        Ok(authorities) => authorities,
+        Err(fault) => return of_ca(fault),
+    };
+    let authorities: Vec<X509Certificate<'_>> = authorities.iter().filter_map(|pem| pem.parse_x509().ok()).collect();
+    if let Err(fault) = pair(layout, "ca", &authorities, cluster.is_server()) {
+        return of_ca(fault);
     }
     // A server issues what it lacks.
     let present = names.iter().filter(|name| !cluster.is_server() || (exists(name, "crt") && exists(name, "key")));
-    let damage = |name: &String| {
-        let (file, why) = pair(layout, name, &authorities, true).err()?;
-        let remedy = match cluster.is_server() {
-            true => Remedy::Remove(file.clone()),
-            false => Remedy::Manual("join again with a new token; the machine keeps its volumes"),
-        };
-        Some(Damage { file, why, remedy })
+    let remedy = |file: &Path| match cluster.is_server() {
+        true => Remedy::Remove(file.to_owned()),
+        false => Remedy::Manual("join again with a new token; the machine keeps its volumes"),
     };
-    present.filter_map(damage).collect()
+    present.filter_map(|name| pair(layout, name, &authorities, true).err()).map(|fault| fault.with(remedy)).collect()
 }
 
 /// The blocks of a PEM file, of which none may be broken.
-fn blocks(file: &Path) -> std::result::Result<Vec<Pem>, String> {
-    let text = keelson_formats::text::read_bytes(file).map_err(|error| error.to_string())?;
+fn blocks(file: &Path) -> Checked<Vec<Pem>> {
+    let text = read(file, |file| keelson_formats::text::read_bytes(file))?;
     let blocks: Vec<Pem> = Pem::iter_from_buffer(&text).map_while(std::result::Result::ok).collect();
     let count = |mark: &str| String::from_utf8_lossy(&text).matches(mark).count();
     let is_marked = |pem: &Pem| ["BEGIN", "END"].iter().all(|end| count(&format!("-----{end} {}-----", pem.label)) > 0);
     let is_whole = !blocks.is_empty() && count("-----") == 4 * blocks.len() && blocks.iter().all(is_marked);
-    if is_whole && !text.contains(&0) { Ok(blocks) } else { Err("it is not valid PEM".to_owned()) }
+    if is_whole && !text.contains(&0) {
+        Ok(blocks)
+    } else {
+        Err(Fault::Damaged(file.to_owned(), "it is not valid PEM".to_owned()))
+    }
 }
 
 /// Names the file that is wrong.
-fn pair(
-    layout: &Layout,
-    name: &str,
-    authorities: &[X509Certificate<'_>],
-    has_key: bool,
-) -> std::result::Result<(), (PathBuf, String)> {
+fn pair(layout: &Layout, name: &str, authorities: &[X509Certificate<'_>], has_key: bool) -> Checked<()> {
     let (file, key_file) = (layout.pki_file(name, "crt"), layout.pki_file(name, "key"));
-    let wrong = |why: &str| (file.clone(), why.to_owned());
+    let wrong = |why: &str| Fault::Damaged(file.clone(), why.to_owned());
     let mut public_key = None;
-    for pem in blocks(&file).map_err(|why| wrong(&why))? {
+    for pem in blocks(&file)? {
         let certificate = pem.parse_x509().ok().filter(|_| pem.label == "CERTIFICATE");
         let certificate = certificate.ok_or_else(|| wrong("it holds something else than certificates"))?;
         let is_valid = match authorities.iter().find(|ca| ca.subject() == certificate.issuer()) {
@@ -221,51 +243,48 @@ fn pair(
     // A signature covers neither the encoding around it, nor a certificate whose issuer is misspelt. Whoever replaces a pair in
     // place changes both files.
     for (one, other) in [(&file, &key_file), (&key_file, &file)] {
-        let is_changed = |read: std::io::Result<_>| read.is_err_and(|error| error.kind() == ErrorKind::InvalidData);
-        if is_changed(keelson_files::read_editable(one)) && !is_changed(keelson_files::read(other)) {
+        if one.exists()
+            && is_damaged(read(one, keelson_files::read_editable))?
+            && !(other.exists() && is_damaged(read(other, keelson_files::read))?)
+        {
             let why = "its content does not match its checksum (if you have edited it, add an empty line to its end)";
-            return Err((one.clone(), why.to_owned()));
+            return Err(Fault::Damaged(one.clone(), why.to_owned()));
         }
     }
-    match has_key.then(|| key(&key_file)) {
-        Some(Err(why)) => Err((key_file, why)),
-        Some(Ok(key)) if Some(key.subject_public_key_info()) != public_key => {
-            Err((key_file, format!("it is not the key of {}", file.display())))
-        }
-        _ => Ok(()),
+    if has_key && Some(key(&key_file)?.subject_public_key_info()) != public_key {
+        return Err(Fault::Damaged(key_file, format!("it is not the key of {}", file.display())));
     }
+    Ok(())
 }
 
-fn key(file: &Path) -> std::result::Result<KeyPair, String> {
+fn key(file: &Path) -> Checked<KeyPair> {
     blocks(file)?;
-    let text = files::text(file).map_err(|error| error.to_string())?;
-    KeyPair::from_pem(&text).map_err(|error| error.to_string())
+    let text = read(file, |file| keelson_formats::text::read_bytes(file))?;
+    KeyPair::from_pem(&String::from_utf8_lossy(&text))
+        .map_err(|error| Fault::Damaged(file.to_owned(), error.to_string()))
 }
 
 /// Once a keyring has them, both files are written from it.
-fn signing_key(layout: &Layout) -> Option<Damage> {
+fn signing_key(layout: &Layout) -> Checked<()> {
     let (private, public) = (layout.pki_file("sa", "key"), layout.pki_file("sa", "pub"));
-    if keys::load(layout).ok()?.signing.is_some() || !(private.exists() || public.exists()) {
-        return None;
+    if !keys::load(layout).is_ok_and(|keyring| keyring.signing.is_none()) || !(private.exists() || public.exists()) {
+        return Ok(());
     }
-    let manual = |why: String| Some(Damage { file: private.clone(), why, remedy: Remedy::Manual(FROM_A_BACKUP) });
-    let key = match key(&private) {
-        Ok(key) => key,
-        Err(why) => return manual(why),
-    };
+    let key = key(&private)?;
+    if !public.exists() {
+        return Ok(());
+    }
     // Its very text seals keys of the store. Whoever replaces the key replaces both files.
-    if let (Err(error), Ok(_)) = (keelson_files::read(&private), keelson_files::read(&public)) {
-        return manual(error.to_string());
+    let is_replaced = is_damaged(read(&private, keelson_files::read))?;
+    if is_replaced && !is_damaged(read(&public, keelson_files::read))? {
+        return Err(Fault::Damaged(private, "its content does not match its checksum".to_owned()));
     }
-    let is_flipped = keelson_files::read_editable(&public).is_err() && keelson_files::read(&private).is_ok();
-    let is_listed = |keys: Vec<Pem>| {
-        keys.iter().any(|pem| pem.label == "PUBLIC KEY" && pem.contents == key.subject_public_key_info())
-    };
-    (public.exists() && (is_flipped || !blocks(&public).is_ok_and(is_listed))).then(|| Damage {
-        why: format!("it is not the public key of {}", private.display()),
-        remedy: Remedy::Remove(public.clone()),
-        file: public.clone(),
-    })
+    let is_flipped = !is_replaced && is_damaged(read(&public, keelson_files::read_editable))?;
+    let is_listed = |pem: &Pem| pem.label == "PUBLIC KEY" && pem.contents == key.subject_public_key_info();
+    if is_flipped || !blocks(&public)?.iter().any(is_listed) {
+        return Err(Fault::Damaged(public, format!("it is not the public key of {}", private.display())));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -314,6 +333,27 @@ mod tests {
                 assert!(is_named, "{found:?} of {}: {}", file.display(), content.escape_ascii());
             }
             fs::write(&file, whole).expect("written");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_key_that_cannot_be_read_is_not_replaced() -> Result<()> {
+        let (root, layout, cluster) = server()?;
+        for name in ["admin.key", "admin.crt", "sa.pub"] {
+            let (file, away) = (layout.pki().join(name), root.path().join("away"));
+            files::rename(&file, &away)?;
+            // Even root cannot read a directory as a file.
+            files::directory(&file, 0o700)?;
+            let error = check(&layout, &cluster).expect_err("refused").to_string();
+            assert!(error.starts_with("cannot read") && file.is_dir(), "{name}: {error}");
+            if name == "admin.crt" {
+                let key = files::text(&layout.pki_file("admin", "key"))?;
+                assert!(pki::ensure(&layout, &cluster, &[]).is_err());
+                assert!(files::text(&layout.pki_file("admin", "key"))? == key);
+            }
+            files::remove(&file)?;
+            files::rename(&away, &file)?;
         }
         Ok(())
     }

@@ -46,7 +46,10 @@ struct Remembered {
 }
 
 fn read(layout: &Layout) -> Vec<Remembered> {
-    keelson_files::read(&file(layout)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    crate::integrity::retried(|| keelson_files::read(&file(layout)))
+        .ok()
+        .and_then(|text| serde_json::from_slice(&text).ok())
+        .unwrap_or_default()
 }
 
 /// None if the file is missing or damaged: the supervisor writes it anew.

@@ -41,7 +41,10 @@ fn file(layout: &Layout) -> PathBuf {
 
 impl Contacts {
     pub fn load(layout: &Layout) -> Contacts {
-        keelson_files::read(&file(layout)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+        crate::integrity::retried(|| keelson_files::read(&file(layout)))
+            .ok()
+            .and_then(|text| serde_json::from_slice(&text).ok())
+            .unwrap_or_default()
     }
 
     /// Writes only if something changes.

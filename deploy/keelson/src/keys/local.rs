@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::output::say;
 use crate::pki::Pairs;
-use crate::{files, store};
+use crate::{files, integrity, store};
 
 /// In the server's `pki` directory, and by this name in what a joining server is sent.
 pub const FILE: &str = "keyring.json";
@@ -25,13 +25,16 @@ pub fn load(layout: &Layout) -> Result<Keyring> {
         Error::new(format!("{} {problem}", path.display()))
             .hint("copy it from another server or from a backup: Secrets cannot be read without it")
     };
-    match keelson_files::read_editable(&path) {
+    match integrity::retried(|| keelson_files::read_editable(&path)) {
         Ok(text) => serde_json::from_slice(&text).map_err(|error| damaged(&format_args!("is damaged: {error}"))),
         // Going on would write over the last copy of the keys.
-        Err(error) if error.kind() == ErrorKind::NotFound => match files::text(&layout.encryption_config()) {
-            Ok(configuration) if configuration.contains("secret\"") => Err(damaged(&"is missing")),
-            _ => Ok(Keyring::default()),
-        },
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let configuration = layout.encryption_config();
+            match integrity::exists(&configuration)? && files::text(&configuration)?.contains("secret\"") {
+                true => Err(damaged(&"is missing")),
+                false => Ok(Keyring::default()),
+            }
+        }
         Err(error) if error.kind() == ErrorKind::InvalidData => Err(damaged(&format_args!("is damaged: {error}"))),
         Err(error) => Err(Error::file("read", &path, error)),
     }

@@ -10,6 +10,7 @@ use rcgen::{
 
 use super::{Certificate, Pair, Pairs};
 use crate::error::{Error, Result};
+use crate::integrity;
 use crate::layout::Layout;
 
 const LIFETIME_DAYS: i64 = 365;
@@ -48,7 +49,7 @@ impl Authority {
     /// Takes up the cluster's CA, or makes one.
     pub fn ensure(layout: &Layout) -> Result<Self> {
         let pairs = Pairs::lock(layout)?;
-        if !layout.pki_file("ca", "crt").exists() {
+        if !integrity::exists(&layout.pki_file("ca", "crt"))? {
             pairs.write("ca", &Self::make()?)?;
         }
         Self::open(&pairs)
@@ -59,7 +60,7 @@ impl Authority {
             Error::new(format!("the cluster's CA in {} is damaged: {error}", pairs.layout.pki().display()))
                 .hint("restore ca.crt and ca.key from a backup: every identity of the cluster hangs on them")
         };
-        let pair = pairs.read("ca").map_err(|error| damaged(&error))?;
+        let pair = pairs.read("ca")?;
         let key = KeyPair::from_pem(&pair.key).map_err(|error| damaged(&error))?;
         let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(|error| damaged(&error))?;
         let (certificate, now) = (Certificate::read(pairs.layout, "ca")?, jiff::Timestamp::now());
@@ -84,10 +85,16 @@ impl Authority {
     }
 
     /// Whether `<name>.crt` and `<name>.key` are there for the subject, and need no renewal.
-    pub(super) fn has_issued(&self, layout: &Layout, name: &str, subject: &Subject) -> bool {
-        crate::files::text(&layout.pki_file(name, "subject")).is_ok_and(|old| old == format!("{subject:?}"))
-            && layout.pki_file(name, "key").exists()
-            && Certificate::read(layout, name).is_ok_and(|old| old.is_fresh(&self.certificate, jiff::Timestamp::now()))
+    pub(super) fn has_issued(&self, layout: &Layout, name: &str, subject: &Subject) -> Result<bool> {
+        let read = |extension| {
+            let file = layout.pki_file(name, extension);
+            integrity::if_intact(&file, |file| keelson_formats::text::read_bytes(file))
+        };
+        let certificate =
+            read("crt")?.and_then(|pem| Certificate::all(&String::from_utf8_lossy(&pem)).into_iter().next());
+        Ok(read("subject")?.is_some_and(|old| old == format!("{subject:?}").as_bytes())
+            && integrity::exists(&layout.pki_file(name, "key"))?
+            && certificate.is_some_and(|old| old.is_fresh(&self.certificate, jiff::Timestamp::now())))
     }
 
     pub(super) fn issue(&self, pairs: &Pairs, name: &str, subject: &Subject) -> Result<()> {

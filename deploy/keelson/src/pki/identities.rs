@@ -35,7 +35,7 @@ pub fn ensure(layout: &Layout, cluster: &Cluster, host_addresses: &[IpAddr]) -> 
 pub fn renew(pairs: &Pairs, cluster: &Cluster, host_addresses: &[IpAddr], all: bool) -> Result<()> {
     let authority = Authority::open(pairs)?;
     for (name, subject) in table(cluster, host_addresses) {
-        if all || !authority.has_issued(pairs.layout, &name, &subject) {
+        if all || !authority.has_issued(pairs.layout, &name, &subject)? {
             authority.issue(pairs, &name, &subject)?;
         }
     }
@@ -97,11 +97,11 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
 /// The key pair of service-account tokens (ECDSA P-256): `sa.key` signs, `sa.pub` verifies.
 fn ensure_signing_key(layout: &Layout) -> Result<()> {
     let (private, public) = (layout.pki_file("sa", "key"), layout.pki_file("sa", "pub"));
-    if private.exists() && public.exists() {
+    if crate::integrity::exists(&private)? && crate::integrity::exists(&public)? {
         return Ok(());
     }
     let failed = |error| Error::tried("make the service accounts' signing key", error);
-    if !private.exists() {
+    if !crate::integrity::exists(&private)? {
         crate::files::write(&private, rcgen::KeyPair::generate().map_err(failed)?.serialize_pem().as_bytes(), 0o600)?;
     }
     let key = rcgen::KeyPair::from_pem(&crate::files::text(&private)?).map_err(failed)?;
