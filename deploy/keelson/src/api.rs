@@ -12,7 +12,7 @@ use crate::layout::Layout;
 use crate::supervisor::Record;
 use crate::{kubeconfig, plan, servers};
 
-const USER_AGENT: &str = concat!("keelson/", env!("CARGO_PKG_VERSION"));
+pub const USER_AGENT: &str = concat!("keelson/", env!("CARGO_PKG_VERSION"));
 const ANSWER: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_millis(100);
 

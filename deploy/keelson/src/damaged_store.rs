@@ -88,7 +88,7 @@ pub async fn failure(layout: &Layout, cluster: &Cluster) -> Option<Error> {
 
 async fn advice(layout: &Layout) -> String {
     match backup::newest_good(layout).await {
-        Some(backup) => backup.advice(),
-        None => "this server has no good backup; one from elsewhere is restored with `keelson restore`".to_owned(),
+        Ok(backup) => backup.advice(),
+        Err(error) => format!("{error}; one from elsewhere is restored with `keelson restore --replace`"),
     }
 }

@@ -1,5 +1,5 @@
 //! What the supervisor keeps an eye on beside its processes: which servers the cluster has, whether the machine still has its
-//! addresses, whether the cluster has gained an IP family, and whether the machine was removed from the cluster.
+//! addresses, whether the cluster has gained an IP family, and whether the machine was removed from the cluster or is a duplicate.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::layout::Layout;
 use crate::servers::{self, Server};
 use crate::standing::{Mark, REMOVED};
-use crate::{api, incarnation, kubeconfig, machine, second_family};
+use crate::{api, duplicate, incarnation, kubeconfig, machine, second_family};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -55,6 +55,7 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
             }
             keelson(layout, cluster, &["down".as_ref()]).await;
         }
+        stop_if_duplicate(layout, cluster, node.as_ref()).await;
         if may_lack_a_family(cluster, node.as_ref())
             && Instant::now() >= next_attempt
             && let Ok(Some(ranges)) = timeout(PATIENCE, second_family::published(&client, &cluster.ranges)).await
@@ -105,6 +106,7 @@ fn may_lack_a_family(cluster: &Cluster, node: Option<&Node>) -> bool {
 async fn follow_address(layout: &Layout, cluster: &Cluster) {
     loop {
         sleep(LOOK_EVERY).await;
+        stop_if_duplicate(layout, cluster, None).await;
         let (place, before) = (layout.clone(), cluster.clone());
         let choose = move || {
             machine::choose_address(&place, &before).map(|first| (first, machine::choose_second_address(&before)))
@@ -117,6 +119,14 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
             tracing::warn!(%address, ?second, before = ?cluster.address, "this machine has another address");
             up(layout, cluster, &[]).await;
         }
+    }
+}
+
+async fn stop_if_duplicate(layout: &Layout, cluster: &Cluster, node: Option<&Node>) {
+    if let Err(error) = duplicate::watch(layout, cluster, node).await {
+        tracing::error!("{error}");
+        // A pod's preStop hook would speak for the pod on the other machine.
+        keelson(layout, cluster, &["down".as_ref(), "--grace-period=0".as_ref()]).await;
     }
 }
 

@@ -16,6 +16,7 @@ mod damaged_store;
 mod disks;
 mod doctor;
 mod down;
+mod duplicate;
 mod error;
 mod explain;
 mod families;
@@ -50,6 +51,7 @@ mod pki;
 mod plan;
 mod progress;
 mod ranges;
+mod relocate;
 mod remote;
 mod restart;
 mod rollout;
@@ -376,7 +378,9 @@ async fn act(action: Action) -> error::Result<()> {
             let telemetry = keelson_process::TelemetryOptions::default();
             let _telemetry = keelson_process::telemetry::start("supervisor", &telemetry)
                 .map_err(|error| error::Error::tried("start logging", error))?;
-            supervisor::run(layout(place)?, machine::facts(), join::serve, superseded::stay_stopped).await
+            let layout = layout(place)?;
+            duplicate::refuse(&layout)?;
+            supervisor::run(layout, machine::facts(), join::serve, superseded::stay_stopped).await
         }
     }
 }

@@ -18,6 +18,11 @@ fn reservation(slot: u8) -> PathBuf {
     Path::new(DIRECTORY).join(slot.to_string())
 }
 
+/// The root of the cluster that has reserved it last.
+pub fn holder(slot: u8) -> Option<String> {
+    std::fs::read_to_string(reservation(slot)).ok()
+}
+
 /// A slot of a cluster's own. Until this is dropped nobody else gets one; then the cluster's file has to be there, or the slot
 /// is free again.
 pub struct Reserved {
@@ -41,7 +46,6 @@ pub fn reserve_except(root: &Path, wanted: Option<u8>, spared: &[u8]) -> Result<
 
 fn choose(root: &Path, wanted: Option<u8>, spared: &[u8]) -> Result<u8> {
     let root = root.to_string_lossy();
-    let holder = |slot: u8| std::fs::read_to_string(reservation(slot)).ok();
     if let Some(slot) = wanted {
         return match holder(slot) {
             Some(other) if other != root && Path::new(&other).join("etc/keelson/cluster.json").exists() => {

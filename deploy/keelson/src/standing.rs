@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::incarnation::{self, Contacts, Signed};
 use crate::layout::Layout;
 use crate::pki::Certificate;
-use crate::{output, remote, superseded, trial};
+use crate::{duplicate, output, remote, superseded, trial};
 
 /// On a Node: `keelson node remove` asks its machine to stop for good.
 pub const REMOVED: &str = "keelson.dev/removed";
@@ -60,7 +60,8 @@ impl Mark {
 pub struct Standing {
     incarnation: u64,
     trial: bool,
-    pub superseded: bool,
+    superseded: bool,
+    duplicate: bool,
     #[serde(skip)]
     pub lines: Vec<String>,
     #[serde(skip)]
@@ -74,6 +75,10 @@ impl Standing {
         standing.lines.extend(cluster.is_trial.then(|| trial::NOTICE.to_owned()));
         if let Err(error) = superseded::refuse(layout, cluster) {
             standing.superseded = true;
+            standing.problems.push(error.to_string());
+        }
+        if let Err(error) = duplicate::refuse(layout) {
+            standing.duplicate = true;
             standing.problems.push(error.to_string());
         }
         let statements = incarnation::statements(layout)?;
@@ -96,15 +101,24 @@ impl Standing {
     }
 }
 
+/// Fails on a machine that stays stopped.
+pub fn refuse_stopped(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    duplicate::refuse(layout).and_then(|()| superseded::refuse(layout, cluster))
+}
+
 /// Adds to the outcome of `keelson why` what only this machine knows.
 pub fn explain(options: &remote::Options, outcome: Result<()>) -> Result<()> {
     let local = options.layout().and_then(|layout| Some((Cluster::load(&layout).ok()??, layout)));
     let is_meant = |(_, layout): &(Cluster, Layout)| {
         options.kubeconfigs().is_ok_and(|files| files == [layout.kubeconfig("admin")])
     };
+    // A worker has no kubeconfig of an administrator's.
+    if let (Err(_), Some((_, layout))) = (&outcome, local.as_ref().filter(|(cluster, _)| !cluster.is_server())) {
+        duplicate::refuse(layout)?;
+    }
     let Some((cluster, layout)) = local.filter(is_meant) else { return outcome };
     if cluster.is_trial {
         output::warn(format_args!("{}", trial::NOTICE));
     }
-    outcome.map_err(|error| superseded::refuse(&layout, &cluster).err().unwrap_or(error))
+    outcome.map_err(|error| refuse_stopped(&layout, &cluster).err().unwrap_or(error))
 }

@@ -86,9 +86,9 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     let mut status = Status { version: keelson_process::VERSION, supervisor_running, ..Status::default() };
     status.standing = Standing::of(layout, &cluster)?;
     status.problems.append(&mut status.standing.problems);
-    if status.standing.superseded {
+    if let Err(error) = crate::standing::refuse_stopped(layout, &cluster) {
         let shown = if format == Format::Json { output::json(&status) } else { Ok(()) };
-        return shown.and(crate::superseded::refuse(layout, &cluster));
+        return shown.and(Err(error));
     }
     if supervisor_running {
         status.supervisor_restarted_actors = restarted_actors(layout, supervisor::NAME);

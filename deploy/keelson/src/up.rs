@@ -17,8 +17,9 @@ use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::standing::Mark;
 use crate::{
-    api, backup, certs, containerd, doctor, firewall, kubeconfig, machine, network, node_metadata, permissions, person,
-    pki, plan, ranges, rollout, second_family, servers, slot, store, superseded, supervisor, trial, upgrade,
+    api, backup, certs, containerd, doctor, duplicate, firewall, kubeconfig, machine, network, node_metadata,
+    permissions, person, pki, plan, ranges, rollout, second_family, servers, slot, store, superseded, supervisor,
+    trial, upgrade,
 };
 
 /// The names under which configurations ask for the CNI plugin.
@@ -57,6 +58,10 @@ pub struct Options {
 
     #[command(flatten)]
     addresses: machine::Addresses,
+
+    /// This machine was moved or copied, and takes the place of the original, which is stopped for good
+    #[arg(long)]
+    moved: bool,
 
     #[command(flatten)]
     flags: ComponentFlags,
@@ -120,6 +125,7 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     doctor::preflight(layout)?;
     let mut progress = Progress::new(8);
     let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
+    duplicate::check(layout, options.moved).await?;
     let taken_up =
         async { Ok((crate::files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
     // Held to the end: of two that make one cluster, the second takes up what the first has made.
@@ -320,6 +326,7 @@ fn configure(layout: &Layout, options: &Options, binaries: PathBuf, facts: &Fact
     options.flags.give(&mut cluster, layout, facts)?;
     permissions::restrict(layout, &cluster)?;
     cluster.save(layout)?;
+    duplicate::note_hardware(layout);
     drop(reserved);
     Ok(cluster)
 }

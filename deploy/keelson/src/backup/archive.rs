@@ -12,10 +12,12 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
+use keelson_files::damage::{Failure, examine};
 use serde::{Deserialize, Serialize};
 
 use super::workspace::temporary;
 use crate::error::{Error, Result};
+use crate::integrity::retried;
 use crate::seal;
 
 pub const SNAPSHOT: &str = "store.db";
@@ -84,14 +86,18 @@ pub fn pack(index: &Index, entries: &[Entry], snapshot: &Path, file: &Path) -> i
 
 /// Makes `directory` the root of the backup's configuration, with [`SNAPSHOT`] in it.
 pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Result<()> {
-    let mut beginning = Vec::new();
-    File::open(file)?.take(seal::MAGIC.len() as u64).read_to_end(&mut beginning)?;
+    let beginning = retried(|| {
+        let mut beginning = Vec::new();
+        File::open(file)?.take(seal::MAGIC.len() as u64).read_to_end(&mut beginning).map(|_| beginning)
+    })?;
     let opened = directory.join("opened");
     let plain = match (beginning == seal::MAGIC, passphrase) {
         (true, Some(passphrase)) => {
             let open = |passphrase: &str| {
-                let mut draft = temporary(&opened)?;
-                seal::open(File::open(file)?, &mut draft, passphrase).and_then(|()| draft.commit())
+                retried(|| {
+                    let mut draft = temporary(&opened)?;
+                    seal::open(File::open(file)?, &mut draft, passphrase).and_then(|()| draft.commit())
+                })
             };
             // Earlier releases took a byte-order mark in the file for a part of the passphrase.
             open(passphrase).or_else(|error| open(&format!("\u{feff}{passphrase}")).map_err(|_| error))?;
@@ -104,22 +110,37 @@ pub fn unpack(file: &Path, directory: &Path, passphrase: Option<&str>) -> io::Re
         (false, None) if beginning.starts_with(&[0x1f, 0x8b]) => file,
         (false, None) => return Err(io::Error::other("it was not made by `keelson backup`")),
     };
-    let mut archive = tar::Archive::new(GzDecoder::new(File::open(plain)?));
-    // The checksum stands behind the archive's end.
-    let unpacked = archive.unpack(directory).and_then(|()| io::copy(&mut archive.into_inner(), &mut io::sink()));
-    unpacked.map(drop).map_err(|error| match error.kind() {
-        io::ErrorKind::StorageFull => error,
-        _ => io::Error::other(format!("it is damaged ({error})")),
+    let extract = || {
+        let mut archive = tar::Archive::new(GzDecoder::new(File::open(plain)?));
+        // The checksum stands behind the archive's end.
+        archive.unpack(directory).and_then(|()| io::copy(&mut archive.into_inner(), &mut io::sink())).map(drop)
+    };
+    // The errors of `tar` do not tell the archive's faults from those of a disk.
+    extract().or_else(|_| match check(plain) {
+        Ok(()) => extract(),
+        Err(Failure::Damaged(error)) => Err(io::Error::other(format!("it is damaged ({error})"))),
+        Err(Failure::Inconclusive(error)) => Err(error),
     })
 }
 
 /// Whether a backup without a passphrase is still as it was written.
-pub fn is_intact(file: &Path) -> bool {
-    File::open(file).and_then(|file| io::copy(&mut GzDecoder::new(file), &mut io::sink())).is_ok()
+pub fn check(file: &Path) -> std::result::Result<(), Failure<io::Error>> {
+    check_stream(|| File::open(file))
+}
+
+fn check_stream<R: Read>(mut open: impl FnMut() -> io::Result<R>) -> std::result::Result<(), Failure<io::Error>> {
+    examine(|| match io::copy(&mut GzDecoder::new(open()?), &mut io::sink()) {
+        // So the decoder reports wrong bytes.
+        Err(error) if error.raw_os_error().is_none() && error.kind() == io::ErrorKind::InvalidInput => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, error))
+        }
+        copied => copied.map(drop),
+    })
 }
 
 impl Index {
-    /// Of a backup without a passphrase, whose checksum is not checked. None if it has none that can be read.
+    /// Of a backup without a passphrase, whose checksum is not checked. None if it has none that can be read just now, which
+    /// is no proof of damage.
     pub fn peek(file: &Path) -> Option<Index> {
         let mut archive = tar::Archive::new(GzDecoder::new(File::open(file).ok()?).take(MAX_INDEX_BYTES));
         let first = archive.entries().ok()?.next()?.ok().filter(|first| *first.path_bytes() == *INDEX.as_bytes())?;
@@ -166,6 +187,25 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_read_is_no_damage() -> io::Result<()> {
+        struct Failing(Option<i32>);
+        impl Read for Failing {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                self.0.map_or(Ok(0), |code| Err(io::Error::from_raw_os_error(code)))
+            }
+        }
+        let whole = GzEncoder::new(Vec::new(), Compression::fast()).finish()?;
+        let (start, rest) = whole.split_at(whole.len() / 2);
+        let failing_once = |code| {
+            let mut code = Some(code);
+            check_stream(|| Ok(start.chain(Failing(code.take())).chain(rest)))
+        };
+        assert!(failing_once(nix::libc::EIO).is_ok());
+        assert!(matches!(failing_once(nix::libc::ENOMEM), Err(Failure::Inconclusive(_))));
+        Ok(())
+    }
+
+    #[test]
     fn a_damaged_backup_opens_as_it_was_or_not_at_all() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
         let file = |name: &str| directory.path().join(name);
@@ -173,7 +213,7 @@ mod tests {
         let snapshot: Vec<u8> = (0..5000).map(|_| random.random_range(0..16)).collect();
         std::fs::write(file("snapshot"), &snapshot)?;
         pack(&Index { store: 7, ..Index::default() }, &[], &file("snapshot"), &file("whole"))?;
-        assert!(is_intact(&file("whole")) && Index::peek(&file("whole")).is_some_and(|index| index.store == 7));
+        assert!(check(&file("whole")).is_ok() && Index::peek(&file("whole")).is_some_and(|index| index.store == 7));
         let whole = std::fs::read(file("whole"))?;
         for round in 0..300 {
             let (mut damaged, at) = (whole.clone(), random.random_range(0..whole.len()));
@@ -185,7 +225,7 @@ mod tests {
             std::fs::write(file("damaged"), damaged)?;
             let unpacked = tempfile::tempdir()?;
             let opens = unpack(&file("damaged"), unpacked.path(), None).is_ok();
-            assert_eq!(is_intact(&file("damaged")), opens, "{round}");
+            assert_eq!(matches!(check(&file("damaged")), Err(Failure::Damaged(_))), !opens, "{round}");
             assert!(!opens || std::fs::read(unpacked.path().join(SNAPSHOT))? == snapshot, "{round}");
             Index::peek(&file("damaged"));
         }

@@ -14,12 +14,14 @@ use super::references::{self, Kind, Reference};
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::files;
+use crate::integrity::retried;
 use crate::layout::Layout;
 use crate::pki::Pairs;
+use crate::relocate::LOST_AND_FOUND;
 
 /// In the configuration directory. A token may be revoked since, and a member's record is of the store that was. With the schedule,
 /// a restore for a trial would delete the real cluster's backups.
-const LEFT_OUT: [&str; 3] = ["tokens", "members", "backups.json"];
+const LEFT_OUT: [&str; 4] = ["tokens", "members", "backups.json", LOST_AND_FOUND];
 const MAX_ENTRIES: usize = 10_000;
 const MAX_BYTES: u64 = 256 << 20;
 /// A file of this size fits whatever came before it, so that no large one pushes a key out.
@@ -145,7 +147,7 @@ impl Contents {
 
     /// `above` are the device and inode numbers of the directories on the way.
     fn add_below(&mut self, path: &Path, inside: &Path, above: &[(u64, u64)], visit: &mut Visit<'_>) {
-        match self.try_to_add(path, inside, above, visit) {
+        match retried(|| self.try_to_add(path, inside, above, visit)) {
             // It was in its directory a moment ago, as the draft of another file is.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -174,7 +176,7 @@ impl Contents {
             }
             let names = std::fs::read_dir(path)?.take(MAX_ENTRIES + 1).map(|entry| Ok(entry?.file_name()));
             let mut names: BTreeSet<_> = names.collect::<io::Result<_>>()?;
-            names.retain(|name| !keelson_files::is_draft(name));
+            names.retain(|name| !keelson_files::is_draft(name) && name != LOST_AND_FOUND);
             self.hold(inside, mode | 0o700, None);
             let above = [above, &[identity]].concat();
             names.iter().for_each(|name| self.add_below(&path.join(name), &inside.join(name), &above, visit));

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use jiff::{SignedDuration, Timestamp};
+use keelson_files::damage::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::archive::{self, Index};
@@ -78,7 +79,7 @@ pub struct Local {
     pub file: PathBuf,
     pub time: Timestamp,
     pub bytes: u64,
-    /// None: it is damaged.
+    /// None: it cannot be read just now.
     pub index: Option<Index>,
     number: u32,
 }
@@ -131,7 +132,7 @@ pub async fn update(layout: &Layout, anyway: bool) -> Result<Option<PathBuf>> {
     let (present, cluster) = (Present::confirmed(layout).await?, Cluster::demand(layout)?);
     let all = list(layout);
     let newest = all.iter().rfind(|backup| backup.store() == Some(present.store));
-    let newest = newest.filter(|newest| !anyway && archive::is_intact(&newest.file));
+    let newest = newest.filter(|newest| !anyway && archive::check(&newest.file).is_ok());
     // The middle of a rotation is not worth a backup of its own.
     let (credentials, is_rotating) = (take::credentials(layout)?, keys::load(layout)?.encryption.is_changing());
     let newest =
@@ -171,18 +172,32 @@ pub async fn update(layout: &Layout, anyway: bool) -> Result<Option<PathBuf>> {
 fn prune(layout: &Layout, settings: &Settings, store: u64, is_thorough: bool) -> Result<()> {
     let mut own = list(layout);
     own.retain(|backup| backup.store().is_none_or(|its| its == store));
-    let is_damaged = |backup: &Local| is_thorough && !archive::is_intact(&backup.file);
-    let (damaged, mut whole): (Vec<Local>, Vec<Local>) = own.into_iter().partition(is_damaged);
-    whole.retain(|backup| backup.index.is_some());
+    let (whole, damaged) = classify(own, |backup| if is_thorough { archive::check(&backup.file) } else { Ok(()) });
     let taken: u64 = whole.iter().chain(&damaged).map(|backup| backup.bytes).sum();
     let limit = settings.max_bytes.min(workspace::free_bytes(&directory(layout)).saturating_add(taken) / SHARE_OF_DISK);
     let encryption = keys::load(layout)?.encryption;
     let erases = encryption.keys().0.is_some()
         && !encryption.is_changing()
         && keys::users_configuration(&Cluster::demand(layout)?).is_none();
-    let damaged = damaged.iter().filter(|_| !whole.is_empty());
-    let gone: Vec<&Local> = surplus(&whole, limit, erases).into_iter().chain(damaged).collect();
+    let gone: Vec<&Local> = surplus(&whole, limit, erases).into_iter().chain(&damaged).collect();
     gone.iter().try_for_each(|backup| files::remove(&backup.file))
+}
+
+/// Those that are whole, and those that are damaged and older than a whole one. The rest is left alone.
+fn classify(
+    backups: Vec<Local>,
+    check: impl Fn(&Local) -> std::result::Result<(), Failure<std::io::Error>>,
+) -> (Vec<Local>, Vec<Local>) {
+    let (mut whole, mut damaged) = (Vec::new(), Vec::new());
+    for backup in backups {
+        match check(&backup) {
+            Ok(()) if backup.index.is_some() => whole.push(backup),
+            Err(Failure::Damaged(_)) => damaged.push(backup),
+            _ => {}
+        }
+    }
+    damaged.retain(|backup| whole.last().is_some_and(|newest| newest.number > backup.number));
+    (whole, damaged)
 }
 
 /// Those that go, of backups in their order. With `erases`, none stays that has a key or a plain Secret that the newest has not.
@@ -216,9 +231,13 @@ pub fn describe(layout: &Layout, settings: &Settings) -> Vec<String> {
     let store = all.iter().rev().find_map(Local::store);
     for backup in &all {
         let note = match backup.store() {
-            None => "  damaged",
-            its if its != store => "  from before a restore or recovery; it stays until you delete it",
-            _ => "",
+            None => match archive::check(&backup.file) {
+                Ok(()) => String::new(),
+                Err(Failure::Damaged(_)) => "  damaged".to_owned(),
+                Err(Failure::Inconclusive(error)) => format!("  cannot be read: {error}"),
+            },
+            its if its != store => "  from before a restore or recovery; it stays until you delete it".to_owned(),
+            _ => String::new(),
         };
         lines.push(format!("  {}  {} KiB  {}{note}", backup.file.display(), backup.bytes >> 10, age(backup.time)));
     }
@@ -263,6 +282,18 @@ mod tests {
             }
             assert_eq!(numbers(&backups), expected);
         }
+    }
+
+    #[test]
+    fn only_damage_with_a_whole_backup_after_it_is_deleted() {
+        let mut backups: Vec<Local> = (1..=5).map(|number| backup(number, "a")).collect();
+        backups[2].index = None;
+        let (whole, damaged) = classify(backups, |backup| match backup.number {
+            1 | 5 => Err(Failure::Damaged(std::io::ErrorKind::InvalidData.into())),
+            2 => Err(Failure::Inconclusive(std::io::ErrorKind::OutOfMemory.into())),
+            _ => Ok(()),
+        });
+        assert_eq!((numbers(&whole), numbers(&damaged)), (vec![4], vec![1]));
     }
 
     #[test]

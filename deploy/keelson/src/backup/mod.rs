@@ -195,8 +195,7 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
         _ if options.off => files::remove(&layout.backup_schedule())?,
         _ if options.now => return schedule::take_next(layout).await,
         _ if options.newest => {
-            let none = || Error::new("this server has no backup that verifies").hint("see `keelson backup`");
-            let advice = newest_good(layout).await.ok_or_else(none)?.advice();
+            let advice = newest_good(layout).await.map_err(|error| error.hint("see `keelson backup`"))?.advice();
             return output::lines([format!("On this server, {advice}")]);
         }
         _ => return show(layout).await,
@@ -242,9 +241,7 @@ async fn check(layout: &Layout, location: &str, options: &Options) -> Result<()>
     output::lines(&verified.lines)?;
     if let Some(directory) = &options.extract {
         files::directory(directory, 0o700)?;
-        for name in files::names(&workspace.path()) {
-            restore::copy_tree(&workspace.path().join(&name), &directory.join(name))?;
-        }
+        crate::relocate::copy_contents(&workspace.path(), directory)?;
         output::lines([format!("Extracted: {}, with the cluster's keys; delete it afterwards", directory.display())])?;
     }
     if verified.may_be_stale {

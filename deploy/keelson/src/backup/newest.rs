@@ -9,7 +9,7 @@ use keelson_process::terminal::quoted;
 use super::schedule::{self, Schedule};
 use super::shelf::Shelf;
 use super::{local, verify};
-use crate::error::in_time;
+use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
 use crate::{files, upgrade};
 
@@ -25,24 +25,27 @@ pub struct Good {
     /// For a shell of root's on this machine. It stops what runs of the cluster, and deletes nothing.
     pub restore_command: String,
     revision: i64,
+    /// Why newer ones were passed over. The cause may pass, or be mended.
+    passed_over: Vec<String>,
 }
 
 impl Good {
     /// A sentence that ends in the command.
     pub fn advice(&self) -> String {
         let Good { location, time, restore_command, .. } = self;
+        let passed_over: String = self.passed_over.iter().map(|why| format!(" Passed over: {why}.")).collect();
         format!(
-            "the newest good backup is {location}, taken {time:.0} ({}). To restore it: {restore_command}",
+            "the newest good backup is {location}, taken {time:.0} ({}).{passed_over} To restore it: {restore_command}",
             local::age(*time)
         )
     }
 }
 
 /// Of this server's local and scheduled backups and that of its last upgrade, the newest that verifies. The store need not run.
-pub async fn newest_good(layout: &Layout) -> Option<Good> {
-    let mut good = None;
+pub async fn newest_good(layout: &Layout) -> Result<Good> {
+    let (mut good, mut failures) = (None, Vec::new());
     for backup in local::list(layout).iter().rev() {
-        good = of_file(layout, &backup.file).await;
+        good = of_file(layout, &backup.file, &mut failures).await;
         if good.is_some() {
             break;
         }
@@ -57,20 +60,23 @@ pub async fn newest_good(layout: &Layout) -> Option<Good> {
         &good,
         of_upgrade.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.try_into().ok()),
     ) {
-        good = newer(good, of_file(layout, &of_upgrade).await);
+        good = newer(good, of_file(layout, &of_upgrade, &mut failures).await);
     }
     if is_later(&good, schedule::last(layout).or(Some(Timestamp::MAX))) {
-        good = newer(good, scheduled(layout).await);
+        good = newer(good, scheduled(layout, &mut failures).await);
     }
-    good
+    match good {
+        Some(good) => Ok(Good { passed_over: failures, ..good }),
+        None => Err(Error::new("this server has no backup that verifies").listing(failures)),
+    }
 }
 
-async fn of_file(layout: &Layout, file: &Path) -> Option<Good> {
+async fn of_file(layout: &Layout, file: &Path, failures: &mut Vec<String>) -> Option<Good> {
     let shelf = Shelf::Directory(file.parent()?.to_owned());
-    verified(layout, &shelf, file.file_name()?.to_str()?, None, Vec::new(), "").await
+    verified(layout, &shelf, file.file_name()?.to_str()?, None, Vec::new(), "", failures).await
 }
 
-async fn scheduled(layout: &Layout) -> Option<Good> {
+async fn scheduled(layout: &Layout, failures: &mut Vec<String>) -> Option<Good> {
     let schedule = Schedule::load(layout).ok()??;
     let (mut flags, mut notes) = (Vec::new(), Vec::new());
     if let Shelf::S3(bucket) = &schedule.shelf {
@@ -86,9 +92,11 @@ async fn scheduled(layout: &Layout) -> Option<Good> {
         flags.push(("--passphrase-file", file.map_or("/dev/stdin".to_owned(), |file| file.display().to_string())));
     }
     let note = if notes.is_empty() { String::new() } else { format!("  # {} (see backups.json)", notes.join("; ")) };
-    let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken(layout)).await.ok()?;
+    let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken(layout)).await;
+    let names = names.inspect_err(|error| failures.push(error.to_string())).ok()?;
     for name in names.iter().rev().take(MAX_TRIED) {
-        let checked = verified(layout, &schedule.shelf, name, schedule.passphrase.as_deref(), flags.clone(), &note);
+        let checked =
+            verified(layout, &schedule.shelf, name, schedule.passphrase.as_deref(), flags.clone(), &note, failures);
         if let Some(good) = tokio::time::timeout(DOWNLOAD_TIMEOUT, checked).await.ok()? {
             return Some(good);
         }
@@ -103,26 +111,22 @@ async fn verified(
     passphrase: Option<&str>,
     flags: Vec<(&str, String)>,
     note: &str,
+    failures: &mut Vec<String>,
 ) -> Option<Good> {
-    let (verified, location) = (verify::stored(layout, shelf, name, passphrase).await.ok()?, shelf.location(name));
-    let restore_command = restore_command(layout, &location, &flags, Timestamp::now()) + note;
-    Some(Good { location, time: verified.time, restore_command, revision: verified.revision })
+    let (verified, location) = (verify::stored(layout, shelf, name, passphrase).await, shelf.location(name));
+    let verified = verified.inspect_err(|error| failures.push(format!("{name}: {error}"))).ok()?;
+    let restore_command = restore_command(layout, &location, &flags) + note;
+    Some(Good { location, time: verified.time, restore_command, revision: verified.revision, passed_over: Vec::new() })
 }
 
-fn restore_command(layout: &Layout, location: &str, flags: &[(&str, String)], now: Timestamp) -> String {
-    let own = layout.configuration();
-    let aside = own.with_extension(format!("before-{}", now.as_second()));
-    // What lies in the configuration directory is moved with it.
-    let word = |text: &str| {
-        quoted(Path::new(text).strip_prefix(&own).map_or(text.into(), |below| aside.join(below).display().to_string()))
-    };
-    let [root, from, to] = [layout.root(), &own, &aside].map(|path| quoted(path.display()));
+fn restore_command(layout: &Layout, location: &str, flags: &[(&str, String)]) -> String {
+    let root = quoted(layout.root().display());
     let root = if root == "/" { String::new() } else { format!(" --root {root}") };
     let flags: String = flags
         .iter()
-        .map(|(flag, value)| if value.is_empty() { format!(" {flag}") } else { format!(" {flag} {}", word(value)) })
+        .map(|(flag, value)| if value.is_empty() { format!(" {flag}") } else { format!(" {flag} {}", quoted(value)) })
         .collect();
-    format!("keelson down{root} && mv {from} {to} && keelson restore {}{flags}{root}", word(location))
+    format!("keelson down{root} && keelson restore --replace {}{flags}{root}", quoted(location))
 }
 
 #[cfg(test)]
@@ -133,9 +137,9 @@ mod tests {
     fn the_command_can_be_pasted() {
         let flags = [("--s3-instance-role", String::new()), ("--passphrase-file", "/etc/keelson/words".to_owned())];
         assert_eq!(
-            restore_command(&Layout::new("/"), "s3://b/it's here", &flags, Timestamp::UNIX_EPOCH),
-            "keelson down && mv /etc/keelson /etc/keelson.before-0 && keelson restore 's3://b/it'\\''s here' \
-             --s3-instance-role --passphrase-file /etc/keelson.before-0/words"
+            restore_command(&Layout::new("/"), "s3://b/it's here", &flags),
+            "keelson down && keelson restore --replace 's3://b/it'\\''s here' \
+             --s3-instance-role --passphrase-file /etc/keelson/words"
         );
     }
 }

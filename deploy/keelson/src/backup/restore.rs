@@ -3,22 +3,23 @@
 //! Everything is made ready in a directory beside its place, and `cluster.json` is written last: until then there is no cluster,
 //! and the command can be typed again.
 
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use super::shelf::Shelf;
-use super::{Access, archive, contents, fit, put_back};
+use super::{Access, archive, contents, fit, put_back, verify};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::incarnation::{self, Cause, Serving, Signed, number};
 use crate::layout::Layout;
 use crate::output::say;
 use crate::standing::Mark;
-use crate::{config, files, keys, machine, slot, store, trial, up};
+use crate::{config, files, keys, machine, relocate, slot, store, supervisor, trial, up};
 
 const TRIAL_ENCRYPTION: &str = "encryption-of-the-backup.yaml";
+const STILL_RUNS: &str = "to look at the backup beside it, add --trial; to put the backup in its place, with the loss of all that \
+                          was written since, stop its servers or add --force";
 
 #[derive(Args)]
 #[group(id = "restore")]
@@ -32,12 +33,16 @@ pub struct Options {
     access: Access,
 
     /// Only look at the backup: its API runs on loopback and cut off from every network, without nodes, pods or controllers
-    #[arg(long, conflicts_with_all = ["force", "node_name", "Addresses"])]
+    #[arg(long, conflicts_with_all = ["force", "replace", "node_name", "Addresses"])]
     trial: bool,
 
     /// Restore although a server of the cluster still runs. That server stops, and its workers come here
     #[arg(long)]
     force: bool,
+
+    /// Restore over the stopped cluster on this machine. Its configuration and its store are set aside, and its volumes stay
+    #[arg(long)]
+    replace: bool,
 
     /// Name of this machine's node [default: the one that it had, or else that of the backup's server]
     #[arg(long, value_name = "NAME", value_parser = up::node_name)]
@@ -70,13 +75,17 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
     let (shelf, name) = Shelf::of_file(&options.target, &options.access.s3)?;
     let passphrase = options.access.passphrase()?;
     let _alone = files::lock(&layout.configuration())?;
-    if layout.cluster_file().exists() {
-        return Err(Error::new(format!("there is a cluster below {}", layout.root().display())).hint(format!(
-            "stop it (keelson down) and move {} away; its store is then set aside, and its volumes stay",
-            layout.configuration().display()
-        )));
+    let root = layout.root().display();
+    if layout.cluster_file().exists() && !options.replace {
+        return Err(Error::new(format!("there is a cluster below {root}")).hint(
+            "stop it (keelson down) and add --replace; its configuration and its store are then set aside, and its volumes stay",
+        ));
     }
-    let was_cut_short = workplace(layout).exists();
+    if has_processes(layout) {
+        return Err(Error::new(format!("nothing was restored: a cluster still runs below {root}"))
+            .hint("stop it (keelson down); if you have moved its configuration away, put that back first"));
+    }
+    let was_cut_short = workplace(layout).exists() && !layout.cluster_file().exists();
     let draft = Layout::new(workplace(layout).join("root"));
     files::directory(&layout.state(), 0o755)?;
     files::remove(draft.root())?;
@@ -85,12 +94,17 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
         let file = shelf.fetch(name, draft.root().join("fetched")).await?;
         archive::unpack(&file, draft.root(), passphrase.as_deref())
             .map_err(|error| Error::file("restore", Path::new(&options.target), error))?;
+        verify::require_plain_files(draft.root())?;
         let foreign = || Error::new(format!("{} was not made by `keelson backup`", options.target));
         let backed_up = Cluster::load(&draft)?.filter(Cluster::is_server).ok_or_else(foreign)?;
-        match options.trial {
-            true => prepare_trial(layout, &draft, backed_up),
-            false => prepare(layout, &draft, backed_up, options).await,
+        let prepared = match options.trial {
+            true => prepare_trial(layout, &draft, backed_up)?,
+            false => prepare(layout, &draft, backed_up, options).await?,
+        };
+        if options.replace {
+            keep_configuration(layout)?;
         }
+        Ok(prepared)
     };
     let Prepared { backed_up, cluster, _reserved } = match prepared.await {
         Ok(prepared) => prepared,
@@ -99,18 +113,21 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
             return files::remove(&restored_store(layout)).and(files::remove(&workplace(layout))).and(Err(error));
         }
     };
+    if options.replace {
+        remove_configuration(layout)?;
+    }
     if let Some(aside) = store::set_aside(layout)? {
         say!("The store that this machine had is set aside in {}.", aside.display());
     }
-    files::rename(&restored_store(layout), &layout.store(&cluster.member_names()[0]))?;
+    relocate::move_contents(&restored_store(layout), &layout.store(&cluster.member_names()[0]))?;
     files::remove(&draft.cluster_file())?;
     // What an earlier attempt has left may be of another backup, or of no trial.
     if was_cut_short {
-        files::remove(&layout.pki())?;
+        relocate::empty(&layout.pki())?;
     }
     incarnation::forget(layout)?;
     [Mark::Joining, Mark::Removed].into_iter().try_for_each(|mark| mark.clear(layout))?;
-    copy_tree(&draft.configuration(), &layout.configuration())?;
+    relocate::copy_contents(&draft.configuration(), &layout.configuration())?;
     incarnation::adopt(layout, Vec::new())?;
     if !cluster.is_trial {
         config::drop_outdated_keys(layout, &backed_up, &cluster)?;
@@ -124,6 +141,31 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
     files::remove(&workplace(layout))
 }
 
+/// A copy, since the directory may be a mount point or a link, and is to stay one.
+fn keep_configuration(layout: &Layout) -> Result<()> {
+    if relocate::names(&layout.configuration())?.is_empty() {
+        return Ok(());
+    }
+    let aside = layout.state().join(format!("configuration.before-{}", jiff::Timestamp::now().as_millisecond()));
+    files::directory(&aside, 0o700)?;
+    relocate::copy_contents(&layout.configuration(), &aside)?;
+    if layout.pki().is_symlink() {
+        files::remove(&aside.join("pki"))?;
+        relocate::copy_contents(&layout.pki(), &aside.join("pki"))?;
+    }
+    say!("The configuration that this machine had is kept in {}.", aside.display());
+    Ok(())
+}
+
+fn remove_configuration(layout: &Layout) -> Result<()> {
+    // From here on, `up` takes what it finds for a restore that was cut short.
+    files::remove(&layout.cluster_file())?;
+    for path in relocate::names(&layout.configuration())?.iter().map(|name| layout.configuration().join(name)) {
+        if path == layout.pki() { relocate::empty(&path) } else { files::remove(&path) }?;
+    }
+    Ok(())
+}
+
 struct Prepared {
     backed_up: Cluster,
     cluster: Cluster,
@@ -134,6 +176,9 @@ struct Prepared {
 async fn prepare(layout: &Layout, draft: &Layout, backed_up: Cluster, options: &Options) -> Result<Prepared> {
     let (former, serving) = incarnation::survey(draft, &backed_up).await?;
     refuse_while_it_serves(&serving, options.force)?;
+    if !options.force {
+        refuse_while_it_runs_here(draft, &backed_up)?;
+    }
     let mut cluster = backed_up.clone();
     // With its slot it keeps its ports, by which workers and kubeconfigs know it.
     let reserved = slot::reserve(layout.root(), Some(cluster.slot)).or_else(|taken| match cluster.network {
@@ -170,6 +215,26 @@ fn held_copy(draft: &Layout, path: &Path) -> Option<PathBuf> {
     [draft.root().join(contents::elsewhere(path))].into_iter().chain(inside).find(|held| held.is_file())
 }
 
+/// Below another root, where it may listen on loopback alone, or have another address by now.
+fn refuse_while_it_runs_here(draft: &Layout, cluster: &Cluster) -> Result<()> {
+    let own = incarnation::cluster_id(draft)?;
+    let is_same = |other: &Layout| incarnation::cluster_id(other).is_ok_and(|id| id == own);
+    match slot::holder(cluster.slot).map(Layout::new).filter(|other| is_same(other) && has_processes(other)) {
+        Some(other) => {
+            Err(Error::new(format!("nothing was restored: the cluster still runs below {}", other.root().display()))
+                .hint(STILL_RUNS))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Processes outlive their supervisor.
+fn has_processes(layout: &Layout) -> bool {
+    let records = files::names(&layout.runtime().join("processes"));
+    let mut names = records.iter().filter_map(|file| file.strip_suffix(".json"));
+    supervisor::is_running(layout) || names.any(|name| supervisor::Record::of_running(layout, name).is_some())
+}
+
 fn refuse_while_it_serves(serving: &[Serving], is_forced: bool) -> Result<()> {
     let addresses = |wanted: &dyn Fn(&Serving) -> bool| {
         serving
@@ -188,10 +253,7 @@ fn refuse_while_it_serves(serving: &[Serving], is_forced: bool) -> Result<()> {
         return Ok(());
     }
     let error = Error::new(format!("nothing was restored: the cluster still runs at {}", addresses(&|_| true)));
-    Err(error.listing(warning.into_iter().collect()).hint(
-        "to look at the backup beside it, add --trial; to put the backup in its place, with the loss of all that was written since, \
-         stop its servers or add --force",
-    ))
+    Err(error.listing(warning.into_iter().collect()).hint(STILL_RUNS))
 }
 
 /// Returns the revision at which it begins, which is above the backup's and above `known`.
@@ -204,17 +266,4 @@ fn restore_store(layout: &Layout, draft: &Layout, cluster: &Cluster, known: u64)
     files::remove(&restored_store(layout))?;
     store::restore_alone(&snapshot, &restored_store(layout), &member, &cluster.peer_url(0), number - revision)?;
     Ok(number)
-}
-
-pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    let metadata = from.symlink_metadata().map_err(|error| Error::file("read", from, error))?;
-    let mode = metadata.permissions().mode() & 0o777;
-    if metadata.is_file() {
-        return files::copy(from, to, mode);
-    }
-    if !metadata.is_dir() {
-        return Err(Error::new(format!("{} is neither file nor directory, which no backup holds", from.display())));
-    }
-    files::directory(to, mode)?;
-    files::names(from).iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))
 }

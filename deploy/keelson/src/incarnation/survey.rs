@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use keelson_process::identity::Trust;
+use tokio::net::TcpStream;
 
 use super::exchange::{Message, exchange};
 use super::{Contacts, Signed, cluster_id, record};
 use crate::cluster::{Cluster, Network};
 use crate::error::Result;
-use crate::files;
 use crate::layout::Layout;
 use crate::servers::{self, Server};
+use crate::{files, machine};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const ROUNDS: usize = 3;
 const MOST_MACHINES: usize = 64;
 
-/// An API server that works.
+/// A server that shows a sign of life.
 pub struct Serving {
     pub address: SocketAddr,
     /// If not, the CA has been rotated since, and the backup's can supersede nothing.
@@ -28,13 +29,15 @@ pub struct Serving {
 }
 
 /// Asks all machines that a backup in `draft` knows of, and keeps their statements there. It tells them nothing. Returns the
-/// cluster's servers, and those of them that still serve.
+/// cluster's servers, and those of them that still run.
 pub async fn survey(draft: &Layout, cluster: &Cluster) -> Result<(Vec<Server>, Vec<Serving>)> {
     let own_id = cluster_id(draft)?;
     let shared = cluster.virtual_ip.map(|address| Server { address, slot: cluster.slot });
     let mut servers: Vec<Server> =
         Server::own(cluster).into_iter().chain(servers::known(draft)).chain(shared).collect();
     let (mut asked, mut unrelated, nothing) = (Vec::new(), Vec::new(), Message::default());
+    // Workers and superseded servers.
+    let mut not_serving = Vec::new();
     let mut next = [servers.clone(), Contacts::load(draft).workers].concat();
     for _ in 0..ROUNDS {
         for (machine, response) in
@@ -45,6 +48,9 @@ pub async fn survey(draft: &Layout, cluster: &Cluster) -> Result<(Vec<Server>, V
                     unrelated.push(*machine)
                 }
                 Some(response) => {
+                    if response.cluster_id.is_none() || response.servers.is_empty() {
+                        not_serving.push(*machine);
+                    }
                     servers.extend(response.servers.iter().take(MOST_MACHINES));
                     response.learn(draft);
                 }
@@ -60,18 +66,40 @@ pub async fn survey(draft: &Layout, cluster: &Cluster) -> Result<(Vec<Server>, V
         next.extend(servers.iter().filter(|server| !asked.contains(server)));
     }
     let ca = files::text(&draft.pki_file("ca", "crt"))?.into_bytes();
-    let mut serving: Vec<Serving> =
-        join_all(servers.iter().map(|server| probe(*server, &ca))).await.into_iter().flatten().collect();
-    // Such a cluster does not say who it is, and its slot is soon another cluster's.
-    serving.retain(|server| server.has_backups_ca || cluster.network == Network::Host);
+    let probes = servers.iter().map(|server| probe(*server, cluster.network, !not_serving.contains(server), &ca));
+    let serving = join_all(probes).await.into_iter().flatten().collect();
     servers.retain(|server| Some(*server) != shared);
     Ok((servers, serving))
 }
 
-/// Without credentials, since those of the backup may have expired. A server that has no quorum says that it is not ready.
-async fn probe(server: Server, ca: &[u8]) -> Option<Serving> {
-    let address = SocketAddr::new(server.address, server.ports().api);
-    let get = async |anybody| {
+/// A process that hangs, or waits for a quorum, still has its ports. Those that a worker has too count if the machine `may_serve`.
+async fn probe(server: Server, network: Network, may_serve: bool, ca: &[u8]) -> Option<Serving> {
+    let (own, at) = (server.ports(), |port| SocketAddr::new(server.address, port));
+    let mut ports = vec![own.api, own.api_grpc, own.join, own.store_client, own.store_peer, own.store_health];
+    ports.extend([own.controllers, own.scheduler]);
+    if may_serve {
+        ports.extend([own.certificates, own.node, own.node_health, own.proxy_health]);
+    }
+    let accepts = |address| async move {
+        tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok().map(|_| address)
+    };
+    let (open, with_ca, with_any) = tokio::join!(
+        join_all(ports.into_iter().map(at).map(accepts)),
+        responds(at(own.api), ca, false),
+        responds(at(own.api), ca, true)
+    );
+    let has_other_ca = with_any && !with_ca;
+    // Such a cluster does not say who it is, and its slot is soon another cluster's. On this machine its processes show.
+    if network == Network::Namespaces && !with_ca && (has_other_ca || machine::is_here(server.address)) {
+        return None;
+    }
+    let address = open.into_iter().flatten().next().or((with_ca || with_any).then(|| at(own.api)))?;
+    Some(Serving { address, has_backups_ca: !has_other_ca })
+}
+
+/// Without credentials, since those of the backup may have expired.
+async fn responds(address: SocketAddr, ca: &[u8], anybody: bool) -> bool {
+    let get = async {
         let tls = Trust { ca: ca.to_vec(), anybody }.client_config(None).ok()?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
@@ -79,11 +107,7 @@ async fn probe(server: Server, ca: &[u8]) -> Option<Serving> {
             .redirect(reqwest::redirect::Policy::none());
         let client =
             client.connect_timeout(CONNECT_TIMEOUT).timeout(TIMEOUT).resolve("kubernetes", address).build().ok()?;
-        Some(client.get(format!("https://kubernetes:{}/readyz", address.port())).send().await.ok()?.status())
+        client.get(format!("https://kubernetes:{}/readyz", address.port())).send().await.ok()
     };
-    let (verified, any) = tokio::join!(get(false), get(true));
-    verified
-        .or(any)
-        .filter(|status| !status.is_server_error())
-        .map(|_| Serving { address, has_backups_ca: verified.is_some() })
+    get.await.is_some()
 }

@@ -19,7 +19,7 @@ use crate::pki::{Pair, Pairs};
 use crate::plan::Facts;
 use crate::progress::Progress;
 use crate::standing::Mark;
-use crate::{config, files, incarnation, keys, machine, pki, plan, servers, slot, store, supervisor, up};
+use crate::{config, duplicate, files, incarnation, keys, machine, pki, plan, servers, slot, store, supervisor, up};
 
 #[derive(Args)]
 pub struct Options {
@@ -58,6 +58,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     let binaries = up::binaries(options.binaries.as_deref())?;
     let mut progress = Progress::new(8);
     let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
+    duplicate::check(layout, false).await?;
     let _alone = files::lock(&layout.configuration())?;
     let former = Cluster::load(layout)?
         .map(|before| Former::read(layout, before, &options.server, &options.token))
@@ -104,6 +105,7 @@ pub async fn join(layout: &Layout, options: Options) -> Result<()> {
     }
     before.into_iter().try_for_each(|before| config::drop_outdated_keys(layout, before, &cluster))?;
     cluster.save(layout)?;
+    duplicate::note_hardware(layout);
     Mark::Removed.clear(layout)?;
     Mark::Joining.clear(layout)?;
     drop(reserved);

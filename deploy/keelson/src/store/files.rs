@@ -17,7 +17,7 @@ use crate::error::{Error, Result, in_time};
 use crate::incarnation::{self, Cause, Signed, number};
 use crate::layout::Layout;
 use crate::output::say;
-use crate::{files, machine, servers, superseded, supervisor};
+use crate::{duplicate, files, machine, relocate, servers, superseded, supervisor};
 
 /// A member that sends nothing of its snapshot for so long has stopped.
 const SILENCE: Duration = Duration::from_secs(120);
@@ -162,6 +162,8 @@ pub fn member_ids(layout: &Layout, cluster: &Cluster) -> Vec<u64> {
 
 /// Returns the name of the survivor.
 fn refuse_recovery(layout: &Layout, cluster: &Cluster, options: &Recover) -> Result<String> {
+    // It would supersede the original.
+    duplicate::refuse(layout)?;
     let names = cluster.member_names();
     let Some(first) = names.first() else {
         return Err(Error::new("this machine is a worker").hint("type the command on a server that has its data"));
@@ -209,6 +211,8 @@ fn recover_member(layout: &Layout, cluster: &Cluster, data_dir: &Path, bump: u64
     arguments.extend(options.others_are_gone.then(|| "--others-are-gone".to_owned()));
     arguments.extend(options.accept_loss.then(|| "--accept-loss".to_owned()));
     let said = quietly(&arguments)?;
+    // The data is about to move there.
+    let said = said.replace(&*data_dir.to_string_lossy(), &layout.store(&cluster.member_names()[0]).to_string_lossy());
     crate::output::lines(said.lines().take_while(|line| !line.starts_with("What to do next")))?;
     let revision = said.split(" at revision ").nth(1).and_then(|rest| rest.split(' ').next()?.parse().ok());
     Ok(revision.unwrap_or(0))
@@ -240,7 +244,8 @@ pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
     // old cluster beside the new one, or a new one without anything in it.
     cluster.save(layout)?;
     // A recovery that was cut short at its very end has moved the survivor already.
-    let survivor = if layout.store(&member).exists() { &member } else { &names[0] };
+    let has_moved = before.recovering.is_some() && !layout.store(&member).join("member.json").exists();
+    let survivor = if has_moved { &names[0] } else { &member };
     let is_bumped = cluster.recovering_store.is_some_and(|id| store_id(layout, survivor).is_some_and(|now| now != id));
     // The survivor may lag, and the others may have told their clients of revisions that it never saw. Its own revision is at
     // least the number of its incarnation.
@@ -251,10 +256,10 @@ pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
     };
     let now = jiff::Timestamp::now().as_second();
     for name in names.iter().filter(|name| *name != survivor && layout.store(name).exists()) {
-        files::rename(&layout.store(name), &layout.store(&format!("{name}.lost-{now}")))?;
+        relocate::move_contents(&layout.store(name), &layout.store(&format!("{name}.lost-{now}")))?;
     }
     if *survivor != names[0] {
-        files::rename(&layout.store(survivor), &layout.store(&names[0]))?;
+        relocate::move_contents(&layout.store(survivor), &layout.store(&names[0]))?;
     }
     // Members that are added again are new ones.
     super::records::prepare(layout)?;

@@ -17,7 +17,7 @@ use crate::layout::Layout;
 
 const PACKAGED: &str = "/usr/lib/keelson";
 /// Set for what the unit runs.
-const IN_UNIT: &str = "KEELSON_IN_UNIT";
+pub const IN_UNIT: &str = "KEELSON_IN_UNIT";
 const PATIENCE: Duration = Duration::from_secs(15);
 /// As long as systemd waits for a unit. The start is slow on a machine that is busy with its own boot.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -105,6 +105,7 @@ pub fn boot(layout: &Layout, keelson: Option<PathBuf>) -> Result<()> {
         let failed = |error| Error::file("run", &program, error);
         // A mistake in the configuration file must not keep the machine's pods from starting.
         if !up.status().map_err(failed)?.success() && !is_running(layout) {
+            crate::duplicate::refuse(layout)?;
             up.env(crate::config::STORED_SETTINGS, "1").status().map_err(failed)?;
         }
     } else {

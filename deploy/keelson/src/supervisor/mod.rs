@@ -12,7 +12,7 @@ mod record;
 
 pub use child::Child;
 pub use daemon::{end_gateways, end_if_outdated, end_process, run, stop, stop_agents, stop_processes};
-pub use launch::{boot, end, is_outdated, is_running, start};
+pub use launch::{IN_UNIT, boot, end, is_outdated, is_running, start};
 pub use record::Record;
 
 /// Of its own record and log.

@@ -1,5 +1,6 @@
 //! A backup is tried out beside its cluster, and then takes that cluster's place from a machine with another address.
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Machine, Result, eventually, run};
@@ -47,7 +48,12 @@ pub fn by_a_restore() -> Result<()> {
             };
             [&*first, second].iter().find(|server| knows(server)).map(drop).ok_or_else(|| "not yet".into())
         })?;
-        refused(bare.keelson("restore", &[&backup]), "the cluster still runs");
+        let signal = |signal| [&*first, second, third].iter().try_for_each(|server| server.signal("apiserver", signal));
+        signal(Signal::SIGSTOP)?;
+        let beside_hanging_servers = bare.keelson("restore", &[&backup]);
+        signal(Signal::SIGCONT)?;
+        refused(beside_hanging_servers, "the cluster still runs");
+        refused(first.keelson("restore", &[&backup, "--replace", "--force"]), "a cluster still runs below");
         trial(fleet, first, bare, &backup)?;
 
         let mut revision = write(first, "lost")?;

@@ -1,5 +1,6 @@
 //! Clusters of several machines, which come and go.
 
+mod clones;
 mod compose;
 mod ipv6;
 mod losses;
@@ -13,9 +14,12 @@ mod writers;
 use super::World;
 use crate::harness::Scenario;
 
-pub const SCENARIOS: [Scenario<World>; 7] = [
+pub const SCENARIOS: [Scenario<World>; 10] = [
     Scenario::apart("servers-join", mistakes::joining),
     Scenario::apart("servers-hang-move-and-leave", losses::hang_move_and_leave),
+    Scenario::apart("clones-stop", clones::stop),
+    Scenario::apart("clones-take-over-when-told", clones::take_over).slow(),
+    Scenario::apart("clones-among-servers", clones::among_servers).slow(),
     Scenario::apart("servers-stop-in-order", stopping::in_order),
     Scenario::apart("rollouts-and-drains-lose-no-request", lossless::quick),
     Scenario::apart("virtual-ips-move", virtual_ips::quick),

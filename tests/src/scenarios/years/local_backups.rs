@@ -74,8 +74,13 @@ pub fn taken_shown_and_restored() -> Result<()> {
     let advice = machine.keelson("backup", &["--newest"])?;
     let (_, command) = advice.split_once("To restore it: ").filter(|_| advice.contains(good)).ok_or(advice.clone())?;
     [&policy, &manifest].into_iter().try_for_each(fs::remove_file)?;
+    let disks = "etc/keelson etc/keelson/pki var/lib/keelson/store/member-1";
+    let root = machine.cluster.root().display();
+    machine
+        .shell(&format!("cd {root}; for disk in {disks}; do mkdir $disk/lost+found; mount --bind $disk $disk; done"))?;
     machine.shell(&format!("PATH={}:$PATH; {command}", program("keelson")?.with_file_name("").display()))?;
     call(&machine, "GET", &format!("{MAPS}/saved"), None)?;
+    machine.shell(&format!("cd {root}; for disk in {disks}; do mountpoint $disk; ls $disk/lost+found; done"))?;
     assert!(fs::exists(&policy)? && fs::exists(&manifest)?);
     for _ in 0..4 {
         machine.keelson("backup", &["--local=now"])?;
