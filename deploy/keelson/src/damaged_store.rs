@@ -31,7 +31,7 @@ pub async fn explaining(layout: &Layout, cluster: &Cluster, start: impl Future<O
     let Err(error) = outcome else { return Ok(()) };
     let without_data = records::problems(layout, cluster);
     if records::is_beyond_repair(layout, cluster) {
-        return Err(error.listing(without_data).hint(advice(layout).await));
+        return Err(error.listing(without_data).hint(last_resort(layout).await));
     }
     Err(match failure(layout, cluster).await {
         Some(failure) if without_data.is_empty() => error.listing(vec![failure.to_string()]),
@@ -43,7 +43,7 @@ pub async fn explaining(layout: &Layout, cluster: &Cluster, start: impl Future<O
 pub async fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     let mut problems = records::problems(layout, cluster);
     if records::is_beyond_repair(layout, cluster) {
-        problems.push(advice(layout).await);
+        problems.push(last_resort(layout).await);
     } else if records::is_waiting(layout, cluster) {
         // A restore would supersede the servers that still have everything.
         problems.push(format!(
@@ -83,6 +83,14 @@ pub async fn failure(layout: &Layout, cluster: &Cluster) -> Option<Error> {
         Error::new("the store on this machine does not have its data")
             .listing([problems, files].concat())
             .hint("see `keelson logs raftstore`"),
+    )
+}
+
+/// The member's own message says what keeps more than a backup has, if anything does.
+async fn last_resort(layout: &Layout) -> String {
+    format!(
+        "first try what the member advises, since a backup lacks all later writes. Failing that, {}",
+        advice(layout).await
     )
 }
 

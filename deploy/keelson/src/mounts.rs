@@ -121,8 +121,8 @@ pub fn unmount(choose: impl for<'a> Fn(&'a Table) -> Vec<&'a Mount>) -> Result<(
             (false, true) => return Ok(()),
             (false, false) => {
                 return Err(Error::new(format!("cannot unmount {} mount(s)", failures.len())).listing(failures).hint(
-                    "do not move or delete Keelson's directories, since that would delete files through these mounts; unmount them \
-                     or reboot, and type the command again",
+                    "do not move or delete Keelson's directories, since that would delete files through these mounts; unmount them, \
+                     and first a disk that has been mounted over them, or reboot; then type the command again",
                 ));
             }
         }

@@ -101,6 +101,11 @@ impl Journal {
         self.next_sequence == 0
     }
 
+    /// Whether a member has run on it: a restore or a recovery writes one frame.
+    pub fn has_been_used(&self) -> bool {
+        self.next_sequence > 1
+    }
+
     pub fn reader(&self) -> Reader {
         Reader { path: self.path.clone(), index: self.index.clone() }
     }

@@ -138,7 +138,7 @@ fn ask(options: &Options, cluster_id: u64, others: &[Peer]) -> Result<(), Error>
         let looks = others.iter().map(|peer| look(&dialer, cluster_id, peer));
         futures::future::join_all(looks).await
     });
-    let names = others.iter().map(|peer| format!("{} ({})", peer.name, peer.urls.join(",")));
+    let names = others.iter().map(|peer| format!("{} ({})", peer.name, peer.urls.join(",")).trim_start().to_owned());
     judge(&names.zip(seen).collect::<Vec<_>>(), options.others_are_gone)
         .map_err(|why| Error::Options(format!("not recovered, and nothing was changed: {why}")))
 }

@@ -26,6 +26,8 @@ pub enum Failure {
         cause: String,
         remedy: Remedy,
     },
+    /// The data is whole, and from before a restore or a recovery. It may hold what nobody else has, so it is not repaired.
+    EarlierStore,
     Other(crate::Error),
 }
 
@@ -101,6 +103,9 @@ fn open_once(root: &Path, identity: &Identity, recorded: Option<&Member>, cache:
     let (log_path, state_path, instance) = (directory.log_path(), directory.current_state_path(), directory.instance());
     let remedy = if state.is_ok() { Remedy::Salvage } else { Remedy::Backup };
     let mut journal = examine(|| Journal::open(&log_path)).map_err(|failure| Failure::of_log(failure, remedy))?;
+    if journal.has_been_used() && recorded.is_some_and(|member| member.is_of_another_store(identity, instance)) {
+        return Err(Failure::EarlierStore);
+    }
     let recorded = recorded.filter(|member| member.member_id == identity.member_id && member.instance == instance);
     let applied = state.as_ref().ok().and_then(|state| state.machine.state().position.applied);
     if journal.is_empty() && (applied.is_some() || recorded.is_some_and(|member| member.term > 0)) {

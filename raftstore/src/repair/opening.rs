@@ -11,7 +11,7 @@ use keelson_wire::repair::ReplaceRequest;
 use tokio::time::Instant;
 
 use super::data::{self, Data, Failure, Remedy};
-use super::record::{Phase, RecordFile};
+use super::record::{Phase, Record, RecordFile};
 use super::{copy, replacement};
 use crate::Error;
 use crate::bootstrap::{self, Beginning};
@@ -48,16 +48,28 @@ impl Opening<'_> {
             Ok(opened) => {
                 // The disk that was missing is back.
                 let is_over = |phase| matches!(phase, Phase::Waiting | Phase::Impossible);
-                self.record.change(|record| drop(record.repair.take_if(|repair| is_over(repair.phase))));
+                self.record.change(|record| {
+                    record.repair.take_if(|repair| is_over(repair.phase));
+                    // Before the member runs on a restored store, which would then pass for an earlier one.
+                    if record
+                        .member
+                        .as_ref()
+                        .is_some_and(|it| it.is_of_another_store(&opened.identity, opened.instance))
+                    {
+                        *record = Record::default();
+                    }
+                });
                 return Ok(opened);
             }
             Err(Failure::Other(error)) => return Err(error),
+            Err(Failure::EarlierStore) => return Err(self.refuse_earlier_store()),
             Err(Failure::State { cause, identity, purged }) => self.copy_state(&cause, &identity, purged).await?,
             Err(Failure::Log { cause, remedy }) => self.replace(&cause, remedy).await?,
         }
         self.record.enter(Phase::CatchingUp, None);
         self.open_as_it_is().await.map_err(|failure| match failure {
             Failure::Other(error) => error,
+            Failure::EarlierStore => self.refuse_earlier_store(),
             Failure::State { cause, .. } | Failure::Log { cause, .. } => {
                 Error::Options(format!("right after a repair, {cause}: replace the disk"))
             }
@@ -88,6 +100,17 @@ impl Opening<'_> {
         opened.await.map_err(|error| Error::Consensus(error.to_string()))?
     }
 
+    fn refuse_earlier_store(&self) -> Error {
+        let message = format!(
+            "{} is an old copy, from before a restore or a recovery. Unmount this disk, or mount the one that the member had last; \
+             or, to go on with the old data, run `keelson store recover --member={}`",
+            self.data_dir.display(),
+            self.options.name
+        );
+        self.record.enter(Phase::Impossible, Some(&message));
+        Error::Options(message)
+    }
+
     fn has_no_data(&self) -> String {
         format!("{} has no data", self.data_dir.display())
     }
@@ -107,7 +130,7 @@ impl Opening<'_> {
             Ok(None) => return Ok(()),
             Err(failure) => return Err(Failure::of_log(failure, Remedy::Backup)),
         };
-        // The data of another cluster is the result of a restore or a recovery.
+        // Whether the data of another cluster is newly restored, its log will tell.
         let Some(recorded) = self.record.member().filter(|member| member.cluster_id == identity.cluster_id) else {
             return Ok(());
         };

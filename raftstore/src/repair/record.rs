@@ -12,7 +12,7 @@ use keelson_files::damage::{Failure, examine};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{self, json_file};
+use crate::disk::{self, Identity, json_file};
 use crate::metrics::{LAST_REPAIR, REPAIRING};
 use crate::raft::{Consensus, Peer, off_thread};
 
@@ -35,6 +35,16 @@ pub struct Member {
     pub term: u64,
     pub is_voter: bool,
     pub others: Vec<Peer>,
+}
+
+impl Member {
+    /// Whether this data is of another store than the one in which the member took part, by a restore or a recovery.
+    pub fn is_of_another_store(&self, identity: &Identity, instance: Option<u64>) -> bool {
+        // A replacement is recorded before it has its directory.
+        let has_run = self.member_id == identity.member_id && self.term > 0;
+        self.cluster_id != identity.cluster_id
+            || (has_run && self.instance.zip(instance).is_some_and(|(recorded, found)| recorded != found))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

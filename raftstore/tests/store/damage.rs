@@ -378,6 +378,32 @@ async fn the_only_member_starts_neither_empty_nor_on_an_old_copy() {
     assert!(std::fs::read_to_string(&record).expect("read").contains(r#""repair": null"#));
 }
 
+/// As when a disk that did not mount is back after all.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_member_does_not_go_back_to_the_store_from_before_a_recovery() {
+    let mut cluster = Cluster::new(1);
+    let [record, earlier, newest] = ["m1.json", "earlier", "newest"].map(|name| cluster.directory.path().join(name));
+    let member = &mut cluster.members[0];
+    member.flags.push(format!("--member-record={}", record.display()));
+    let recover = |member: &Member| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftstore"));
+        assert!(command.args(["recover", "--data-dir"]).arg(&member.data_dir).status().expect("it runs").success());
+    };
+    for kept in [&earlier, &newest] {
+        member.start();
+        member.kv().await.put(put("last", "acknowledged")).await.expect("put");
+        member.kill();
+        copy(&member.data_dir, kept);
+        recover(member);
+    }
+    copy(&earlier, &member.data_dir);
+    member.start();
+    assert!(member.fails().await.contains("from before a restore or a recovery"));
+    copy(&newest, &member.data_dir);
+    member.start();
+    assert_eq!(member.kv().await.range(prefix("last")).await.expect("read").into_inner().kvs[0].version, 2);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_intact_beside_a_damaged_log_can_be_kept() {
     let mut cluster = filled(1).await;

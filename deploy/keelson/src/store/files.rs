@@ -40,7 +40,7 @@ pub struct Recover {
     /// The members that cannot be reached, or whose data is still here, are permanently lost
     #[arg(long)]
     others_are_gone: bool,
-    /// Go on from this server's data although the cluster has been restored or recovered elsewhere; the servers there then stop
+    /// Go on from this server's data although the cluster runs elsewhere, or has been restored or recovered there; the servers there then stop
     #[arg(long)]
     force: bool,
     /// Go on although the member's log is damaged, and keep what is intact
@@ -194,6 +194,17 @@ fn refuse_recovery(layout: &Layout, cluster: &Cluster, options: &Recover) -> Res
     Ok(member.clone())
 }
 
+/// The only server has no other members that would refuse its recovery, but a copy of its machine may run.
+async fn refuse_beside_a_copy(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    if !cluster.is_alone() {
+        return Ok(());
+    }
+    let (_, serving) = incarnation::survey(layout, cluster).await?;
+    let Some(other) = serving.iter().find(|server| !machine::is_here(server.address.ip())) else { return Ok(()) };
+    Err(Error::new(format!("nothing was changed: the cluster still runs at {}", other.address))
+        .hint("if this machine is a copy, type here `keelson down --purge`; to take the other's place, stop it or add --force"))
+}
+
 /// Makes a store of one member of the data in `data_dir`, and returns its revision.
 fn recover_member(layout: &Layout, cluster: &Cluster, data_dir: &Path, bump: u64, options: &Recover) -> Result<u64> {
     let certificate = |extension| layout.pki_file("raftstore", extension).display().to_string();
@@ -235,6 +246,7 @@ pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
         incarnation::inquire_before_start(layout, &cluster).await;
         if !options.force {
             superseded::refuse(layout, &cluster)?;
+            refuse_beside_a_copy(layout, &cluster).await?;
         }
         (cluster.recovering, cluster.recovering_store) = (Some(member.clone()), store_id(layout, &member));
     }
@@ -250,10 +262,14 @@ pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
     // The survivor may lag, and the others may have told their clients of revisions that it never saw. Its own revision is at
     // least the number of its incarnation.
     let bump = if is_bumped { 1 } else { number - cluster.incarnation };
-    let revision = match recover_member(layout, &cluster, &layout.store(survivor), bump, options) {
+    let mut revision = match recover_member(layout, &cluster, &layout.store(survivor), bump, options) {
         Ok(revision) => revision,
         Err(error) => return before.save(layout).and(Err(error)),
     };
+    // The data was from before this incarnation.
+    if revision < number {
+        revision = recover_member(layout, &cluster, &layout.store(survivor), number - revision, options)?;
+    }
     let now = jiff::Timestamp::now().as_second();
     for name in names.iter().filter(|name| *name != survivor && layout.store(name).exists()) {
         relocate::move_contents(&layout.store(name), &layout.store(&format!("{name}.lost-{now}")))?;

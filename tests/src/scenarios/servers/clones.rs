@@ -26,6 +26,11 @@ pub fn stop() -> Result<()> {
     on_machines(["alpha", "beta", "gamma"], |_, [server, worker, clone]| {
         server.up()?;
         worker.join(server, "worker")?;
+        // A copy that has never started bears no mark.
+        copy(server, clone)?;
+        clone.shell(&format!("mkdir -p {}/var/lib/keelson/store/member-1", clone.cluster.root().display()))?;
+        refused(clone.keelson("store", &["recover"]), &format!("still runs at {}", server.address));
+        clone.keelson("down", &["--purge"])?;
         for original in [&*server, worker] {
             copy(original, clone)?;
             refused(clone.start(&server.invitation("server")?), STOPPED);
