@@ -54,7 +54,8 @@ async fn start(context: &Context) {
     let offer = |node: Option<&Node>| node.and_then(view::Offer::of);
     context.spawn_vital(ENTRY.name, follow(nodes, wake.clone(), move |old, new| offer(old) != offer(new)));
     let matters = |old: Option<&Service>, new: Option<&Service>| {
-        old.map(|it| &it.spec) != new.map(|it| &it.spec) || old.is_some_and(|it| published::is_ours(&it.metadata))
+        let [before, after] = [old, new].map(|service| service.map(|it| (&it.spec, &it.metadata.annotations)));
+        before != after || old.is_some_and(|it| published::is_ours(&it.metadata))
     };
     context.spawn_vital(ENTRY.name, follow(services, wake.clone(), matters));
     let is_ours = |old: Option<&EndpointSlice>, _: Option<&_>| old.is_some_and(|it| published::is_ours(&it.metadata));

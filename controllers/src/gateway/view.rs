@@ -11,6 +11,7 @@ use keelson_routing::forward::{ListenerPort, Transport};
 use keelson_routing::meta::Problem;
 use keelson_routing::published::{self, AllPorts, OPEN};
 use keelson_routing::rule::{Port, Target};
+use keelson_routing::unsupported;
 
 use super::secrets::{Authorities, ConfigMap, Secret};
 use crate::{meta, nodes};
@@ -85,9 +86,13 @@ impl View {
     pub fn backend_problem(&self, target: &Target, transport: Transport) -> Option<Problem> {
         let problem =
             |what: &str| Some(Problem::new("BackendNotFound", format!("The Service {} {what}", target.service)));
-        let Some(spec) = self.services.get_key(&target.service).and_then(|service| service.spec.as_ref()) else {
+        let Some(Service { metadata, spec: Some(spec), .. }) = self.services.get_key(&target.service).map(|it| &**it)
+        else {
             return problem("does not exist");
         };
+        if let Some(closed) = unsupported::of_service(metadata) {
+            return Some(closed);
+        }
         // It need not list its ports. Where its name may lead is decided on each node.
         match (spec.type_.as_deref(), transport, &target.port) {
             (Some("ExternalName"), Transport::Udp, _) => return problem("is an ExternalName, which gets no UDP"),

@@ -69,6 +69,7 @@ pub(crate) struct Annotations {
     pub canary: Option<Canary>,
     /// The other Ingresses of its hosts are closed too.
     pub closes_hosts: bool,
+    pub has_foreign_paths: bool,
     /// None redirects the hosts that have a certificate.
     pub https_redirect: Option<bool>,
 }
@@ -254,13 +255,17 @@ pub(crate) fn read(
     let canary = Canary::read(&mut reader);
     let compresses = all.get(COMPRESS).is_some_and(|value| value.trim() == "true");
     let middleware = Middleware { compresses, ..Middleware::read(&mut reader, namespace) };
+    if middleware.sign_on.is_some() {
+        // The Ingress's own sign-on takes the place of that of ingress-nginx's ConfigMap.
+        reader.flag("enable-global-auth");
+    }
     let never = reader.flag("ssl-redirect").filter(|redirects| !redirects);
     let https_redirect = reader.flag("force-ssl-redirect").filter(|forced| *forced).or(never);
     // This is what the gateway always does.
     reader.one_of("proxy-buffering", &["off"]);
     reader.one_of("proxy-http-version", &["1.1"]);
     reader.one_of("preserve-trailing-slash", &["true"]);
-    let rest = unsupported::check(all, |name| !reader.left.contains_key(name));
+    let rest = unsupported::check(all.iter(), |name| !reader.left.contains_key(name));
     settings.closed = reader.closed || rest.closes;
     let (https_redirect, closes_hosts) =
         (https_redirect.or(rest.needs_https.then_some(true)), reader.closes_hosts || rest.closes_hosts);
@@ -275,6 +280,7 @@ pub(crate) fn read(
         passthrough,
         canary,
         closes_hosts,
+        has_foreign_paths: rest.has_foreign_paths,
         https_redirect,
     })
 }

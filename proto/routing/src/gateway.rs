@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_claims::{Record, Since, names};
 use keelson_client::ObjectKey;
 use keelson_objects::selector::label::Selector;
@@ -13,7 +14,7 @@ use serde_json::Value;
 
 use crate::forward::{ListenerPort, Transport};
 use crate::meta::{self, Document, Kind, Meta, Origin, Problem, Status, annotation, items, text};
-use crate::{ACME, CONTROLLER, GATEWAY_GROUP, SERVICE_TYPE, cached};
+use crate::{ACME, CONTROLLER, GATEWAY_GROUP, SERVICE_TYPE, cached, unsupported};
 
 cached!(GatewayClass, Gateway, ReferenceGrant, Namespace);
 
@@ -75,6 +76,8 @@ pub struct Gateway {
     pub ignored: Vec<Problem>,
     pub status: Status,
     pub(crate) rejected: Option<Problem>,
+    /// It has `spec.tls.frontend`, which holds for the listeners of its ListenerSets too.
+    pub(crate) validates_clients: bool,
     pub(crate) shares: Arc<[String]>,
     pub(crate) acme_since: Since,
     /// From where it takes ListenerSets, and since when.
@@ -89,8 +92,6 @@ impl From<Document> for Gateway {
             Some(Problem::new("InvalidParameters", "This controller takes no parameters. Remove parametersRef"))
         } else if addresses.is_none() {
             Some(Problem::new("UnsupportedAddress", "spec.addresses can have only IP addresses"))
-        } else if !spec["tls"]["frontend"].is_null() {
-            Some(Problem::new("Invalid", "Client certificates cannot be validated. Remove spec.tls.frontend"))
         } else {
             None
         };
@@ -108,7 +109,7 @@ impl From<Document> for Gateway {
         Gateway {
             origin: Arc::new(Origin { kind: Kind::Gateway, key }),
             class: text(&spec["gatewayClassName"]).to_owned(),
-            listeners: items(&spec["listeners"]).iter().map(|it| Listener::read(it, namespace, &record)).collect(),
+            listeners: items(&spec["listeners"]).iter().map(|it| Listener::read(it, &metadata, &record)).collect(),
             acme: annotation(&metadata, ACME) == Some("true"),
             status: Status(status),
             names_issuer: meta::names_issuer(&metadata),
@@ -119,6 +120,7 @@ impl From<Document> for Gateway {
             shares: meta::shares(&metadata),
             acme_since: record.since(names::ACME),
             sets: Namespaces::read(&allowed["namespaces"]).map(|it| (it, record.since(&names::listener_sets(allowed)))),
+            validates_clients: !spec["tls"]["frontend"].is_null(),
             parent,
             rejected,
             meta,
@@ -174,6 +176,8 @@ pub struct Listener {
     pub(crate) namespaces: Namespaces,
     pub(crate) certificates: Vec<ObjectKey>,
     pub(crate) unresolved: Option<Problem>,
+    /// A protection that it or its Gateway asks another controller for.
+    pub(crate) closed: Option<Problem>,
 }
 
 /// What listeners must agree on to share a port. HTTPS is TLS.
@@ -234,8 +238,12 @@ fn is_reserved(port: u16, protocol: PortProtocol) -> bool {
 }
 
 impl Listener {
-    fn read(listener: &Value, namespace: &str, record: &Record) -> Listener {
+    fn read(listener: &Value, metadata: &ObjectMeta, record: &Record) -> Listener {
         let (written, tls) = (text(&listener["protocol"]), &listener["tls"]);
+        let namespace = metadata.namespace.as_deref().unwrap_or_default();
+        // Options are written as annotations are.
+        let options = BTreeMap::<String, String>::deserialize(&tls["options"]).unwrap_or_default();
+        let closed = unsupported::protection(metadata.annotations.iter().flatten().chain(&options));
         let port = meta::port(&listener["port"]).unwrap_or_default();
         let rejection = |reason, message: &str| Some(Problem::new(reason, message));
         let transport = Transport::named(written);
@@ -284,6 +292,7 @@ impl Listener {
             protocol,
             certificates,
             unresolved,
+            closed: closed.filter(|_| transport.is_none()),
         }
     }
 

@@ -19,6 +19,7 @@ use crate::{ACME, CONTROLLER, cached, path};
 const MOST_PATHS: usize = 5000;
 const MOST_PROBLEMS: usize = 20;
 const CHALLENGES: &str = "/.well-known/acme-challenge";
+const REGEX_SIGNS: [char; 10] = ['(', ')', '[', '*', '+', '?', '$', '|', '\\', '{'];
 
 cached!(Ingress, IngressClass);
 
@@ -99,6 +100,21 @@ enum PathType {
     Prefix,
     #[default]
     ImplementationSpecific,
+    /// Of a rule that is closed for another controller's annotation. Traefik and NGINX Inc. take a `Prefix` for the beginning of a
+    /// path, HAProxy ignores case, and each has a way to write patterns.
+    Foreign,
+}
+
+impl PathType {
+    fn of(path: &api::HTTPIngressPath, is_foreign: bool) -> PathType {
+        let is_plain = !text_of(path).contains(REGEX_SIGNS);
+        match &*path.path_type {
+            "Exact" if is_plain || !is_foreign => PathType::Exact,
+            "Prefix" if (is_plain && text_of(path).ends_with('/')) || !is_foreign => PathType::Prefix,
+            _ if is_foreign => PathType::Foreign,
+            _ => PathType::ImplementationSpecific,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -128,14 +144,15 @@ impl Written {
         let path = &*self.path;
         let matched = match (regexes, self.kind) {
             _ if path.is_empty() => return Ok(Matcher::rest()),
+            // Kong's regular expressions begin with `/~`.
+            (_, PathType::Foreign) => return Ok(Matcher::resembling(path.strip_prefix("/~").unwrap_or(path))),
             (None, PathType::Exact) => return Ok(Matcher::exact(path)),
             (None, PathType::Prefix) => return Ok(Matcher::prefix(path)),
             (None, _) => return Ok(Matcher::new(PathMatch::Start(path::decode(path).into()), path.len())),
             // As a regular expression without the cost of one.
-            _ if !path.contains(['(', ')', '[', '*', '+', '?', '$', '|', '\\', '{']) => {
-                PathMatch::StartInAnyCase(path::decode(path).into())
-            }
-            (Some(regexes), _) => PathMatch::Regex(regexes.compile(&format!("(?i)^(?:{path})")).map_err(|why| {
+            _ if !path.contains(REGEX_SIGNS) => PathMatch::StartInAnyCase(path::decode(path).into()),
+            // As in ingress-nginx, only the first of several alternatives is anchored.
+            (Some(regexes), _) => PathMatch::Regex(regexes.compile(&format!("(?i)^{path}")).map_err(|why| {
                 let message = format!("{path:?} is not served: {why}. Requests that may be for it get 503");
                 Box::new((Matcher::resembling(path), Problem::new("InvalidPath", message)))
             })?),
@@ -321,11 +338,8 @@ impl Reader<'_> {
         for rule in spec.rules.iter().flatten() {
             let host: Arc<str> = rule.host.as_deref().unwrap_or_default().into();
             for path in rule.http.iter().flat_map(|http| &http.paths) {
-                let kind = match &*path.path_type {
-                    "Exact" => PathType::Exact,
-                    "Prefix" => PathType::Prefix,
-                    _ => PathType::ImplementationSpecific,
-                };
+                // A rule without a host must not grow under the date of its claim: it could take another namespace's requests.
+                let kind = PathType::of(path, self.given.has_foreign_paths && !host.is_empty());
                 let written = Written { path: text_of(path).into(), kind };
                 let rule = match written.matcher(self.regexes.as_mut()) {
                     Ok(matcher) => self.rule(matcher, &path.backend, self.settings_at(&written)),

@@ -28,7 +28,8 @@ pub mod rule;
 mod snippets;
 pub mod sources;
 pub mod table;
-mod unsupported;
+#[doc(hidden)]
+pub mod unsupported;
 
 /// An IngressClass or a GatewayClass that names this controller is served, whatever its own name is.
 pub const CONTROLLER: &str = "keelson.dev/gateway";

@@ -97,8 +97,7 @@ pub(crate) fn invalid_kind() -> Problem {
 
 /// What a route's annotations ask another controller for.
 pub(crate) fn unsupported_protection(metadata: &ObjectMeta) -> Option<Problem> {
-    let asked = unsupported::check(metadata.annotations.as_ref()?, |_| false);
-    asked.problems.into_iter().next().filter(|_| asked.closes)
+    unsupported::protection(metadata.annotations.as_ref()?.iter())
 }
 
 impl Route {

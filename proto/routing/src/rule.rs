@@ -146,6 +146,11 @@ impl Matcher {
         ))
     }
 
+    /// What its regular expression sees of a path. In nginx, `$` matches before a line feed at the end too.
+    fn subject<'a>(&self, path: &'a [u8]) -> &'a [u8] {
+        path.strip_suffix(b"\n").filter(|_| self.pattern.is_some()).unwrap_or(path)
+    }
+
     /// None if the budget does not suffice.
     fn matches(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
         budget.spend(1 + self.length.min(path.len()) / COMPARED)?;
@@ -153,7 +158,7 @@ impl Matcher {
             PathMatch::Exact(exact) => path == &**exact,
             PathMatch::Prefix(prefix) => after_segments(path, prefix).is_some(),
             PathMatch::Start(start) => path.starts_with(&**start),
-            PathMatch::Regex(regex) => regex.is_match(path.as_bytes(), budget)?,
+            PathMatch::Regex(regex) => regex.is_match(self.subject(path.as_bytes()), budget)?,
             PathMatch::StartInAnyCase(start) => {
                 path.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))
             }
@@ -316,7 +321,7 @@ impl Rewrite {
                 format!("{}{rest}", new.trim_end_matches('/'))
             }
             (Rewrite::Full(new) | Rewrite::Prefix(new), _) => new.clone(),
-            (Rewrite::Template(template), matcher) => expand(template, matcher, &path::bytes(&path.sent))?,
+            (Rewrite::Template(template), own) => expand(template, own, matcher.subject(&path::bytes(&path.sent)))?,
         };
         if !new.starts_with('/') {
             new.insert(0, '/');

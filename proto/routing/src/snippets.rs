@@ -2,8 +2,9 @@
 //!
 //! nginx has too many ways to deny a request to list them, so this lists the directives that cannot.
 
+const END_OF_BLOCK: &str = "}";
 /// The beginnings of directives that only tune a connection or change a response.
-const HARMLESS: [&str; 41] = [
+const HARMLESS: [&str; 40] = [
     "access_log",
     "add_header",
     "brotli",
@@ -21,7 +22,6 @@ const HARMLESS: [&str; 41] = [
     "ignore_invalid_headers",
     "keepalive_",
     "large_client_header_buffers",
-    "location",
     "log_not_found",
     "more_clear_headers",
     "more_set_headers",
@@ -46,30 +46,69 @@ const HARMLESS: [&str; 41] = [
     "server_tokens",
     "sub_filter",
 ];
-/// A redirect that depends only on these treats all clients alike.
-const OF_THE_URL: [&str; 8] = [
-    "$host",
-    "$http_host",
-    "$scheme",
-    "$http_x_forwarded_proto",
-    "$uri",
-    "$request_uri",
-    "$request_method",
-    "$server_port",
-];
+/// With another value of one of these, a client gets the same resource.
+const OF_THE_ADDRESS: [&str; 5] = ["$host", "$http_host", "$scheme", "$http_x_forwarded_proto", "$server_port"];
+/// Parts of the paths that a server responds to for convenience, and not to hide what a backend has there.
+const PUBLIC: [&str; 3] = [".well-known", "robots", "favicon"];
 
+/// The requests that an `if` or a `location` takes.
+#[derive(Clone, Copy, PartialEq)]
+enum Block {
+    /// Nobody hides these: a public path, the front page, or a preflight of CORS.
+    Public,
+    /// Those at some hosts, ports or schemes.
+    ByAddress,
+    Other,
+}
+
+impl Block {
+    fn of_condition(words: &[&str]) -> Block {
+        let words = words.iter().map(|word| word.trim_matches(['(', ')'])).filter(|word| !word.is_empty());
+        match Vec::from_iter(words)[..] {
+            ["$request_method", "=", "OPTIONS"] => Block::Public,
+            ["$uri" | "$request_uri", ref test @ ..] => Block::of_location(test),
+            [variable, ..] if OF_THE_ADDRESS.contains(&variable) => Block::ByAddress,
+            _ => Block::Other,
+        }
+    }
+
+    fn of_location(words: &[&str]) -> Block {
+        match words {
+            ["=", "/"] => Block::Public,
+            [path] | ["=" | "~" | "~*" | "^~", path] if is_public(path) => Block::Public,
+            _ => Block::Other,
+        }
+    }
+}
+
+fn is_public(pattern: &str) -> bool {
+    pattern == "^/$" || (PUBLIC.iter().any(|part| pattern.contains(part)) && !pattern.contains(['|', '!']))
+}
+
+/// Such as `rewrite ^(/app)$ $1/ redirect`.
+fn adds_slash(from: &str, to: &str) -> bool {
+    from.ends_with('$') && (to == "$1/" || to.strip_suffix('/') == Some(from.trim_matches(['^', '$'])))
+}
+
+/// A response or a rewrite of nginx's own keeps a request from the backend as well as `deny` does, whatever its status is.
 pub(crate) fn may_deny(snippet: &str) -> bool {
     let Some(directives) = directives(snippet) else { return true };
-    let (mut responds, mut tells_clients_apart) = (false, false);
+    let mut blocks = Vec::new();
     for words in &directives {
+        // Only the innermost two count, which bounds the work for each directive.
+        let is_within = |block| blocks.iter().rev().take(2).any(|outer| *outer == block);
+        let hides_nothing = |target: &str| {
+            let keeps_path = ["$request_uri", "$uri", "$1"].iter().any(|variable| target.contains(variable));
+            is_within(Block::Public) || (is_within(Block::ByAddress) && keeps_path)
+        };
         match Vec::from_iter(words.iter().map(String::as_str))[..] {
+            [END_OF_BLOCK] => drop(blocks.pop()),
+            ["if", ref condition @ ..] => blocks.push(Block::of_condition(condition)),
+            ["location", ref test @ ..] => blocks.push(Block::of_location(test)),
             ["allow", "all"] | ["auth_basic", "off"] | ["set", ..] => {}
-            ["return", code, ..] if code.starts_with(['2', '3']) || code.starts_with("http") => responds = true,
-            ["rewrite", ..] => responds = true,
-            ["if", ref condition @ ..] => {
-                let mut variables = condition.iter().map(|word| word.trim_matches(['(', ')']));
-                tells_clients_apart |= variables.any(|word| word.starts_with('$') && !OF_THE_URL.contains(&word));
-            }
+            ["return", code, ..] if code.starts_with(['4', '5']) => return true,
+            ["return", .., target] if hides_nothing(target) => {}
+            ["rewrite", from, to, ..] if hides_nothing(to) || is_public(from) || adds_slash(from, to) => {}
             // An empty value takes away a header that the backend may trust.
             ["proxy_set_header" | "grpc_set_header", name, value]
                 if !value.is_empty() || ["connection", "accept-encoding"].contains(&&*name.to_lowercase()) => {}
@@ -77,10 +116,10 @@ pub(crate) fn may_deny(snippet: &str) -> bool {
             _ => return true,
         }
     }
-    responds && tells_clients_apart
+    false
 }
 
-/// The words of each directive, of whichever block. None if a quote is not closed.
+/// The words of each directive, and [`END_OF_BLOCK`] where a block ends. None if a quote is not closed.
 pub(crate) fn directives(snippet: &str) -> Option<Vec<Vec<String>>> {
     let (mut all, mut words, mut rest) = (Vec::new(), Vec::new(), snippet.trim_start());
     while let Some(first) = rest.chars().next() {
@@ -88,6 +127,7 @@ pub(crate) fn directives(snippet: &str) -> Option<Vec<Vec<String>>> {
             '#' => rest.find('\n').unwrap_or(rest.len()),
             ';' | '{' | '}' => {
                 all.extend((!words.is_empty()).then(|| std::mem::take(&mut words)));
+                all.extend((first == '}').then(|| vec![END_OF_BLOCK.to_owned()]));
                 1
             }
             '"' | '\'' => {
@@ -125,21 +165,31 @@ mod tests {
 
     use super::*;
 
-    const OPEN: [&str; 7] = [
+    const OPEN: [&str; 10] = [
         "more_set_headers \"X-Note: deny all; return 403\";",
         "# deny all;\nclient_max_body_size 0;",
         "proxy_set_header Connection ''; proxy_set_header X-Url ${scheme}://$host;",
         "location = /robots.txt { allow all; log_not_found off; }",
         "location = /.well-known/caldav { return 301 $scheme://$host/dav; }",
         "if ($host = 'www.shop.test') { rewrite ^ https://shop.test$request_uri permanent; }",
+        "if ($request_method = 'OPTIONS') { add_header Access-Control-Max-Age 60; return 204; }",
+        "rewrite ^(/app)$ $1/ redirect;",
+        "rewrite ^/.well-known/webfinger /index.php last;",
         "",
     ];
-    const DENYING: [&str; 10] = [
+    const DENYING: [&str; 17] = [
         "deny all;",
         "allow 192.0.2.0/24;",
         "location /metrics { return 404; }",
         "location ~* \"^/a{2}\" {internal;}",
         "if ($cookie_session = '') { return 302 /login; }",
+        "location /metrics { return 302 /; }",
+        "location ~ ^/(admin|robots) { return 200 'no'; }",
+        "if ($uri !~ ^/.well-known) { return 301 https://shop.test/; }",
+        "if ($request_method = POST) { return 204; }",
+        "if ($host = public.test) { return 302 /; }",
+        "rewrite ^/actuator / redirect;",
+        "return 302 https://maintenance.test;",
         "auth_request /check;",
         "access_by_lua_block { ngx.exit(403) }",
         "proxy_set_header X-User \"\";",

@@ -56,6 +56,10 @@ fn ingress(world: &mut World) -> Result<()> {
     until("its status says so", "keelson.dev/UnsupportedProtection", errors)?;
     kubectl.run("annotate ingress web keelson.dev/serve-unprotected=true")?;
     on_all("it is served anyway", "200", HOST)?;
+    kubectl.run("annotate service web konghq.com/plugins=key")?;
+    on_all("a protection of the Service closes it too", "503", HOST)?;
+    until("an event says so", "On the Service web", || kubectl.run("get events"))?;
+    kubectl.run("annotate service web konghq.com/plugins-")?;
 
     // From the pod's own node too, and although connections are pooled.
     let policy = |spec: Value| apply(&kubectl, "networking.k8s.io/v1", "NetworkPolicy", "web", &spec);

@@ -186,6 +186,9 @@ impl Backends {
         let (service, is_udp) = (self.services.get_key(&target.service), *purpose == Purpose::Udp);
         let transport = if is_udp { forward::Transport::Udp } else { forward::Transport::Tcp };
         match service.as_ref().map(|service| (service, service.port_for(transport, &target.port))) {
+            Some((service, _)) if service.is_closed => {
+                backend.refuse("the Service asks for a protection that cannot be given")
+            }
             Some((service, _)) if service.external_name.is_some() && !is_udp => return false,
             Some((service, Some(port))) => {
                 let addresses =

@@ -11,7 +11,7 @@ use keelson_client::informer::Snapshot;
 use keelson_routing::forward::Transport;
 use keelson_routing::meta::Meta;
 use keelson_routing::rule::{Port, Protocol};
-use keelson_routing::{cached, published};
+use keelson_routing::{cached, published, unsupported};
 use serde::Deserialize;
 
 use crate::Options;
@@ -35,6 +35,8 @@ pub struct Service {
     pub selector: BTreeMap<String, String>,
     /// In lower case.
     pub external_name: Option<Box<str>>,
+    /// It asks for a protection that cannot be given.
+    pub is_closed: bool,
 }
 
 pub struct ServicePort {
@@ -49,6 +51,7 @@ pub struct ServicePort {
 impl From<api::Service> for Service {
     fn from(api::Service { metadata, spec, status }: api::Service) -> Service {
         let (meta, spec) = (Meta::from(&metadata), spec.unwrap_or_default());
+        let is_closed = unsupported::of_service(&metadata).is_some();
         let all = spec.ports.into_iter().flatten();
         let known = all.filter_map(|port| Some((Transport::named(port.protocol.as_deref().unwrap_or("TCP"))?, port)));
         let ports = known.map(|(transport, port)| ServicePort {
@@ -71,7 +74,7 @@ impl From<api::Service> for Service {
         let [assigned, chosen] =
             [balancer.filter_map(|entry| entry.ip).collect(), spec.external_ips.unwrap_or_default()]
                 .map(|all| if is_a_gateways { Vec::new() } else { parsed(all) });
-        let external_name = spec.external_name.filter(|_| spec.type_.as_deref() == Some("ExternalName"));
+        let external_name = spec.external_name.filter(|_| spec.type_.as_deref() == Some("ExternalName") && !is_closed);
         Service {
             meta,
             ports: ports.collect(),
@@ -80,6 +83,7 @@ impl From<api::Service> for Service {
             cluster_ips: parsed(spec.cluster_ips.unwrap_or_default()),
             selector: spec.selector.unwrap_or_default(),
             external_name: external_name.map(|name| name.to_ascii_lowercase().into()),
+            is_closed,
         }
     }
 }

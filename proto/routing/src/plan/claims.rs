@@ -124,8 +124,11 @@ pub(super) fn settle(mut claims: Vec<Claim<'_>>, before: &Owners, reservations: 
             frontend.owners = ownership.names.clone();
         }
         for (name, host) in &mut frontend.hosts {
-            // Stable, so that the older of two equal rules comes first.
-            host.entries.sort_by_key(|entry| entry.rule.matcher.precedence());
+            // Of equal rules the owner's goes first, then the earlier guest's, then a closed one, and then the older.
+            host.entries.sort_by_key(|Entry { rule, owner, since, .. }| {
+                let is_guest = rule.origin.kind == Kind::Ingress && rule.origin.key.namespace != *owner;
+                (rule.matcher.precedence(), (is_guest && since.is_recorded()).then_some(*since), !rule.settings.closed)
+            });
             // The owner's go before a guest's, and for any host the first to claim goes first.
             host.certificates.sort_by_key(|it| (it.namespace != it.owner, name.is_empty().then_some(it.since)));
         }
@@ -164,8 +167,10 @@ fn first_without_host<'a>(claims: &[Claim<'a>]) -> HashMap<Site, HashMap<&'a Arc
 
 /// It names neither the owner, which is another tenant, nor what that has claimed.
 fn conflict(claim: &Claim<'_>, is_reserved: bool) -> Problem {
+    let is_passthrough = matches!(claim.used, Use::Passthrough(_));
     let what = match (&*claim.host, claim.site.address) {
         ("", _) => "TLS is not passed through without a host".to_owned(),
+        (host, None) if is_passthrough => format!("TLS is not passed through for the host {host}"),
         (host, None) => format!("The host {host} is not served"),
         (host, Some(_)) => format!("No certificate is ordered for the host {host}"),
     };
@@ -173,6 +178,7 @@ fn conflict(claim: &Claim<'_>, is_reserved: bool) -> Problem {
         if is_reserved { "an administrator has reserved it for another namespace" } else { "another namespace has it" };
     let remedy = match &*claim.host {
         "" => "Name a host".to_owned(),
+        _ if is_passthrough => "That needs a host of your own".to_owned(),
         _ => format!("Its owner can share it with the annotation {SHARE_HOSTS}"),
     };
     Problem::new("HostnameConflict", format!("{what}: {why}. {remedy}"))

@@ -15,6 +15,7 @@ use crate::gateway::{Gateway, Listener, PortProtocol};
 use crate::meta::Problem;
 use crate::published;
 use crate::table::Frontend;
+use crate::unsupported::UNSUPPORTED;
 
 pub(super) fn add<'a>(objects: &'a Objects, before: &Owners, plan: &mut Plan, claims: &mut Vec<Claim<'a>>) {
     let mut gateways = Vec::from_iter(objects.gateways.iter().filter(|gateway| gateway.parent.is_none()));
@@ -26,8 +27,10 @@ pub(super) fn add<'a>(objects: &'a Objects, before: &Owners, plan: &mut Plan, cl
         }
     }
     sets::add(objects, &mut members);
-    for Member { gateway, report, .. } in &mut members {
-        report.listeners = gateway.listeners.iter().map(|listener| resolve(objects, gateway, listener)).collect();
+    let validate_clients = Vec::from_iter(members.iter().map(|member| member.gateway.validates_clients));
+    for Member { gateway, report, parent, .. } in &mut members {
+        let resolved = gateway.listeners.iter().map(|it| resolve(objects, gateway, it, validate_clients[*parent]));
+        report.listeners = resolved.collect();
     }
     sets::report_conflicts(&mut members);
     let wanted = members.iter().flat_map(|member| member.candidates().map(|(_, listener)| wanted(member, listener)));
@@ -120,7 +123,7 @@ fn own_addresses(objects: &Objects, gateway: &Gateway, service_type: &str) -> Ve
     }
 }
 
-fn resolve(objects: &Objects, gateway: &Gateway, listener: &Listener) -> ListenerReport {
+fn resolve(objects: &Objects, gateway: &Gateway, listener: &Listener, validates_clients: bool) -> ListenerReport {
     let mut report = ListenerReport { unresolved: listener.unresolved.clone(), ..ListenerReport::default() };
     for secret in &listener.certificates {
         match permit(objects, (gateway.kind(), &gateway.meta.key.namespace), "Secret", secret) {
@@ -128,5 +131,10 @@ fn resolve(objects: &Objects, gateway: &Gateway, listener: &Listener) -> Listene
             Err(problem) => report.unresolved = Some(problem),
         }
     }
+    // Such a listener keeps its port, hosts and routes, so that their requests fall to no other.
+    let message =
+        "Client certificates cannot be validated. All requests get an error until the Gateway has no spec.tls.frontend";
+    let of_clients = (validates_clients && listener.needs_certificate).then(|| Problem::new(UNSUPPORTED, message));
+    report.unresolved = of_clients.or_else(|| listener.closed.clone()).or(report.unresolved);
     report
 }

@@ -61,7 +61,10 @@ fn add_claims<'a>(ingress: &'a Ingress, servers: &mut Servers<'a>, plan: &mut Pl
                 .into_iter()
                 .for_each(|site| claim(site, host, since, Use::redirect(rule.clone(), middleware.clone())));
         }
-        let Some(Served { rule, middleware, has_certificate }) = servers.serve(ingress, index, plan) else { continue };
+        let Some(Served { rule, middleware, has_certificate, is_passed_through }) = servers.serve(ingress, index, plan)
+        else {
+            continue;
+        };
         let client_auth = middleware.as_ref().and_then(|it| it.client_auth.as_ref());
         let redirects_to_https = client_auth.is_some_and(|it| it.verification == Verification::Required)
             || ingress.https_redirect.unwrap_or(has_certificate || ingress.passthrough);
@@ -75,11 +78,7 @@ fn add_claims<'a>(ingress: &'a Ingress, servers: &mut Servers<'a>, plan: &mut Pl
             is_last_resort,
         };
         claim(HTTP, host, since, http(redirects_to_https));
-        // The gateway sees no credentials in a connection that it passes through.
-        let needs_credentials = rule.settings.basic_auth.is_some()
-            || middleware.as_ref().is_some_and(|it| it.sign_on.is_some() || it.client_auth.is_some());
-        let is_passed = ingress.passthrough && !needs_credentials;
-        claim(HTTPS, host, since, if is_passed { Use::Passthrough(rule.clone()) } else { http(false) });
+        claim(HTTPS, host, since, if is_passed_through { Use::Passthrough(rule.clone()) } else { http(false) });
     }
     for (host, secret) in &ingress.tls {
         let since = ingress.hosts.get(host).copied().unwrap_or(ingress.default_certificate_since);

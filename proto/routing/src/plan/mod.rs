@@ -33,6 +33,7 @@ use crate::ingress::{Ingress, IngressClass};
 use crate::meta::{Origin, Problem};
 use crate::route::Route;
 use crate::table::{Frontend, Site, Table};
+use crate::unsupported::UNSUPPORTED;
 
 /// Each list is in the order of namespaces and names.
 #[derive(Default)]
@@ -113,6 +114,12 @@ pub struct ListenerReport {
     pub certificates: Vec<ObjectKey>,
     pub attached_routes: u32,
     pub is_served: bool,
+}
+
+impl ListenerReport {
+    fn is_closed(&self) -> bool {
+        self.unresolved.as_ref().is_some_and(|problem| problem.reason == UNSUPPORTED)
+    }
 }
 
 pub struct RouteReport {

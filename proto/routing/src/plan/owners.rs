@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keelson_claims::reservations::Reservations;
-use keelson_claims::{Rank, Standing, decide};
+use keelson_claims::{Rank, Since, Standing, decide};
 
 use super::claims::{Claim, Use};
 use super::{Owners, Plan};
@@ -21,6 +21,8 @@ struct Holder<'a> {
     shares: Vec<&'a [String]>,
     /// Any namespace may have names under it.
     is_open: bool,
+    /// When the first of its Ingresses claimed them.
+    by_ingress: Option<Since>,
 }
 
 /// Who wants one set of names.
@@ -62,7 +64,7 @@ impl<'a> Ownership<'a> {
             let (key, reserved_for) = (pattern.to_string(), reserved.find(pattern).copied());
             let by_administrator = reservation.map(|namespace| {
                 let rank = Rank { standing: Standing::Reserved, since: Default::default() };
-                Holder { namespace, rank, shares: Vec::new(), is_open: false }
+                Holder { namespace, rank, shares: Vec::new(), is_open: false, by_ingress: None }
             });
             let cover = by_administrator.or_else(|| holders.find(pattern).cloned());
             let claims: Vec<_> = claims.into_iter().map(|claim| (claimant(claim, reserved_for), claim)).collect();
@@ -112,9 +114,19 @@ impl<'a> Ownership<'a> {
         let pattern = Pattern::of(&claim.host);
         let (holder, owner) = (self.holders.find(pattern)?, self.names.find(pattern)?);
         let namespace = claimant(claim, self.reserved.find(pattern).copied());
-        let is_guest = holder.shares.iter().any(|list| includes(list, namespace));
+        let is_guest = |namespace| holder.shares.iter().any(|list| includes(list, namespace));
+        // A Gateway that admits the routes of other namespaces does not give them the hosts of its namespace's Ingresses.
+        let author = &claim.origin.key.namespace;
+        let is_later = claim.since.is_recorded() && holder.by_ingress.is_some_and(|since| since < claim.since);
+        if is_later && author != holder.namespace && !is_guest(author) && author != namespace {
+            return None;
+        }
+        // Passthrough would give a guest all connections of the host.
+        if matches!(claim.used, Use::Passthrough(_)) && claim.since.is_recorded() && namespace != holder.namespace {
+            return None;
+        }
         let is_owners_listener = claim.origin.kind == Kind::Gateway && owner.gateways.contains(namespace);
-        (namespace == holder.namespace || is_guest || is_owners_listener).then_some(holder.namespace)
+        (namespace == holder.namespace || is_guest(namespace) || is_owners_listener).then_some(holder.namespace)
     }
 
     /// Whether its owner has it by a reservation, and not as a guest.
@@ -165,5 +177,7 @@ fn choose<'a>(
         _ => rank.raised(Standing::Reserved, cover.is_some_and(|cover| cover.rank.standing == Standing::Reserved)),
     };
     let is_open = own().all(|claim| claim.is_open);
-    Some(Holder { namespace, rank, shares, is_open })
+    let by_ingress =
+        own().filter(|claim| claim.origin.kind == Kind::Ingress && !claim.is_open).map(|claim| claim.since).min();
+    Some(Holder { namespace, rank, shares, is_open, by_ingress })
 }

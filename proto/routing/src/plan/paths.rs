@@ -22,7 +22,7 @@ pub(super) fn report_repeated(plan: &mut Plan) {
             if *first.entry((discriminant(&rule.matcher.path), path)).or_insert(namespace) != namespace {
                 let star = if name.starts_with('.') { "*" } else { "" };
                 let message = format!(
-                    "The path /{} of {star}{name} gets no requests: an older Ingress of another namespace has it too",
+                    "The path /{} of {star}{name} gets no requests: an Ingress of another namespace has it too",
                     path.trim_start_matches('/')
                 );
                 plan.conflicts.entry(rule.origin.clone()).or_insert_with(|| Problem::new("PathConflict", message));

@@ -8,7 +8,7 @@ use keelson_client::ObjectKey;
 
 use super::claims::{Claim, Use};
 use super::references::{self, permit};
-use super::{GatewayReport, Objects, Plan, RouteReport};
+use super::{GatewayReport, ListenerReport, Objects, Plan, RouteReport};
 use crate::gateway::{Gateway, Listener};
 use crate::meta::{Kind, Problem};
 use crate::middleware::Middleware;
@@ -119,7 +119,8 @@ impl<'a> Attachment<'a> {
                 for (host, since) in self.hosts_at(listener) {
                     if self.hosts.insert((site, host.clone(), &gateway.meta.key.namespace)) {
                         let since = since.and(parent_since).and(listener.routes_since);
-                        claims.extend((0..self.rules.len()).map(|rule| self.claim(gateway, site, &host, since, rule)));
+                        let through = (gateway, &report.listeners[index]);
+                        claims.extend((0..self.rules.len()).map(|rule| self.claim(through, site, &host, since, rule)));
                     }
                 }
             }
@@ -127,8 +128,16 @@ impl<'a> Attachment<'a> {
         self.too_large.clone().map_or(Ok(()), Err)
     }
 
-    fn claim(&self, gateway: &'a Gateway, site: Site, host: &Arc<str>, since: Since, index: usize) -> Claim<'a> {
+    fn claim(
+        &self,
+        (gateway, listener): (&'a Gateway, &ListenerReport),
+        site: Site,
+        host: &Arc<str>,
+        since: Since,
+        index: usize,
+    ) -> Claim<'a> {
         let (route, (rule, middleware)) = (self.route, self.rules[index].clone());
+        let rule = if listener.is_closed() { rule.closed() } else { rule };
         let used = match route.origin.kind {
             Kind::TlsRoute => Use::Passthrough(rule),
             _ => Use::Http { rule, middleware, redirects_to_https: false, is_last_resort: false },

@@ -12,6 +12,7 @@ use crate::ingress::{Ingress, Written};
 use crate::meta::Problem;
 use crate::middleware::{ClientAuth, Middleware, Verification};
 use crate::rule::{Filters, Matcher, PathMatch, Redirect, Rewrite, Rule, Settings, Weighted};
+use crate::unsupported::UNSUPPORTED;
 
 /// A namespace and a host.
 type Key<'a> = (&'a str, &'a str);
@@ -24,6 +25,8 @@ struct Server<'a> {
     closed_by: Option<&'a Ingress>,
     app_root_of: Option<&'a Ingress>,
     client_auth: Option<&'a Arc<ClientAuth>>,
+    /// It protects a path, so TLS is not passed through for the host.
+    guarded_by: Option<&'a Ingress>,
 }
 
 #[derive(Default)]
@@ -44,6 +47,7 @@ pub(super) struct Served {
     pub rule: Arc<Rule>,
     pub middleware: Option<Arc<Middleware>>,
     pub has_certificate: bool,
+    pub is_passed_through: bool,
 }
 
 fn name(ingress: &Ingress) -> Key<'_> {
@@ -78,12 +82,23 @@ impl<'a> Servers<'a> {
             self.without_slash.extend(written.without_slash().map(|path| ((namespace, &**host), path)));
             let client_auth = ingress.middleware.as_ref().and_then(|it| it.client_auth.as_ref());
             let (has_certificate, has_app_root) = (named.cover(host), rule.settings.app_root.is_some());
-            if has_certificate || has_app_root || ingress.has_regexes || ingress.closes_hosts || client_auth.is_some() {
+            // The Ingresses of cert-manager's challenges allow all addresses by name.
+            let is_guarded = !ingress.passthrough
+                && !written.needs_no_credentials(false)
+                && protections((rule, ingress.middleware.as_ref())).contains(&true);
+            if is_guarded
+                || has_certificate
+                || has_app_root
+                || ingress.has_regexes
+                || ingress.closes_hosts
+                || client_auth.is_some()
+            {
                 let server = self.servers.entry((namespace, host)).or_default();
                 server.has_certificate |= has_certificate;
                 server.has_regexes |= ingress.has_regexes;
                 server.closed_by = server.closed_by.or(ingress.closes_hosts.then_some(ingress));
                 server.app_root_of = server.app_root_of.or(has_app_root.then_some(ingress));
+                server.guarded_by = server.guarded_by.or(is_guarded.then_some(ingress));
                 server.client_auth = server.client_auth.or(client_auth);
             }
         }
@@ -155,7 +170,18 @@ impl<'a> Servers<'a> {
         }
         let has_certificate =
             server.has_certificate || (host.is_empty() && ingress.tls.iter().any(|it| it.0.is_empty()));
-        Some(Served { rule, middleware, has_certificate })
+        // The gateway sees neither paths nor credentials in a connection that it passes through.
+        let needs_credentials = rule.settings.basic_auth.is_some()
+            || middleware.as_ref().is_some_and(|it| it.sign_on.is_some() || it.client_auth.is_some());
+        let guarded_by = server.guarded_by.filter(|_| ingress.passthrough);
+        if let Some(other) = guarded_by {
+            let name = &other.meta.key.name;
+            let message =
+                format!("TLS is not passed through for {host}: that would bypass the protection of the Ingress {name}");
+            report(Problem::new("InvalidProtection", message));
+        }
+        let is_passed_through = ingress.passthrough && !needs_credentials && guarded_by.is_none();
+        Some(Served { rule, middleware, has_certificate, is_passed_through })
     }
 
     /// After all rules have been served.
@@ -180,20 +206,23 @@ fn redirecting(ingress: &Ingress, path: &str, settings: Settings) -> Arc<Rule> {
     Arc::new(Rule { origin, matcher, backends: Vec::new(), settings: Arc::new(settings) })
 }
 
+/// Whether a rule has each kind of protection.
+fn protections((Rule { settings, .. }, middleware): (&Rule, Option<&Arc<Middleware>>)) -> [bool; 6] {
+    let middleware = middleware.map_or(Middleware::NONE, Arc::as_ref);
+    [
+        settings.allowed.is_some(),
+        !settings.denied.is_empty(),
+        settings.basic_auth.is_some(),
+        middleware.sign_on.is_some(),
+        middleware.client_auth.is_some(),
+        settings.closed,
+    ]
+}
+
 /// A canary's requests pass the primary's protections and not its own, so the primary must have each kind that it asks for.
 fn is_as_protected(primary: (&Rule, Option<&Arc<Middleware>>), canary: (&Rule, Option<&Arc<Middleware>>)) -> bool {
-    let kinds = |(Rule { settings, .. }, middleware): (&Rule, Option<&Arc<Middleware>>)| {
-        let middleware = middleware.map_or(Middleware::NONE, Arc::as_ref);
-        [
-            settings.allowed.is_some(),
-            !settings.denied.is_empty(),
-            settings.basic_auth.is_some(),
-            middleware.sign_on.is_some(),
-            middleware.client_auth.is_some(),
-            settings.closed,
-        ]
-    };
-    primary.0.settings.closed || kinds(primary).into_iter().zip(kinds(canary)).all(|(has, wants)| has || !wants)
+    primary.0.settings.closed
+        || protections(primary).into_iter().zip(protections(canary)).all(|(has, wants)| has || !wants)
 }
 
 fn closed_by(other: &Ingress, host: &str) -> Problem {
@@ -201,5 +230,5 @@ fn closed_by(other: &Ingress, host: &str) -> Problem {
     let message = format!(
         "Requests for {host} get 503: the Ingress {name} asks for a protection of that whole host, which cannot be given"
     );
-    Problem::new("UnsupportedProtection", message)
+    Problem::new(UNSUPPORTED, message)
 }

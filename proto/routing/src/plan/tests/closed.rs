@@ -130,6 +130,56 @@ fn with_regular_expressions_a_plain_path_has_no_case_either() {
 }
 
 #[test]
+fn only_the_first_alternative_of_a_regular_expression_is_anchored() {
+    let plan = beside_an_open_one(nginx(&[("use-regex", "true"), ("whitelist-source-range", "192.0.2.1")]), "/a1|/b1");
+    assert_eq!(["/x/a1", "/x/b1"].map(|path| reached(&plan, path, "").is_some()), [true, false]);
+}
+
+#[test]
+fn a_line_feed_at_the_end_of_a_path_gets_around_no_regular_expression() {
+    let plan = beside_an_open_one(nginx(&[("use-regex", "true"), ("whitelist-source-range", "192.0.2.1")]), "/edit$");
+    let (request, ()) = http::Request::new(()).into_parts();
+    let entry = plan.table.frontends[&Site { address: None, port: 80 }].route("a.test", "/edit\n", &request);
+    assert!(entry.is_some_and(|it| it.rule.settings.allowed.is_some()));
+}
+
+#[test]
+fn passthrough_does_not_bypass_the_protection_of_another_path() {
+    let (passed, guard) = (nginx(&[("ssl-passthrough", "true")]), nginx(&[("whitelist-source-range", "192.0.2.1")]));
+    for (path, is_passed) in [("/admin", false), ("/.well-known/acme-challenge/t", true)] {
+        let passed = ingress("n/passed", 9, passed.clone(), &[("a.test", "/", "Prefix")]);
+        let plan = plan(
+            &with(vec![ingress("n/guarded", 1, guard.clone(), &[("a.test", path, "Exact")]), passed]),
+            &Owners::new(),
+        );
+        let passthrough = plan.table.frontends[&Site { address: None, port: 443 }].passthrough("a.test");
+        assert_eq!((passthrough.is_some(), plan.conflicts.is_empty()), (is_passed, is_passed), "{path}");
+    }
+}
+
+#[test]
+fn a_rule_for_another_controller_closes_all_that_it_would_take_there() {
+    for (path, kind, closed, open) in [
+        ("/admin", "Prefix", "/Admin.php", "/shop"),
+        ("/", "Prefix", "/", ""),
+        ("/admin/", "Prefix", "/admin/users", "/admins"),
+        ("/admin", "Exact", "/admin", "/admin/users"),
+        ("/admin/*", "ImplementationSpecific", "/admin/users", "/shop"),
+        ("/admin/[0-9]+", "Exact", "/admin/7", "/shop"),
+        ("/~/admin/.*", "ImplementationSpecific", "/admin/users", "/shop"),
+    ] {
+        for others in [json!({}), nginx(&[("use-regex", "true")])] {
+            let guarded = ingress("n/guarded", 1, json!({ "konghq.com/plugins": "key" }), &[("a.test", path, kind)]);
+            let has_regexes = others != json!({});
+            let plan =
+                plan(&with(vec![guarded, ingress("n/open", 9, others, &[("a.test", "/", "Prefix")])]), &Owners::new());
+            assert_eq!(reached(&plan, closed, ""), None, "{path} {has_regexes}");
+            assert!(has_regexes || open.is_empty() || reached(&plan, open, "").is_some(), "{path}");
+        }
+    }
+}
+
+#[test]
 fn a_snippet_for_the_server_closes_the_whole_host() {
     for (name, is_open) in [("configuration-snippet", true), ("server-snippet", false)] {
         let plan = beside_an_open_one(nginx(&[(name, "location /private { deny all; }")]), "/guarded");

@@ -308,6 +308,44 @@ fn a_host_is_handed_over_to_its_guest_and_not_to_an_earlier_rival() {
 }
 
 #[test]
+fn a_guest_takes_neither_the_owners_path_by_its_age_nor_the_whole_host_by_passthrough() {
+    let mut cluster = Cluster::default();
+    cluster
+        .write("b/i", serving(&["b.test/"], &[]))
+        .write("a/i", annotated(serving(&["x.test/"], &[]), SHARE_HOSTS, "b"));
+    assert_eq!(cluster.write("b/i", serving(&["x.test/"], &[])).who(443, "x.test/"), "a");
+    cluster
+        .write("b/i", annotated(serving(&["x.test/blog"], &[]), "nginx.ingress.kubernetes.io/ssl-passthrough", "true"));
+    assert_eq!(cluster.who(443, "x.test/"), "a");
+    assert!(cluster.told("b").starts_with("TLS is not passed through for the host x.test"), "{}", cluster.told("b"));
+}
+
+#[test]
+fn an_open_gateway_does_not_share_the_hosts_of_its_namespaces_ingresses() {
+    let mut cluster = Cluster::default();
+    cluster.write("a/i", serving(&["x.test/"], &[])).write("a/g", gateway("shared", &[("HTTP", 80, "")]));
+    cluster.write("b/r", route("a", &["x.test", "y.test"], "/login"));
+    assert_eq!(["x.test/login", "y.test/login"].map(|url| cluster.who(80, url)), ["a", "b"]);
+    cluster.write("a/i", annotated(serving(&["x.test/"], &[]), SHARE_HOSTS, "b"));
+    assert_eq!(cluster.who(80, "x.test/login"), "b");
+}
+
+#[test]
+fn a_listener_that_asks_for_a_protection_keeps_its_host_and_is_closed() {
+    let open = gateway("shared", &[("HTTPS", 443, "x.test")]);
+    let (mut validating, mut with_option) = (open.clone(), open.clone());
+    validating["spec"]["tls"] = json!({ "frontend": {} });
+    with_option["spec"]["listeners"][0]["tls"]["options"] = json!({ "konghq.com/tls-verify-client": "true" });
+    for guarded in [validating, with_option, annotated(open.clone(), "konghq.com/plugins", "key")] {
+        let mut cluster = Cluster::default();
+        cluster.write("b/i", serving(&["/"], &[])).write("a/g", open.clone()).write("a/r", route("a", &[], "/"));
+        let is_closed = |cluster: &Cluster| cluster.entry(443, "x.test/").map(|it| it.rule.settings.closed);
+        assert_eq!(is_closed(&cluster), Some(false));
+        assert_eq!(is_closed(cluster.write("a/g", guarded)), Some(true));
+    }
+}
+
+#[test]
 fn each_namespace_may_have_a_copy_of_a_wildcard_certificate() {
     let mut cluster = Cluster::default();
     cluster.write("c/all", serving(&["/"], &[]));
