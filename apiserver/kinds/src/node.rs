@@ -1,6 +1,7 @@
 //! Node (core/v1).
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use keelson_objects::field::FieldError;
@@ -79,6 +80,10 @@ fn roles(node: &Value) -> String {
     roles.sort_unstable();
     roles.dedup();
     if roles.is_empty() { cells::NONE.to_owned() } else { roles.join(",") }
+}
+
+pub(crate) fn ip_addresses(node: &Value) -> Vec<IpAddr> {
+    node.sub("status").items("addresses").iter().filter_map(|address| address.text("address").parse().ok()).collect()
 }
 
 fn address(node: &Value, kind: &str) -> Value {

@@ -110,6 +110,27 @@ async fn node_ports_come_from_the_chosen_range() {
     assert!(code == 422 && status.to_string().contains("range is full"), "{status}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_port_is_not_one_that_another_namespace_has_at_a_node() {
+    let cluster = Cluster::start_with(|_| vec!["--service-node-port-range=8000-8001".to_owned()]).await;
+    let mut client = cluster.rest(ADMIN).await;
+    let status = json!({"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]});
+    client.create("/api/v1/nodes", json!({"metadata": {"name": "one"}, "status": status})).await;
+    let others = "/api/v1/namespaces/kube-system/services";
+    for (name, address, port) in [("at-node", "192.0.2.1", 8000), ("elsewhere", "192.0.2.2", 8001)] {
+        let spec = json!({"externalIPs": [address], "ports": [{"port": port}]});
+        client.create(others, json!({"metadata": {"name": name}, "spec": spec})).await;
+    }
+    // A list waits for the cache.
+    for path in [others, "/api/v1/nodes"] {
+        client.json(Method::GET, path, Value::Null).await;
+    }
+    let asking = |port: Value| json!({"metadata": {"name": "web"}, "spec": {"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}});
+    let (code, status) = client.json(Method::POST, SERVICES, asking(json!(8000))).await;
+    assert!(code == 422 && status.to_string().contains("already allocated"), "{status}");
+    assert_eq!(client.create(SERVICES, asking(Value::Null)).await["spec"]["ports"][0]["nodePort"], 8001);
+}
+
 const DUAL_STACK: &str = "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/64";
 
 /// `4` and `6` for the Service's families and for its addresses, which must agree; or the message of the error.

@@ -4,6 +4,8 @@
 //! very transaction that writes the service, so nothing can leak. A node port is claimed in the same way under a key of
 //! its own.
 
+use std::cell::LazyCell;
+use std::collections::HashSet;
 use std::net::IpAddr;
 
 use keelson_objects::field::FieldError;
@@ -13,10 +15,10 @@ use serde_json::{Value, json};
 use super::holdings::{Held, gets_node_ports, has_cluster_ip, is_headless};
 use super::{addresses, families, lifecycle, node_ports};
 use crate::fields::{Fields, FieldsMut};
-use crate::ip_address;
 use crate::registry::Context;
 use crate::storage::Companion;
 use crate::validation::{Errors, Path};
+use crate::{ip_address, node};
 
 /// Allocates what the service lacks, claims what it did not hold before and gives up what it holds no more.
 pub fn of_write(
@@ -27,9 +29,12 @@ pub fn of_write(
     let before = old.map(Held::of).unwrap_or_default();
     let mut errors = Errors::new();
     let chosen = Held::of(service);
-    check_chosen(context, service, &chosen, &before, &mut errors);
+    let (name, of_others) =
+        (service.sub("metadata").text("name").to_owned(), LazyCell::new(|| ports_at_nodes(context)));
+    let is_port_taken = |port: i64| of_others.contains(&port) || is_node_port(context, &name, port);
+    check_chosen(context, service, (&chosen, &before), is_port_taken, &mut errors);
     if errors.is_empty() {
-        allocate(context, service, &mut errors);
+        allocate(context, service, is_port_taken, &mut errors);
     }
     if !errors.is_empty() {
         return Err(invalid(context, service, errors.into_vec()));
@@ -65,7 +70,13 @@ fn releases(before: &Held, after: &Held) -> Vec<Companion> {
 }
 
 /// What the writer chose must lie in the ranges and be free.
-fn check_chosen(context: &Context<'_>, service: &Value, chosen: &Held, before: &Held, errors: &mut Errors) {
+fn check_chosen(
+    context: &Context<'_>,
+    service: &Value,
+    (chosen, before): (&Held, &Held),
+    is_port_taken: impl Fn(i64) -> bool,
+    errors: &mut Errors,
+) {
     let spec = Path::root("spec");
     let ranges = context.cluster.service_cidrs();
     for address in chosen.addresses.iter().filter(|address| !before.addresses.contains(address)) {
@@ -89,7 +100,7 @@ fn check_chosen(context: &Context<'_>, service: &Value, chosen: &Held, before: &
         if !range.contains(number) {
             let detail = format!("provided port is not in the valid range. The range of valid ports is {range}");
             errors.invalid(&path, number, detail);
-        } else if is_port_taken(context, service, number) {
+        } else if is_port_taken(number) {
             errors.invalid(&path, number, "provided port is already allocated");
         }
     };
@@ -100,7 +111,7 @@ fn check_chosen(context: &Context<'_>, service: &Value, chosen: &Held, before: &
     check(service.sub("spec").int("healthCheckNodePort"), spec.child("healthCheckNodePort"));
 }
 
-fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
+fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i64) -> bool, errors: &mut Errors) {
     let spec_path = Path::root("spec");
     let mut random = rand::rng();
     let spec = service.object("spec");
@@ -135,7 +146,7 @@ fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
         let sibling = service.sub("spec").items("ports").iter().find_map(|port| {
             (*port.sub("port") == number).then(|| port.int("nodePort").unwrap_or(0)).filter(|node| *node > 0)
         });
-        let taken = |port: i64| drawn.contains(&port) || is_port_taken(context, service, port);
+        let taken = |port: i64| drawn.contains(&port) || is_port_taken(port);
         match sibling.or_else(|| port_range.draw(&mut random, taken)) {
             Some(node) => {
                 drawn.push(node);
@@ -150,7 +161,7 @@ fn allocate(context: &Context<'_>, service: &mut Value, errors: &mut Errors) {
     }
     let needs_port = lifecycle::needs_health_check(service.sub("spec"));
     if needs_port && service.sub("spec").int("healthCheckNodePort").unwrap_or(0) == 0 {
-        let taken = |port: i64| drawn.contains(&port) || is_port_taken(context, service, port);
+        let taken = |port: i64| drawn.contains(&port) || is_port_taken(port);
         match port_range.draw(&mut random, taken) {
             Some(port) => service.object("spec").put("healthCheckNodePort", port),
             None => {
@@ -168,15 +179,40 @@ fn is_taken(context: &Context<'_>, ip: IpAddr) -> bool {
 
 /// Whether a cached service other than this one has the port in its bytes. Cheaper than parsing every service,
 /// and only a hint: it may err towards taken, and the claim in the store has the last word.
-fn is_port_taken(context: &Context<'_>, service: &Value, port: i64) -> bool {
+fn is_node_port(context: &Context<'_>, name: &str, port: i64) -> bool {
     // The end of both `nodePort` and `healthCheckNodePort`.
     let needle = format!("odePort\":{port}");
-    let name = service.sub("metadata").text("name");
     let Some(services) = context.cluster.snapshot("", "services") else { return false };
     services.iter().any(|entry| {
         let is_this = entry.namespace() == context.namespace && entry.name() == name;
         !is_this && mentions(&entry.to_json(), needle.as_bytes())
     })
+}
+
+/// The ports in the range of node ports that Services of other namespaces have at an address of a node, as load balancers or by
+/// `externalIPs`. The proxies put a node port first, so one with such a number would take their traffic.
+fn ports_at_nodes(context: &Context<'_>) -> HashSet<i64> {
+    let all = |resource| context.cluster.snapshot("", resource);
+    let (Some(services), Some(nodes)) = (all("services"), all("nodes")) else { return HashSet::new() };
+    let of_nodes = LazyCell::new(|| {
+        let all = nodes.iter().filter_map(|entry| entry.value().ok());
+        all.flat_map(|it| node::ip_addresses(&it)).collect::<HashSet<_>>()
+    });
+    let (range, mut ports) = (context.cluster.registry().node_ports, HashSet::new());
+    let has_addresses = |json: &[u8]| mentions(json, b"\"externalIPs\"") || mentions(json, b"\"ingress\"");
+    let others = services.iter().filter(|entry| entry.namespace() != context.namespace && has_addresses(entry.json()));
+    for service in others.filter_map(|entry| entry.value().ok()) {
+        let (spec, assigned) = (service.sub("spec"), service.at(&["status", "loadBalancer"]).items("ingress"));
+        let own =
+            Vec::from_iter(spec.items("ports").iter().filter_map(|it| it.int("port")).filter(|it| range.contains(*it)));
+        let mut addresses = spec.strings("externalIPs").chain(assigned.iter().map(|it| it.text("ip")));
+        if !own.is_empty()
+            && addresses.any(|text| text.parse().is_ok_and(|address: IpAddr| of_nodes.contains(&address)))
+        {
+            ports.extend(own);
+        }
+    }
+    ports
 }
 
 /// Whether the bytes hold the needle, not followed by a further digit.

@@ -87,7 +87,7 @@ impl Exposure {
         if self.read_at.is_none_or(|read_at| read_at.elapsed() > FRESH) {
             self.read_kernel().await;
         }
-        Some(self.guard.filter(plan))
+        Some(self.guard.filter(&key.namespace, plan))
     }
 
     /// Records an event for each refusal that is new.

@@ -12,6 +12,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::address_pools::{self, Pools};
 
 use super::frontend::{Frontend, Protocol};
+use super::host_ports::HostPort;
 use super::planner::Plan;
 use crate::listeners::Listeners;
 
@@ -24,6 +25,7 @@ pub struct Reserved {
     pub pools: Pools,
     /// This node's addresses in its status.
     pub own: BTreeSet<IpAddr>,
+    pub host_ports: BTreeSet<HostPort>,
     /// The addresses of the other nodes and of the API servers.
     machines: BTreeSet<IpAddr>,
     /// TCP ports of agents and API servers, which stay theirs while they do not run.
@@ -75,10 +77,10 @@ enum Verdict {
 
 impl Guard {
     /// Takes from the plan what this node does not serve, and returns what its Service is to be told.
-    pub fn filter(&self, plan: &mut Plan) -> BTreeSet<String> {
+    pub fn filter(&self, namespace: &str, plan: &mut Plan) -> BTreeSet<String> {
         let mut refusals = BTreeSet::new();
         plan.routes.retain(|frontend, route| {
-            match if route.cluster_ip { Verdict::Serve } else { self.verdict(frontend) } {
+            match if route.cluster_ip { Verdict::Serve } else { self.verdict(namespace, frontend) } {
                 Verdict::Serve => return true,
                 Verdict::LeaveToOwner => {}
                 // A pod in the node's network that listens on its Service's own port is reached all the same.
@@ -90,7 +92,7 @@ impl Guard {
         refusals
     }
 
-    fn verdict(&self, frontend: &Frontend) -> Verdict {
+    fn verdict(&self, namespace: &str, frontend: &Frontend) -> Verdict {
         let (address, reserved) = (&frontend.address, &self.reserved);
         if !super::endpoints::may_serve(address) {
             return Verdict::Refuse("it is a loopback, link-local, multicast or unspecified address");
@@ -109,6 +111,9 @@ impl Guard {
         }
         if !self.local.contains(address) && !reserved.own.contains(address) {
             return if reserved.machines.contains(address) { Verdict::LeaveToOwner } else { Verdict::Serve };
+        }
+        if reserved.host_ports.iter().any(|own| own.covers(frontend) && own.namespace != namespace) {
+            return Verdict::Refuse("a pod of another namespace has this hostPort; choose another port");
         }
         let mut bound = self.listeners.addresses(frontend.protocol.number(), frontend.port);
         match bound.any(|bound| bound.is_unspecified() || bound == *address) {
@@ -134,7 +139,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::services::planner;
+    use crate::services::{host_ports, planner};
 
     #[test]
     fn cve_2020_8554_a_service_captures_nothing_of_the_cluster() {
@@ -155,6 +160,12 @@ mod tests {
         let bound = ["0.0.0.0:22", "127.0.0.1:80"].map(|bound| (Protocol::Tcp.number(), bound.parse().expect("one")));
         guard.listeners.update(&bound, std::time::Instant::now());
 
+        for (namespace, phase, port) in [("other", "Running", 81), ("shop", "Running", 82), ("other", "Failed", 83)] {
+            let pod = json!({ "metadata": { "namespace": namespace }, "status": { "phase": phase, "podIP": "10.244.0.9" },
+                "spec": { "containers": [{ "ports": [{ "containerPort": 1, "hostPort": port }] }] } });
+            guard.reserved.host_ports.extend(serde_json::from_value::<host_ports::Pod>(pod).expect("a pod").host_ports);
+        }
+
         // Whether it is served, and whether the Service is told why not.
         let (served, refused, left) = ((true, false), (false, true), (false, false));
         for (address, port, wanted) in [
@@ -170,6 +181,10 @@ mod tests {
             ("192.0.2.2", 22, refused),
             ("198.51.100.2", 22, refused),
             ("192.0.2.2", 80, served),
+            ("192.0.2.2", 81, refused),
+            ("192.0.2.2", 82, served),
+            ("192.0.2.2", 83, served),
+            ("203.0.113.9", 81, served),
             ("192.0.2.3", 10250, refused),
             ("192.0.2.3", 22, left),
             ("203.0.113.9", 22, served),
@@ -181,7 +196,7 @@ mod tests {
             for service in [by_spec, by_status] {
                 let service = serde_json::from_value(service).expect("a Service");
                 let mut plan = planner::plan(&service, &[], &planner::Node::default());
-                let is_told = !guard.filter(&mut plan).is_empty();
+                let is_told = !guard.filter("shop", &mut plan).is_empty();
                 assert_eq!((plan.routes.len() == 2, is_told), wanted, "{address}:{port}");
             }
         }

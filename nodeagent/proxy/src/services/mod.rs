@@ -11,6 +11,7 @@ mod exposure;
 mod frontend;
 mod guard;
 mod health_checks;
+mod host_ports;
 mod metrics;
 mod planner;
 mod proxy;

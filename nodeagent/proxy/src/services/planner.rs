@@ -14,6 +14,8 @@ use super::endpoints::{self, Endpoints, Place, State};
 use super::frontend::{Frontend, Protocol, Route, Target};
 
 const HEADLESS: &str = "service.kubernetes.io/headless";
+/// What clouds take in place of `loadBalancerSourceRanges`. Here the proxy is the load balancer.
+const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const AFFINITY_SECONDS: u32 = 10800;
 
 /// What a plan depends on beside the Service.
@@ -80,7 +82,8 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
                 if let Some(port) = u16::try_from(number).ok().filter(|port| *port != 0 && version.has(address)) {
                     let frontend = Frontend { address, protocol, port };
                     if let Entry::Vacant(entry) = plan.routes.entry(frontend) {
-                        entry.insert(route(spec, &endpoints, protocol, kind, address, node));
+                        let sources = if kind == Kind::Balancer { sources(service, spec, address, node) } else { None };
+                        entry.insert(route(spec, &endpoints, protocol, kind, sources));
                         plan.chosen.extend(matches!(kind, Kind::External | Kind::Balancer).then_some(frontend));
                     }
                 }
@@ -109,8 +112,7 @@ fn route(
     endpoints: &Endpoints,
     protocol: Protocol,
     kind: Kind,
-    address: IpAddr,
-    node: &Node,
+    sources: Option<Vec<IpNet>>,
 ) -> Route {
     let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
     let (target, outside) = match kind {
@@ -133,7 +135,7 @@ fn route(
         target,
         outside: outside.filter(|target| *target != Target::Refuse),
         affinity,
-        sources: if kind == Kind::Balancer { sources(spec, address, node) } else { None },
+        sources,
         cluster_ip: kind == Kind::Cluster,
         local: matching(|state| state.local).map(|(endpoint, _)| endpoint.ip()).collect(),
         serving: serving.map(|(endpoint, _)| *endpoint).collect(),
@@ -171,8 +173,10 @@ fn node_port(port: &ServicePort) -> i32 {
 }
 
 /// loadBalancerSourceRanges of the address' family, joined where they overlap.
-fn sources(spec: &ServiceSpec, address: IpAddr, node: &Node) -> Option<Vec<IpNet>> {
-    let texts = spec.load_balancer_source_ranges.iter().flatten();
+fn sources(service: &Service, spec: &ServiceSpec, address: IpAddr, node: &Node) -> Option<Vec<IpNet>> {
+    let listed = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
+    let annotated = service.metadata.annotations.as_ref().and_then(|all| all.get(SOURCE_RANGES));
+    let texts = listed.iter().chain(annotated.filter(|_| listed.is_empty())).flat_map(|text| text.split(','));
     let ranges = texts.filter_map(|text| text.trim().parse::<IpNet>().ok()).map(|range| range.trunc());
     let mut ranges: Vec<IpNet> = ranges.filter(|range| range.addr().is_ipv6() == address.is_ipv6()).collect();
     if ranges.is_empty() {

@@ -24,6 +24,7 @@ use super::exposure::{self, Exposure};
 use super::frontend::{Frontend, Route};
 use super::guard::Reserved;
 use super::health_checks::HealthChecks;
+use super::host_ports::{self, Pod};
 use super::metrics::Latencies;
 use super::planner;
 use super::tables::{Tables, Work, were_changed};
@@ -42,12 +43,14 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let slim = InformerOptions::<Node>::default().transform(exposure::slim);
     let nodes = Informer::start(&context.client, slim, &context.process.shutdown);
     let ranges = Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
+    let pods = host_ports::watch(&context);
     // Not waited for: an API server of an earlier release does not let nodes read it.
     let pool_config = Informer::start(&context.client, address_pools::informer_options(), &context.process.shutdown);
     let synced = context.services.synced().await
         && context.endpoint_slices.synced().await
         && nodes.synced().await
-        && ranges.synced().await;
+        && ranges.synced().await
+        && pods.synced().await;
     if !synced {
         return Ok(());
     }
@@ -78,6 +81,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         pool_config,
         nodes,
         ranges,
+        pods,
         context,
     };
     tokio::select! {
@@ -90,13 +94,15 @@ struct Proxy {
     context: Context,
     nodes: Informer<Node>,
     ranges: Informer<ServiceCIDR>,
+    /// Those of this node.
+    pods: Informer<Pod>,
     /// `None` while a thread has them.
     tables: Option<Tables>,
     monitor: AsyncFd<Monitor>,
     port: u32,
     claims: Claims,
     exposure: Exposure,
-    /// Nodes, ranges or API servers have changed.
+    /// Nodes, ranges, host ports or API servers have changed.
     is_reserved_outdated: bool,
     health_checks: HealthChecks,
     node: planner::Node,
@@ -128,12 +134,14 @@ impl Proxy {
         let mut slices = self.context.endpoint_slices.subscribe();
         let mut nodes = self.nodes.subscribe();
         let mut ranges = self.ranges.subscribe();
+        let mut pods = self.pods.subscribe();
         let shutdown = self.context.process.shutdown.clone();
         self.follow_pools();
         loop {
             self.follow_services(services.take_ready());
             self.follow_slices(slices.take_ready());
             self.follow_nodes(nodes.take_ready());
+            self.follow_pods(&pods.take_ready());
             if !ranges.take_ready().is_empty() {
                 self.follow_ranges();
             }
@@ -178,6 +186,7 @@ impl Proxy {
                     Some(_) => self.follow_ranges(),
                     None => return Ok(()),
                 },
+                Some(event) = pods.next() => self.follow_pods(&[event]),
                 Some(_) = pools.next() => self.follow_pools(),
                 () = self.exposure.due() => self.exposure.read_kernel().await,
                 () = until(self.retry) => self.write_all().await?,
@@ -251,6 +260,14 @@ impl Proxy {
         }
     }
 
+    fn follow_pods(&mut self, events: &[Event<Pod>]) {
+        self.is_reserved_outdated |= events.iter().any(|event| match event {
+            Event::Applied { old: Some(old), new } => old.host_ports != new.host_ports,
+            Event::Applied { old: None, new: pod } | Event::Deleted(pod) => !pod.host_ports.is_empty(),
+            Event::Resync => true,
+        });
+    }
+
     fn follow_pools(&mut self) {
         match Pools::of(&self.pool_config) {
             Ok(pools) if pools == self.pools => {}
@@ -286,6 +303,7 @@ impl Proxy {
         reserved.ranges.extend(self.service_ranges());
         reserved.ranges.extend(&self.context.families.cluster_cidrs);
         reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
+        reserved.host_ports.extend(self.pods.store().values().flat_map(|pod| pod.host_ports.iter().cloned()));
         for node in self.nodes.store().values() {
             reserved.add_node(node, node.metadata.name.as_ref() == Some(&self.context.node));
         }

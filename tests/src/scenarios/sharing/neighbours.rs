@@ -32,16 +32,17 @@ fn agent_directory(world: &World) -> PathBuf {
     world.cluster.root().join("var/lib/keelson/nodes/node-1/agent")
 }
 
-fn serve(world: &World, kubectl: &Kubectl, name: &str) -> Result<()> {
-    let container = json!({ "name": "main", "image": world.image("peer:1")? });
+fn serve(world: &World, kubectl: &Kubectl, name: &str, host_port: Option<u16>) -> Result<()> {
+    let ports = json!([{ "containerPort": 80, "hostPort": host_port }]);
+    let container = json!({ "name": "main", "image": world.image("peer:1")?, "ports": ports });
     create(kubectl, name, json!({ "nodeName": "node-1", "containers": [container] }))?;
     phase(kubectl, name, "Running")
 }
 
 fn captured_addresses(world: &World) -> Result<()> {
     let (victim, thief) = (world.namespace("capture-victim")?, world.namespace("capture-a-thief")?);
-    serve(world, &victim, "victim")?;
-    serve(world, &thief, "thief")?;
+    serve(world, &victim, "victim", Some(8555))?;
+    serve(world, &thief, "thief", None)?;
     let node = nodes(&victim)?.remove(0);
     let to = |pod: &str, address: &str, port: u64| json!({ "selector": { "run": pod }, "externalIPs": [address], "ports": [{ "port": port, "targetPort": 80 }] });
     let cluster_ip = text(&service(&victim, "victim", &to("victim", &node, 8554))?, "/spec/clusterIP")?;
@@ -57,6 +58,7 @@ fn captured_addresses(world: &World) -> Result<()> {
         ("cluster-ip", &cluster_ip, 8554, in_range),
         ("pod", &pod_ip, 80, in_range),
         ("older", &node, 8554, "another Service has this address and port"),
+        ("host-port", &node, 8555, "a pod of another namespace has this hostPort"),
         ("agent", &node, agent, "the cluster itself uses this port"),
     ] {
         service(&thief, name, &to("thief", address, port))?;
@@ -71,7 +73,8 @@ fn captured_addresses(world: &World) -> Result<()> {
         event(&thief, name, "FailedCreatePodSandBox", &format!("is in use by {why}"))?;
     }
     // An exec into a pod passes through the agent's port.
-    for target in [format!("{node}:8554"), format!("{cluster_ip}:8554"), format!("{pod_ip}:80")] {
+    for target in [format!("{node}:8554"), format!("{node}:8555"), format!("{cluster_ip}:8554"), format!("{pod_ip}:80")]
+    {
         for asker in [Asker::Pod(&thief, "thief"), Asker::Node(2)] {
             world.answered_by(&asker, "tcp", &target, &only_victim)?;
         }

@@ -134,6 +134,18 @@ fn clients_stay_for_the_time_that_is_asked_for() {
 }
 
 #[test]
+fn source_ranges_come_from_the_annotation_unless_the_spec_has_some() {
+    for (listed, expected) in [(json!([]), "10.0.0.0/8 198.51.100.0/24"), (json!(["10.1.0.0/16"]), "10.1.0.0/16")] {
+        let service = json!({"metadata": {"annotations": {SOURCE_RANGES: "10.0.0.0/8, 198.51.100.0/24"}},
+            "spec": {"type": "LoadBalancer", "clusterIP": "10.96.0.1", "ports": [{"port": 80}], "loadBalancerSourceRanges": listed},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.7"}]}}});
+        let plan = plan(&serde_json::from_value(service).expect("a Service"), &[], &node());
+        let sources = plan.routes.values().flat_map(|route| route.sources.iter().flatten());
+        assert_eq!(sources.map(ToString::to_string).collect::<Vec<_>>().join(" "), expected);
+    }
+}
+
+#[test]
 fn source_ranges_guard_the_balancers_address_only() {
     let status = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.7"}]}});
     let guarded = |ranges: Value| {

@@ -52,19 +52,23 @@ impl Kernel {
         routes: impl IntoIterator<Item = (Frontend, Route)>,
     ) -> Result<(), Error> {
         self.installed = None;
-        let found = self.read()?;
-        let (installed, changes) = Installed::from_found(self.version() == IpVersion::V6, found, routes);
-        match self.write(connection, &changes, true) {
-            // Another version of this program laid its maps out otherwise.
+        let routes = Vec::from_iter(routes);
+        let mut write = |found: Found, mut batch: Batch| {
+            let (installed, changes) =
+                Installed::from_found(self.version() == IpVersion::V6, found, routes.iter().cloned());
+            self.layout.lay_out(&mut batch);
+            self.write(connection, &changes, batch).map(|()| installed)
+        };
+        let installed = match write(self.read()?, Batch::default()) {
+            // Another version laid the table out otherwise. One transaction replaces it, so that no packet finds it missing.
             Err(error) if error.is(libc::EEXIST) || error.is(libc::EINVAL) || error.is(libc::EOPNOTSUPP) => {
-                tracing::info!(%error, "replacing the table of an earlier version");
+                tracing::info!(%error, "replacing the table of another version");
                 let mut batch = Batch::default();
                 batch.clear_table(&self.layout.table);
-                connection.commit(&batch)?;
-                return Err(error);
+                write(Found::default(), batch)?
             }
             written => written?,
-        }
+        };
         self.installed = Some(installed);
         self.forget_clients(connection)
     }
@@ -98,7 +102,7 @@ impl Kernel {
         }
         installed.settle(&mut changes);
         if !changes.is_empty() {
-            self.write(connection, &changes, false)?;
+            self.write(connection, &changes, Batch::default())?;
         }
         self.installed = Some(installed);
         if changes.removed.iter().any(|(map, ..)| *map == Map::Sticky) {
@@ -108,11 +112,8 @@ impl Kernel {
     }
 
     /// New chains before what leads to them, old ones after.
-    fn write(&self, connection: &mut Connection, changes: &Changes, lay_out: bool) -> Result<(), Error> {
-        let (layout, mut batch) = (&self.layout, Batch::default());
-        if lay_out {
-            layout.lay_out(&mut batch);
-        }
+    fn write(&self, connection: &mut Connection, changes: &Changes, mut batch: Batch) -> Result<(), Error> {
+        let layout = &self.layout;
         for chain in &changes.new_chains {
             layout.add_choice(&mut batch, chain);
         }

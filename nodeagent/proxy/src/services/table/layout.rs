@@ -109,12 +109,13 @@ impl Layout {
         for set in self.sets.iter().chain([&self.affinity]) {
             batch.add_set(&self.table, set);
         }
-        let nat = |name, hook, priority| Chain::nat(name, hook, priority);
+        // Services go before host ports, as upstream's do. A virtual IP is an address of its node, so a pod there would take it.
+        let (nat, destination_nat) = (Chain::nat, priority::DESTINATION_NAT - 1);
         let source_nat = priority::SOURCE_NAT;
         let chains = [
             (Chain::regular("services"), self.services()),
-            (nat("prerouting", Hook::Prerouting, priority::DESTINATION_NAT), self.prerouting()),
-            (nat("output", Hook::Output, priority::DESTINATION_NAT), vec![self.guard(), enter()]),
+            (nat("prerouting", Hook::Prerouting, destination_nat), self.prerouting()),
+            (nat("output", Hook::Output, destination_nat), vec![self.guard(), enter()]),
             (Chain::filter("forward", Hook::Forward, priority::FILTER), self.forward()),
             (Chain::filter("leaving", Hook::Output, priority::FILTER), self.leaving()),
             (Chain::filter("remember", Hook::Postrouting, source_nat - 10), self.remember()),

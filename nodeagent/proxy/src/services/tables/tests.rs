@@ -228,6 +228,21 @@ fn a_restart_loses_no_connection_and_a_flush_is_repaired(ip: IpVersion) {
     assert_eq!(network.b.run(move || connect(ip, WEB)).expect("an answer"), "a answers 10.244.0.6");
 }
 
+/// That had the priority of host ports, and of two such chains the later one goes first.
+#[test]
+fn the_table_of_an_earlier_release_is_replaced_at_once_and_goes_before_host_ports() {
+    let (network, [four, _]) = (Network::new(true), IpVersion::BOTH);
+    let nat = |table: &str, rule: &str| {
+        let script =
+            format!("table ip {table} {{ chain prerouting {{ type nat hook prerouting priority dstnat; {rule} }}; }}");
+        assert!(network.node.run(move || Command::new("nft").arg(script).status()).expect("nft runs").success());
+    };
+    nat(crate::services::TABLE, "");
+    let _tables = serve(four, &network, &[(NODE_PORT, Route { cluster_ip: false, ..route(pods(four, &[5])) })]);
+    nat("host-ports", "tcp dport 30080 dnat to 10.244.0.6:8080;");
+    assert_eq!(network.outside.run(move || connect(four, NODE_PORT)).expect("a response"), "a answers 10.244.0.1");
+}
+
 #[test]
 fn a_second_family_is_added_under_a_connection_of_the_first() {
     let (network, [four, _]) = (Network::new(true), IpVersion::BOTH);
