@@ -132,6 +132,35 @@ async fn webhooks_change_and_refuse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_object_that_changes_during_its_deletion_is_admitted_again() {
+    let cluster = Cluster::start().await;
+    let (mut client, mut other, path) = (cluster.rest(ADMIN).await, cluster.rest(ADMIN).await, format!("{MAPS}/a"));
+    let (asked, mut reviews) = tokio::sync::mpsc::unbounded_channel();
+    let address = listen(&cluster, move |_: &Parts, review: Value| {
+        let (request, (go_on, changed)) = (&review["request"], std::sync::mpsc::channel::<()>());
+        let is_allowed = request["oldObject"]["data"].is_null();
+        if is_allowed && asked.send(go_on).is_ok() {
+            let _ = tokio::task::block_in_place(|| changed.recv());
+        }
+        let response = json!({ "uid": request["uid"], "allowed": is_allowed });
+        let review = json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response });
+        Some(Response::new(review.to_string()))
+    });
+    let rules =
+        json!([{ "operations": ["DELETE"], "apiGroups": [""], "apiVersions": ["*"], "resources": ["configmaps"] }]);
+    let protection = hook(&cluster, address.await, "/keep", json!({ "rules": rules, "timeoutSeconds": 30 }));
+    configure(&mut client, "Validating", vec![protection]).await;
+    client.create(MAPS, map("a")).await;
+    let protect = async {
+        let _waiting = reviews.recv().await.expect("a review");
+        assert_eq!(other.json(Method::PATCH, &path, json!({ "data": { "keep": "yes" } })).await.0, 200);
+    };
+    let ((_, status), ()) = tokio::join!(client.json(Method::DELETE, &path, Value::Null), protect);
+    assert!(status["message"].as_str().is_some_and(|it| it.contains("denied the request")), "{status}");
+    assert_eq!(client.json(Method::GET, &path, Value::Null).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_that_fails_is_told_of_or_passed_by() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;

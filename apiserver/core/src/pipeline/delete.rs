@@ -51,6 +51,34 @@ enum Plan {
     Leave,
 }
 
+/// It holds for one revision of the object, so that a policy which protects the object sees what is really deleted.
+struct Admission<'a> {
+    pipeline: &'a Arc<Pipeline>,
+    revision: Option<i64>,
+    warnings: Vec<String>,
+}
+
+impl Admission<'_> {
+    /// Asks the plugins, unless they have admitted this revision.
+    async fn renew(
+        &mut self,
+        request: &Request,
+        (name, options): (&str, &DeleteOptions),
+        current: &Current,
+    ) -> Result<(), StatusError> {
+        if self.revision == Some(current.revision) {
+            return Ok(());
+        }
+        current.require_whole(request)?;
+        let (pipeline, now, mut nothing, old) = (self.pipeline, time::now_seconds(), Value::Null, &current.value);
+        let (cluster, mut warnings) = (pipeline.cluster(), request.kind.strategy.warnings_of_delete(options));
+        pipeline.admit(request, Subject::deleted(name, &mut nothing, old), &cluster, &mut warnings, &now).await?;
+        pipeline.admit_final(request, Subject::deleted(name, &mut nothing, old), &cluster, &mut warnings, &now).await?;
+        (self.revision, self.warnings) = (Some(current.revision), warnings);
+        Ok(())
+    }
+}
+
 impl Pipeline {
     pub(super) async fn delete(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let options = delete_options(request)?;
@@ -68,37 +96,42 @@ impl Pipeline {
         if options.dry_run {
             request.to_mut().options.dry_run = true;
         }
-        let request = &*request;
-        let kind = &request.kind;
-        let namespace = request.namespace.as_str();
-        let resource = kind.as_group_resource();
-        let missing = || StatusError::not_found(&resource, name);
-        let cluster = self.cluster();
-        let now = time::now_seconds();
-        let mut warnings = kind.strategy.warnings_of_delete(options);
-        let current = self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
-        current.require_whole(request)?;
-        let (mut nothing, old) = (Value::Null, current.value.clone());
-        self.admit(request, Subject::deleted(name, &mut nothing, &old), &cluster, &mut warnings, &now).await?;
-        self.admit_final(request, Subject::deleted(name, &mut nothing, &old), &cluster, &mut warnings, &now).await?;
-        let answer = self.delete_admitted(request, name, options, current).await?;
-        Ok(Answer { warnings, ..answer })
+        let mut admission = Admission { pipeline: self, revision: None, warnings: Vec::new() };
+        let answer = self.delete_if_admitted(&request, name, options, Some(&mut admission)).await?;
+        Ok(Answer { warnings: admission.warnings, ..answer })
     }
 
-    /// The part after admission. `current` is what is known of the object.
-    async fn delete_admitted(
+    /// Without `admission`, no plugin is asked.
+    async fn delete_if_admitted(
         &self,
         request: &Request,
         name: &str,
         options: &DeleteOptions,
-        mut current: Current,
+        mut admission: Option<&mut Admission<'_>>,
     ) -> Result<Answer, StatusError> {
         let kind = &request.kind;
         let namespace = request.namespace.as_str();
         let resource = kind.as_group_resource();
         let missing = || StatusError::not_found(&resource, name);
         let now = time::now_seconds();
+        // No write would tell a dry run that the cache is behind.
+        let mut current = match options.dry_run {
+            true => self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?,
+            false => self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?,
+        };
         for _ in 0..ATTEMPTS {
+            if let Some(admission) = &mut admission
+                && let Err(error) = admission.renew(request, (name, options), &current).await
+            {
+                let rejected = current.revision;
+                if !current.exact {
+                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+                }
+                if current.revision == rejected {
+                    return Err(error);
+                }
+                continue;
+            }
             let (uid, version) = (options.uid.as_deref(), options.resource_version.as_deref());
             if let Err(error) = metadata::check_preconditions(&current.value, uid, version, &resource, name) {
                 if current.exact {
@@ -139,9 +172,7 @@ impl Pipeline {
 
     /// What the server itself deletes, whatever admission plugins would say.
     pub(super) async fn remove(&self, request: &Request) -> Result<(), StatusError> {
-        let (namespace, name) = (request.namespace.as_str(), request.name.as_str());
-        let Some(current) = self.current(&request.user, &request.kind, namespace, name).await? else { return Ok(()) };
-        match self.delete_admitted(request, name, &delete_options(request)?, current).await {
+        match self.delete_if_admitted(request, &request.name, &delete_options(request)?, None).await {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }
