@@ -23,7 +23,7 @@ type Outcome = (Result<Answer, StatusError>, Vec<String>);
 impl Gate {
     /// Gives an authorized request to the pipeline.
     pub(super) async fn execute(&self, request: Request) -> Outcome {
-        if size(&self.pipeline, &request) < LARGE {
+        if size(&self.pipeline, &request) < LARGE && !may_be_costly(&request) {
             return refused::gather(pin!(self.pipeline.serve(&request))).await;
         }
         let turn = self.tenants.large_write(&request.user).await;
@@ -45,6 +45,14 @@ impl Gate {
         });
         receiver.await.unwrap_or_else(|_| (Err(StatusError::internal("the request's thread failed")), Vec::new()))
     }
+}
+
+/// Aliases make a large object of a little YAML, and a short regular expression in a device's selector can take long to compile.
+fn may_be_costly(Request { kind, body, subresource, .. }: &Request) -> bool {
+    let has = |text: &[u8]| body.bytes.windows(text.len()).any(|window| window == text);
+    let has_selectors = &*kind.group == "resource.k8s.io" && subresource.is_empty();
+    (body.content_type.ends_with("yaml") && has(b"&") && has(b"*"))
+        || (has_selectors && (has(b"matches") || has(b"find") || has(b"\\")))
 }
 
 fn size(pipeline: &Arc<Pipeline>, request: &Request) -> usize {

@@ -38,6 +38,15 @@ async fn a_request_is_refused_without_waiting_for_its_body() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn empty_objects_are_counted_before_they_get_their_defaults() {
+    let cluster = Cluster::start().await;
+    let mut client = cluster.rest(ADMIN).await;
+    let pod = json!({ "metadata": { "name": "p" }, "spec": { "containers": vec![json!({}); 50_001] } });
+    let (code, status) = client.json(Method::POST, "/api/v1/namespaces/default/pods", pod).await;
+    assert!(code == 400 && status.to_string().contains("more than 50000 objects"), "{code}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_websocket_message_is_refused_without_waiting_for_its_end() {
     let cluster = Cluster::start().await;
     let upgrade = [

@@ -180,3 +180,33 @@ async fn what_charts_and_controllers_count_on_is_there() {
         cluster.rest(NOBODY).await.json(Method::POST, &format!("{RBAC}/namespaces/default/roles"), role).await;
     assert_eq!(code, 201, "{made}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rights_in_a_namespace_count_once_and_do_not_reach_back_before_it() {
+    let cluster = Cluster::start().await;
+    let (mut admin, mut tenant) = (cluster.rest(ADMIN).await, cluster.rest(NOBODY).await);
+    let earlier = admin.create("/api/v1/namespaces", json!({ "metadata": { "name": "other" } })).await;
+    admin.create("/api/v1/namespaces", json!({ "metadata": { "name": "team" } })).await;
+    let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/team";
+    let rules = json!([{ "apiGroups": [""], "resources": ["secrets"], "verbs": ["list", "watch"] }]);
+    let later = admin.create(&format!("{rbac}/roles"), json!({ "metadata": { "name": "read" }, "rules": rules })).await;
+    for name in ["one", "two"] {
+        let binding = json!({ "metadata": { "name": name }, "roleRef": { "kind": "Role", "name": "read" },
+            "subjects": [{ "kind": "Group", "name": "system:authenticated" }] });
+        admin.create(&format!("{rbac}/rolebindings"), binding).await;
+    }
+    // Its newest revision is then after both.
+    admin.json(Method::PATCH, "/api/v1/namespaces/team", json!({ "metadata": { "labels": { "a": "b" } } })).await;
+    for query in ["resourceVersionMatch=Exact", "watch=1&timeoutSeconds=1"] {
+        let at = |object: &Value| {
+            let revision = object["metadata"]["resourceVersion"].as_str().unwrap_or_default();
+            format!("/api/v1/namespaces/team/secrets?resourceVersion={revision}&{query}")
+        };
+        assert_eq!(tenant.json(Method::GET, &at(&later), Value::Null).await.0, 200, "{query}");
+        assert_eq!(tenant.json(Method::GET, &at(&earlier), Value::Null).await.0, 410, "{query}");
+        assert_eq!(admin.json(Method::GET, &at(&earlier), Value::Null).await.0, 200, "{query}");
+    }
+    let review = json!({ "spec": { "namespace": "team" } });
+    let review = tenant.create("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", review).await;
+    assert_eq!(review["status"]["resourceRules"].to_string().matches("secrets").count(), 1, "{review}");
+}

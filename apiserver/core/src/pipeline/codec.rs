@@ -22,6 +22,8 @@ pub const DEPTH_LIMIT: usize = 120;
 const BODY_TYPES: &[&str] = &["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
 pub const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/strategic-merge-patch+json", APPLY];
+/// Of all lists in an object of a built-in kind. Each gets its defaults, so `{}` can come to take two kilobytes.
+const MOST_STRUCTS: usize = 50_000;
 /// Warnings that one answer carries.
 pub(super) const WARNINGS: usize = 100;
 /// What an error about a Secret says where that about another kind quotes the body. Clients write errors to their logs.
@@ -164,6 +166,9 @@ pub(super) fn fit(
     let lenient = if matches!(mode, FieldValidation::Ignore) { FieldValidation::Ignore } else { FieldValidation::Warn };
     let found = match (expected.form, expected.schema()) {
         (Some(form), _) => form.decode(value),
+        (None, Some(_)) if structs_in_lists(value) > MOST_STRUCTS => {
+            return Err(format!("its lists have more than {MOST_STRUCTS} objects"));
+        }
         (None, Some(schema)) => schema::decode(value, schema, lenient),
         (None, None) => return Ok(Vec::new()),
     };
@@ -177,6 +182,14 @@ pub(super) fn fit(
         return Err(format!("strict decoding error: {}", warnings.join(", ")));
     }
     Ok(warnings)
+}
+
+fn structs_in_lists(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => items.iter().map(|item| usize::from(item.is_object()) + structs_in_lists(item)).sum(),
+        Value::Object(fields) => fields.values().map(structs_in_lists).sum(),
+        _ => 0,
+    }
 }
 
 pub(super) fn set_kind(value: &mut Value, expected: Expected<'_>) -> Result<(), StatusError> {

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use keelson_objects::status::StatusError;
 
 use super::{Answer, Content, Pipeline, Request};
+use crate::authorization;
 use crate::cache::{Listing, Selection, converted, node_view};
+use crate::request_info::RequestInfo;
 
 impl Pipeline {
     pub(super) async fn get(&self, request: &Request) -> Result<Answer, StatusError> {
@@ -42,6 +44,9 @@ impl Pipeline {
     /// What the request selects, as its user sees it.
     pub(super) async fn listing(&self, request: &Request) -> Result<Listing, StatusError> {
         let mut listing = self.cache.list(&self.store, &request.kind, &selection(request)?, &request.options).await?;
+        if !request.options.resource_version.is_empty() || !request.options.continue_token.is_empty() {
+            self.require_same_namespace(request, listing.revision).await?;
+        }
         if let Some(node) = node_view::viewer(&request.user, &request.kind) {
             for entry in &mut listing.entries {
                 *entry = node_view::of_entry(&request.kind, entry, node)?;
@@ -53,11 +58,33 @@ impl Pipeline {
     pub(super) async fn watch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
         let options = &request.options;
         validate_versions(options, true)?;
+        let after = options.resource_version.parse().ok().filter(|revision| *revision > 0);
+        if let Some(revision) = after.filter(|_| options.send_initial_events != Some(true)) {
+            self.require_same_namespace(request, revision).await?;
+        }
         let mut stream = self.cache.watch(&self.store, &request.kind, selection(request)?, options).await?;
         if let Some(node) = node_view::viewer(&request.user, &request.kind) {
             stream.show_as_to_node(node);
         }
         Ok(Answer { code: 200, content: Content::Watch(Box::new(stream)), warnings: Vec::new() })
+    }
+
+    /// An earlier namespace of the same name may have been another tenant's, so rights in this one do not reach back to it. The
+    /// error makes a client list again.
+    async fn require_same_namespace(&self, request: &Request, revision: i64) -> Result<(), StatusError> {
+        let Some(namespaces) = self.registry.served_resource("", "namespaces") else { return Ok(()) };
+        if self.cache.get(&namespaces, "", &request.namespace).is_none_or(|it| it.revision() <= revision) {
+            return Ok(());
+        }
+        let everywhere = RequestInfo { namespace: "", ..RequestInfo::of(request) };
+        if authorization::evaluate(self.authorizer.as_ref(), &request.user, &everywhere).await.is_allowed() {
+            return Ok(());
+        }
+        let (stored, _) = self.store.get(&namespaces.storage_key("", &request.namespace)).await?;
+        match stored.map(|stored| stored.create_revision).filter(|created| *created > revision) {
+            Some(created) => Err(StatusError::expired(format!("too old resource version: {revision} ({created})"))),
+            None => Ok(()),
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! Bindings by subject, each with the rules of its role.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use serde_json::Value;
 
@@ -133,9 +136,11 @@ impl Index {
     }
 
     pub fn rights(&self, user: &User, namespace: &str) -> Rights {
-        let mut rights = Rights::default();
+        let (mut rights, mut roles) = (Rights::default(), HashSet::new());
         for grant in self.grants(user, namespace) {
             match &grant.rules {
+                // Small bindings must not multiply a large role.
+                Ok(rules) if !roles.insert(Arc::as_ptr(rules)) => {}
                 Ok(rules) => rights.rules.extend(rules.iter().cloned()),
                 Err(problem) => rights.problems.push(problem.clone()),
             }
