@@ -20,11 +20,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - name: Install Rust
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
-          rustup default "$version"
-      # The tests need root. The runner's home stays, because the toolchain is there.
-      - name: Run every check
-        run: sudo env "HOME=$HOME" "PATH=$PATH" deploy/test
+      - uses: ./.github/actions/test
+
+  dependencies:
+    uses: ./.github/workflows/dependencies.yml

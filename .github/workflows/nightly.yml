@@ -1,0 +1,67 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  all:
+    name: ${{ matrix.name }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {name: amd64, runner: ubuntu-24.04}
+          - {name: arm64, runner: ubuntu-24.04-arm}
+          - {name: containerd 2, runner: ubuntu-24.04, containerd: 2.1.4}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Put containerd ${{ matrix.containerd }} first in the PATH
+        if: matrix.containerd
+        env:
+          GH_TOKEN: ${{ github.token }}
+          VERSION: ${{ matrix.containerd }}
+        run: |
+          cd "$RUNNER_TEMP"
+          archive=containerd-$VERSION-linux-amd64.tar.gz
+          gh release download "v$VERSION" --repo containerd/containerd --pattern "$archive" --pattern "$archive.sha256sum"
+          sha256sum --check "$archive.sha256sum"
+          sudo tar --extract --file "$archive" --directory /usr/local
+          containerd --version | grep -F "v$VERSION"
+      - uses: ./.github/actions/test
+        with:
+          arguments: all
+
+  # tests/README.md says what each of these does.
+  long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 340
+    strategy:
+      fail-fast: false
+      matrix:
+        scenarios:
+          - thousand-power-cuts machine-power-cuts every-file-damaged
+          - five-machines seeded-sequences chosen-sequences
+          - hundred-rollouts twenty-failovers ipv6-alone ipv6-servers
+          - slow-disk starved-cpu limits-tenfold
+          - acme-interrupted-at-each-step acme-obstacles-and-shares
+          - why-everything plan-against-reality history-against-reality random-kills
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/test
+        with:
+          arguments: ${{ matrix.scenarios }}
+
+  # Advisories appear without any change here.
+  dependencies:
+    uses: ./.github/workflows/dependencies.yml
