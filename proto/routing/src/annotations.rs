@@ -70,6 +70,8 @@ pub(crate) struct Annotations {
     /// The other Ingresses of its hosts are closed too.
     pub closes_hosts: bool,
     pub has_foreign_paths: bool,
+    /// Of its router in Traefik.
+    pub priority: Option<usize>,
     /// None redirects the hosts that have a certificate.
     pub https_redirect: Option<bool>,
 }
@@ -281,6 +283,7 @@ pub(crate) fn read(
         canary,
         closes_hosts,
         has_foreign_paths: rest.has_foreign_paths,
+        priority: all.get("traefik.ingress.kubernetes.io/router.priority").and_then(|text| text.trim().parse().ok()),
         https_redirect,
     })
 }

@@ -342,7 +342,10 @@ impl Reader<'_> {
                 let kind = PathType::of(path, self.given.has_foreign_paths && !host.is_empty());
                 let written = Written { path: text_of(path).into(), kind };
                 let rule = match written.matcher(self.regexes.as_mut()) {
-                    Ok(matcher) => self.rule(matcher, &path.backend, self.settings_at(&written)),
+                    Ok(matcher) => {
+                        let length = matcher.length.max(self.length_by_priority(&host));
+                        self.rule(Matcher { length, ..matcher }, &path.backend, self.settings_at(&written))
+                    }
                     Err(mistake) => {
                         let (matcher, problem) = *mistake;
                         self.problems.push(problem);
@@ -372,6 +375,12 @@ impl Reader<'_> {
         }
         rules.shrink_to_fit();
         (rules, hostless)
+    }
+
+    /// Traefik compares a priority with the length of another router's rule, which is ``Host(`…`) && PathPrefix(`…`)``.
+    fn length_by_priority(&self, host: &str) -> usize {
+        let priority = self.given.priority.filter(|_| self.given.has_foreign_paths && !host.is_empty());
+        priority.map_or(0, |priority| priority.saturating_sub("Host(``) && PathPrefix(``)".len() + host.len()))
     }
 
     /// ingress-nginx rewrites no path that equals the target.

@@ -180,6 +180,15 @@ fn a_rule_for_another_controller_closes_all_that_it_would_take_there() {
 }
 
 #[test]
+fn a_closed_rule_goes_before_the_paths_that_its_priority_in_traefik_beats() {
+    for (priority, is_open) in [("1", true), ("1000", false)] {
+        let annotations = json!({ "traefik.ingress.kubernetes.io/router.middlewares": "login",
+            "traefik.ingress.kubernetes.io/router.priority": priority });
+        assert_eq!(reached(&beside_an_open_one(annotations, "/"), "/admin", "").is_some(), is_open);
+    }
+}
+
+#[test]
 fn a_snippet_for_the_server_closes_the_whole_host() {
     for (name, is_open) in [("configuration-snippet", true), ("server-snippet", false)] {
         let plan = beside_an_open_one(nginx(&[(name, "location /private { deny all; }")]), "/guarded");
