@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::{Limit, Refusal, Tenant, config_map};
 use crate::harness::{Failure, Result};
 
-pub const LIMITS: [Limit; 22] = [
+pub const LIMITS: [Limit; 23] = [
     Limit {
         name: "bytes of a body",
         amount: 3 << 20,
@@ -45,6 +45,17 @@ pub const LIMITS: [Limit; 22] = [
         error: Some("500000 values"),
         send: |tenant, values| {
             with_extra(tenant, "yaml", &format!("[&a {}{}]", json!(vec![0; 1000]), ", *a".repeat(values / 1000)))
+        },
+    },
+    Limit {
+        name: "objects in lists",
+        amount: 49_000,
+        error: Some("50000 objects"),
+        send: |tenant, count| {
+            let pod = json!({ "metadata": { "name": "a" }, "spec": { "containers": vec![json!({}); count] } });
+            // At the limit each gets its defaults, and then the pod is invalid.
+            let error = tenant.post(&tenant.path("/api/v1", "pods"), &pod)?;
+            Ok(error.filter(|text| !text.starts_with("422")))
         },
     },
     Limit { name: "fields of a protobuf body", amount: 399_990, error: Some("400000"), send: protobuf_fields },
