@@ -1,4 +1,6 @@
 //! The whole command line: [`Options`], and the flags of each part of a request's way that can be configured.
+//!
+//! New flags go here, because `Options` is released with public fields and cannot grow.
 
 use clap::{ArgMatches, Parser, error::ErrorKind};
 use ipnet::IpNet;

@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::authorization::Modes;
 use crate::cache::Cache;
-use crate::listeners::calls::Door;
+use crate::listeners::calls::Calls;
 use crate::listeners::gate::Gate;
 use crate::metrics::Metrics;
 use crate::pipeline::{Limits, Pipeline};
@@ -21,7 +21,7 @@ use crate::storage::{Endpoints, Store, StoreTls};
 use crate::user::User;
 use crate::{Error, Options, admission, basics, bootstrap, kinds};
 
-pub struct Server(Door);
+pub struct Server(Calls);
 
 /// A user's name and group.
 type Caller<'a> = (&'a str, &'a str);
@@ -52,7 +52,7 @@ impl Server {
         }
         // There are no CustomResourceDefinitions to wait for.
         pipeline.registry.follows(i64::MAX);
-        Ok(Server(Door::new(Gate::plain(pipeline))))
+        Ok(Server(Calls::new(Gate::plain(pipeline))))
     }
 
     pub async fn call(&self, caller: Caller<'_>, call: CallRequest) -> CallResponse {

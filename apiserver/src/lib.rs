@@ -41,6 +41,6 @@ use apiserver_admission::quota;
 use apiserver_core::{certificates, port_range};
 use apiserver_explain as explain;
 use apiserver_history as history;
-use apiserver_listeners::{fellows, monitoring};
+use apiserver_listeners::{monitoring, peers};
 use apiserver_storage::encryption;
 use controllers::{basics, bootstrap, credentials, custom, repair, roles};

@@ -175,7 +175,7 @@ pub(crate) async fn serve(
         Box::pin(gate.keep(|| fairness_check.set_ok())),
         Box::pin(pipeline.authenticator.keep(&cluster)),
         Box::pin(supervised!("system-objects", bootstrap::keep(&pipeline, || objects_check.set_ok()))),
-        Box::pin(supervised!("kubernetes-endpoints", crate::fellows::keep(&pipeline, security.virtual_ip))),
+        Box::pin(supervised!("kubernetes-endpoints", crate::peers::keep(&pipeline, security.virtual_ip))),
         Box::pin(supervised!("virtual-ip-health", virtual_ip.keep(&process.health))),
         Box::pin(supervised!("default-objects", basics::keep(&cluster))),
         Box::pin(supervised!("metrics-ports", monitoring.keep())),
@@ -191,7 +191,7 @@ pub(crate) async fn serve(
         () = FuturesUnordered::from_iter(actors).collect::<()>() => {}
         () = process.shutdown.begun() => {}
     }
-    tokio::join!(virtual_ip.hand_over(), crate::fellows::leave(&pipeline));
+    tokio::join!(virtual_ip.hand_over(), crate::peers::leave(&pipeline));
     rest.stop().await;
     gate.finish().await;
     crate::history::finish(history.as_ref(), &cluster).await;

@@ -79,14 +79,14 @@ mod tests {
 
     #[test]
     fn version_needs_no_configuration_of_a_network() {
-        let answer = execute("bridge", &environment("VERSION"), br#"{"cniVersion":"0.4.0"}"#).expect("VERSION");
-        let answer: serde_json::Value = serde_json::from_str(&answer).expect("JSON");
-        assert_eq!(answer["cniVersion"], "0.4.0");
-        assert!(answer["supportedVersions"].as_array().is_some_and(|all| all.contains(&"1.1.0".into())));
+        let response = execute("bridge", &environment("VERSION"), br#"{"cniVersion":"0.4.0"}"#).expect("VERSION");
+        let response: serde_json::Value = serde_json::from_str(&response).expect("JSON");
+        assert_eq!(response["cniVersion"], "0.4.0");
+        assert!(response["supportedVersions"].as_array().is_some_and(|all| all.contains(&"1.1.0".into())));
     }
 
     #[test]
-    fn bad_calls_answer_with_the_code_of_the_specification() {
+    fn bad_calls_fail_with_the_code_of_the_specification() {
         let table: &[(&str, &str, &[u8], u32)] = &[
             ("bridge", "FLY", b"{}", 4),
             ("bridge", "", b"{}", 4),

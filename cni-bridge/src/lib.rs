@@ -44,14 +44,14 @@ pub fn main() -> ExitCode {
     let mut input = Vec::new();
     let read = std::io::stdin().lock().take(CONFIGURATION_LIMIT + 1).read_to_end(&mut input);
 
-    let answer = match read {
+    let response = match read {
         Err(error) => Err(protocol::Error::io(format!("reading the configuration: {error}"))),
         Ok(_) if input.len() as u64 > CONFIGURATION_LIMIT => {
             Err(protocol::Error::decoding(format!("configuration is larger than {CONFIGURATION_LIMIT} bytes")))
         }
         Ok(_) => command::execute(&name, &environment, &input),
     };
-    let (text, code) = match answer {
+    let (text, code) = match response {
         Ok(text) => (text, ExitCode::SUCCESS),
         Err(error) => (error.to_json(&input), ExitCode::FAILURE),
     };

@@ -265,9 +265,9 @@ fn ports_of_the_node_lead_to_pods() {
     let names = web.run(|| UdpSocket::bind("10.244.3.2:53").expect("bind"));
     let client = outside.run(|| UdpSocket::bind("192.168.77.2:0").expect("bind"));
     client.send_to(b"who?", "192.168.77.1:5353").expect("asked");
-    let (mut buffer, patience) = ([0; 16], Some(Duration::from_secs(10)));
-    names.set_read_timeout(patience).expect("a limit");
-    client.set_read_timeout(patience).expect("a limit");
+    let (mut buffer, timeout) = ([0; 16], Some(Duration::from_secs(10)));
+    names.set_read_timeout(timeout).expect("a limit");
+    client.set_read_timeout(timeout).expect("a limit");
     let (_, asking) = names.recv_from(&mut buffer).expect("the question");
     names.send_to(b"me", asking).expect("answered");
     assert_eq!(client.recv_from(&mut buffer).expect("the answer").1.to_string(), "192.168.77.1:5353");

@@ -30,7 +30,7 @@ pub async fn claim<O: Object, K: Object>(
     let mut may_adopt = None;
     for object in owned.chain(free) {
         let metadata = object.metadata();
-        match ownership::judge(claimant, metadata) {
+        match ownership::evaluate(claimant, metadata) {
             Claim::Keep => claimed.push(object.clone()),
             Claim::Ignore => {}
             Claim::Adopt if !adoptable(object) => {}

@@ -1,4 +1,4 @@
-//! Pumps that several controllers share.
+//! Event handlers that several controllers share.
 
 use keelson_client::informer::{Event, Informer};
 use keelson_client::workqueue::WorkQueue;

@@ -172,7 +172,7 @@ fn run(owner: &Job, pods: &[Arc<Pod>], step: &mut Step) {
 
 fn tolerate(pods: Vec<Value>, taints: Value) -> Result<Vec<Option<u64>>> {
     let taints: Vec<Taint> = from_value(taints)?;
-    let seconds = |pod: &Arc<Pod>| match eviction::judge(pod, &taints) {
+    let seconds = |pod: &Arc<Pod>| match eviction::evaluate(pod, &taints) {
         Stay::ForEver => None,
         Stay::For(time) => Some(time.as_secs()),
         Stay::Not => Some(0),

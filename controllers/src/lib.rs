@@ -1,7 +1,7 @@
 //! The controllers of a cluster: what turns objects that say what should be into objects that make it so.
 //!
 //! Each controller is a folder: pure planners (`plan` and its like), which decide from what was observed and nothing
-//! else, and around them a pump, which turns changes into keys, and a reconciler, which runs the plan for a key and
+//! else, and around them an event handler, which turns changes into keys, and a reconciler, which runs the plan for a key and
 //! carries it out. The frame of them all is `workers`; what they share is `context`; `registry` lists them.
 //!
 //! One process of several runs the controllers: the one that holds the Lease. Every write depends on the Lease still

@@ -30,8 +30,8 @@ pub enum Claim {
     Ignore,
 }
 
-/// Judges one object of the claimant's namespace.
-pub fn judge(claimant: Claimant<'_>, object: &ObjectMeta) -> Claim {
+/// Decides what to do with one object of the claimant's namespace.
+pub fn evaluate(claimant: Claimant<'_>, object: &ObjectMeta) -> Claim {
     let fits = meta::selects(claimant.selector, object.labels.as_ref());
     let claimant_is_leaving = claimant.meta.deletion_timestamp.is_some();
     match meta::controller_of(object) {
@@ -118,7 +118,11 @@ mod tests {
                 ..Default::default()
             };
             let claimant = Claimant { meta: &owner, api_version: "apps/v1", kind: "ReplicaSet", selector: &selector };
-            assert_eq!(judge(claimant, &object), expected, "{owner_leaving} {label} {controller:?} {object_leaving}");
+            assert_eq!(
+                evaluate(claimant, &object),
+                expected,
+                "{owner_leaving} {label} {controller:?} {object_leaving}"
+            );
         }
     }
 }

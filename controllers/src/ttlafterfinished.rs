@@ -57,7 +57,7 @@ impl Reconciler for Reaper {
             Ok(rest) if !rest.is_zero() => return Ok(Some(rest)),
             _ => {}
         }
-        // Only in the version that was judged: its time to live may have been prolonged.
+        // Only in the version that was evaluated: its time to live may have been prolonged.
         let options = DeleteOptions {
             resource_version: job.metadata.resource_version.clone(),
             ..DeleteOptions::of_uid(meta::uid(&job.metadata)).propagation(Propagation::Foreground)

@@ -1,4 +1,4 @@
-//! The frame around every controller: a queue of keys, supervised workers that reconcile them, and pumps that turn what
+//! The frame around every controller: a queue of keys, supervised workers that reconcile them, and event handlers that turn what
 //! informers show into keys.
 //!
 //! A key is worked on by one worker at a time. One that fails comes again after a back-off that grows, also if the

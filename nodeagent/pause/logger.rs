@@ -255,8 +255,8 @@ fn digits_of(mut number: u64) -> usize {
 }
 
 fn write_number(buffer: &mut [u8], mut number: u64, width: usize) {
-    for place in buffer[..width].iter_mut().rev() {
-        *place = b'0' + (number % 10) as u8;
+    for slot in buffer[..width].iter_mut().rev() {
+        *slot = b'0' + (number % 10) as u8;
         number /= 10;
     }
 }

@@ -20,7 +20,7 @@ use crate::devices::Devices;
 use crate::node::pressure::Pressure;
 use crate::pods::dns::ClusterDns;
 use crate::pods::references::References;
-use crate::pods::refusals::Refusals;
+use crate::pods::rejections::Rejections;
 use crate::policy_gate::PolicyGate;
 use crate::probes::tally::Tally;
 use crate::runtime::Runtime;
@@ -33,7 +33,7 @@ pub struct Context {
     inner: Arc<Parts>,
     pub(crate) devices: Arc<Devices>,
     /// Of pods that device plugins rejected, after they were admitted.
-    pub(crate) late_refusals: Arc<Mutex<Refusals>>,
+    pub(crate) late_rejections: Arc<Mutex<Rejections>>,
     pub(crate) provision: Arc<Provision>,
 }
 
@@ -89,7 +89,7 @@ pub struct NodeFacts {
 impl Context {
     pub fn new(parts: Parts) -> Context {
         let devices = Arc::new(Devices::load(&parts.node.root_dir, &parts.node.name, parts.client.clone()));
-        Context { inner: Arc::new(parts), devices, late_refusals: Arc::default(), provision: Arc::default() }
+        Context { inner: Arc::new(parts), devices, late_rejections: Arc::default(), provision: Arc::default() }
     }
 
     pub fn is_shutting_down(&self) -> bool {

@@ -5,7 +5,6 @@ pub mod context;
 pub mod csi;
 mod damage;
 mod devices;
-pub mod door;
 pub mod environment;
 pub mod events;
 pub mod eviction;
@@ -27,9 +26,11 @@ pub mod probes;
 mod process;
 mod redaction;
 pub mod registries;
+mod released;
 pub mod resources;
 mod run;
 pub mod runtime;
+pub mod server;
 mod shutdown;
 pub mod spec;
 pub mod time;
@@ -41,3 +42,7 @@ mod watch_file;
 pub use options::Options;
 pub use process::process;
 pub use run::{Error, run};
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use server as door;

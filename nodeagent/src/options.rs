@@ -209,7 +209,7 @@ impl Options {
             let pairs = pairs.iter().filter_map(|pair| pair.split_once(sign));
             pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
         };
-        let door = json!({
+        let streaming = json!({
             "address": self.address,
             "port": self.port,
             "tlsCertFile": self.tls_cert_file.to_string_lossy(),
@@ -258,7 +258,7 @@ impl Options {
         });
         let mut all = json!({"kind": "KubeletConfiguration", "apiVersion": "kubelet.config.k8s.io/v1beta1"});
         // A merge leaves out what is not set.
-        [door, pods, care].iter().for_each(|part| json_patch::merge(&mut all, part));
+        [streaming, pods, care].iter().for_each(|part| json_patch::merge(&mut all, part));
         all
     }
 }

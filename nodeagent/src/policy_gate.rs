@@ -17,18 +17,18 @@ use tokio::time::{sleep, timeout};
 use crate::runtime::PodIdentity;
 
 /// Longer than the proxy takes to start anew.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
 
 pub struct PolicyGate {
     socket: PathBuf,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl PolicyGate {
     /// The proxy's directory lies in the agent's.
     pub fn new(runtime_dir: &Path) -> PolicyGate {
-        PolicyGate { socket: runtime_dir.join("proxy/policies.sock"), patience: PATIENCE }
+        PolicyGate { socket: runtime_dir.join("proxy/policies.sock"), timeout: TIMEOUT }
     }
 
     /// Returns when the pod's rules are in force, or when that takes too long.
@@ -37,11 +37,11 @@ impl PolicyGate {
         addresses.iter().for_each(|address| question.push_str(&format!(" {address}")));
         question.push('\n');
         let asking = async {
-            while !self.is_answered(&question).await {
+            while !self.gets_response(&question).await {
                 sleep(RETRY).await;
             }
         };
-        if timeout(self.patience, asking).await.is_err() {
+        if timeout(self.timeout, asking).await.is_err() {
             tracing::warn!(
                 pod = pod.name,
                 namespace = pod.namespace,
@@ -50,16 +50,16 @@ impl PolicyGate {
         }
     }
 
-    async fn is_answered(&self, question: &str) -> bool {
-        let answer = async {
+    async fn gets_response(&self, question: &str) -> bool {
+        let response = async {
             let mut stream = UnixStream::connect(&self.socket).await?;
             stream.write_all(question.as_bytes()).await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            Ok::<bool, io::Error>(answer == "ready\n")
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            Ok::<bool, io::Error>(response == "ready\n")
         };
         // Without a socket there are no policies.
-        answer.await.unwrap_or_else(|error| error.kind() == io::ErrorKind::NotFound)
+        response.await.unwrap_or_else(|error| error.kind() == io::ErrorKind::NotFound)
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_proxy_is_asked_until_it_answers() {
+    async fn the_proxy_is_asked_until_it_responds() {
         let directory = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(directory.path().join("proxy")).expect("a directory");
         let gate = PolicyGate::new(directory.path());
@@ -99,13 +99,13 @@ mod tests {
     async fn no_pod_waits_for_ever() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut gate = PolicyGate::new(directory.path());
-        gate.patience = Duration::MAX;
+        gate.timeout = Duration::MAX;
         gate.wait(&pod(), &[]).await;
 
         // Without policies it did not wait. Now there is a socket, but nobody listens to it any more.
         std::fs::create_dir(directory.path().join("proxy")).expect("a directory");
         drop(UnixListener::bind(&gate.socket).expect("a socket"));
-        gate.patience = RETRY;
+        gate.timeout = RETRY;
         gate.wait(&pod(), &[]).await;
     }
 }

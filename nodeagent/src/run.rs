@@ -36,16 +36,16 @@ use crate::runtime::{self, Registries, Runtime};
 use crate::shutdown::Warden;
 use crate::usage::Meter;
 use crate::volumes::directories::Directories;
-use crate::volumes::keeper;
+use crate::volumes::local_volumes;
 use crate::volumes::tokens::Tokens;
-use crate::{Options, door, huge_pages, kubelet_configuration, private_directory};
+use crate::{Options, huge_pages, kubelet_configuration, private_directory, server};
 
 /// Sandboxes and containers made at once: enough to keep containerd busy, few enough not to drown it.
 const PARALLEL_STARTS: usize = 10;
 const PARALLEL_REPORTS: usize = 16;
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 /// How long the agent waits for containerd at its start.
-const RUNTIME_PATIENCE: Duration = Duration::from_secs(60);
+const RUNTIME_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -58,7 +58,7 @@ pub enum Error {
     #[error("the container runtime cannot be used: {0}")]
     Runtime(#[from] runtime::Error),
     #[error("cannot start the agent's listener: {0}")]
-    Door(#[from] door::Error),
+    Door(#[from] server::Error),
     #[error("{part} failed: {source}")]
     Part { part: &'static str, source: BoxError },
 }
@@ -173,7 +173,8 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
     let address = SocketAddr::new(options.address, options.port);
     let meter = Arc::new(Meter::default());
     let traces = options.telemetry.trace_dir.clone();
-    let door = door::open_traced(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
+    let listener =
+        server::open_traced(context.clone(), directory.clone(), meter.clone(), address, &tls, traces).await?;
     let changed = Arc::new(Notify::new());
     let heartbeat = Heartbeat {
         context: context.clone(),
@@ -191,9 +192,9 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
     };
     let pod_ranges: Vec<_> = [options.non_masquerade_cidr].into_iter().chain(second_range).collect();
     let forwarding = supervised!("firewall", forwarding::run_for(context.clone(), &pod_ranges));
-    let (collector, mut wishes) = Collector::new();
+    let (collector, mut requests) = Collector::new();
     let policy = image_policy(&options)?;
-    let collection = supervised!("image-gc", collector::keep(context.clone(), policy, &mut wishes));
+    let collection = supervised!("image-gc", collector::keep(context.clone(), policy, &mut requests));
     let transition = duration("eviction-pressure-transition-period", &options.eviction_pressure_transition_period)?;
     let mut evictor = Evictor {
         context: context.clone(),
@@ -222,7 +223,7 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
         "pod-network",
         watch::run_for(context.clone(), nodes.clone(), network.clone(), &pod_ranges, changed.clone())
     );
-    let keeper = supervised!("volume-removal", keeper::run(context.clone(), directories.clone()));
+    let directories_task = supervised!("volume-removal", local_volumes::run(context.clone(), directories.clone()));
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
         async { supervised!("heartbeat", heartbeat.keep()).await.map_err(part("the heartbeat")) },
@@ -238,12 +239,12 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
             supervised!("node-ports", context.runtime.track_listeners(shutdown)).await;
             Ok(())
         },
-        async { keeper.await.map_err(part("the removal of volumes")) },
+        async { directories_task.await.map_err(part("the removal of volumes")) },
         async { supervised!("eviction", evictor.keep()).await.map_err(part("the eviction of pods")) },
         async {
             dispatcher::run(context.clone(), pods, nodes.clone(), directory).await.map_err(part("the pods' dispatcher"))
         },
-        async { door.await.map_err(part("the listener")) },
+        async { listener.await.map_err(part("the listener")) },
         async { supervised!("usage", meter.run(&context)).await.map_err(part("the measuring of usage")) },
     )?;
     Ok(())
@@ -293,7 +294,7 @@ async fn connect(options: &Options, node_ip: IpAddr, process: &Process) -> Resul
     loop {
         let error = match Runtime::connect_on(settings.clone(), node_ip).await {
             Ok(runtime) => return Ok(Some(runtime)),
-            Err(error) if begun.elapsed() > RUNTIME_PATIENCE => return Err(error.into()),
+            Err(error) if begun.elapsed() > RUNTIME_TIMEOUT => return Err(error.into()),
             Err(error) => error,
         };
         // This is how containerd reports a record of its database that it cannot parse (`metadata/containers.go`).

@@ -12,7 +12,7 @@ use nodeagent::runtime::{
 };
 use tokio::io::AsyncWriteExt;
 
-use support::{IMAGE, Node, PATIENCE, Registry, busybox, container_spec, eventually, exited, log_text, run};
+use support::{IMAGE, Node, Registry, TIMEOUT, busybox, container_spec, eventually, exited, log_text, run};
 
 async fn drain(session: &mut Session) -> (String, String) {
     let (mut stdout, mut stderr) = (String::new(), String::new());
@@ -27,7 +27,7 @@ async fn drain(session: &mut Session) -> (String, String) {
 
 async fn wait_for_output(session: &mut Session, wanted: &str) -> String {
     let mut text = String::new();
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         while !text.contains(wanted) {
             match session.output.recv().await.expect("the session goes on") {
                 Output::Stdout(chunk) | Output::Stderr(chunk) => text += &String::from_utf8_lossy(&chunk),
@@ -76,7 +76,7 @@ async fn a_pod_lives_and_leaves_nothing() {
     assert!(usage.memory_bytes > 0);
 
     let start = Instant::now();
-    let ended = runtime.stop_container(&container.id, PATIENCE).await.expect("stop");
+    let ended = runtime.stop_container(&container.id, TIMEOUT).await.expect("stop");
     let exit = ended.exit().expect("exit");
     assert_eq!((exit.exit_code, exit.reason.as_str(), exit.message.as_str()), (7, "Error", "done\n"));
     assert!(exit.started_at.is_some_and(|started| started <= exit.finished_at));
@@ -205,18 +205,17 @@ async fn commands_run_inside() {
 
     let start = Instant::now();
     let result =
-        runtime.exec_sync(&container.id, &command("echo out; echo err >&2; exit 4"), PATIENCE).await.expect("exec");
+        runtime.exec_sync(&container.id, &command("echo out; echo err >&2; exit 4"), TIMEOUT).await.expect("exec");
     println!("exec {:?}", start.elapsed());
     assert_eq!(
         (result.exit_code, result.stdout.as_slice(), result.stderr.as_slice()),
         (4, &b"out\n"[..], &b"err\n"[..])
     );
-    let big = runtime.exec_sync(&container.id, &command("head -c 1000000 /dev/zero"), PATIENCE).await.expect("exec");
+    let big = runtime.exec_sync(&container.id, &command("head -c 1000000 /dev/zero"), TIMEOUT).await.expect("exec");
     assert_eq!(big.stdout.len(), 16 << 10);
     let slow = runtime.exec_sync(&container.id, &command("sleep 100"), Duration::from_millis(200)).await;
     assert!(matches!(slow, Err(Error::ExecTimeout(_))), "{slow:?}");
-    let absent =
-        runtime.exec_sync(&container.id, &["/bin/absent".to_string()], PATIENCE).await.expect_err("no command");
+    let absent = runtime.exec_sync(&container.id, &["/bin/absent".to_string()], TIMEOUT).await.expect_err("no command");
     assert!(absent.to_string().contains("no such file"), "{absent}");
 
     let spec = |tty| ExecSpec {
@@ -356,7 +355,7 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
     assert_eq!((found.spec_hash.as_str(), found.image_id.as_str()), ("hash", lasting.image_id.as_str()));
     let ContainerState::Running { started_at } = found.state else { panic!("not running") };
     let age = started_at.duration_since(lasting.created_at).unwrap_or_default();
-    assert!(age < PATIENCE);
+    assert!(age < TIMEOUT);
     let found = runtime.container(&passing.id).await.expect("state").expect("known");
     assert_eq!(found.exit().map(|exit| exit.exit_code), Some(6), "{found:?}");
     let found = runtime.container(&unstarted.id).await.expect("state").expect("known");
@@ -367,7 +366,7 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
     eventually("it logs on without containerd", || lines() > during + 20).await;
     let mut events = runtime.events();
     node.start_containerd();
-    tokio::time::timeout(PATIENCE, async { while events.recv().await != Some(Event::Resync) {} })
+    tokio::time::timeout(TIMEOUT, async { while events.recv().await != Some(Event::Resync) {} })
         .await
         .expect("a resync");
     let found = runtime.container(&lasting.id).await.expect("state").expect("known");
@@ -383,7 +382,7 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
     assert!(!left.exists() && shared_memory.exists());
     assert!(
         runtime
-            .exec_sync(&lasting.id, &["/bin/true".to_string()], PATIENCE)
+            .exec_sync(&lasting.id, &["/bin/true".to_string()], TIMEOUT)
             .await
             .is_ok_and(|result| result.exit_code == 0)
     );
@@ -415,7 +414,7 @@ async fn a_lost_pause_process_is_told_and_many_pods_come_at_once() {
     let (first, _) = &pods[0];
     let pid = nix::unistd::Pid::from_raw(first.pid as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("kill the pause process");
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         loop {
             if let Some(Event::SandboxExited { sandbox_id, .. }) = events.recv().await {
                 return assert_eq!(sandbox_id, first.id);

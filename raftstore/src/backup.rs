@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::doors::Requests;
+use crate::listeners::Requests;
 use crate::raft::{Pinned, SNAPSHOT_FORMAT};
 
 pub const MAGIC: &[u8] = b"KEELSNAP";

@@ -131,21 +131,21 @@ async fn identify(dialer: &Dialer, own: &Peer, others: &[Peer]) -> Result<Result
     for attempt in 1..=40 {
         for other in others {
             let mut client = dialer.client(other).map_err(|status| Error::Options(status.message().to_owned()))?;
-            let answer = match client.identify(wire::IdentifyRequest { asker: 0 }).await {
-                Ok(answer) => answer.into_inner(),
+            let response = match client.identify(wire::IdentifyRequest { asker: 0 }).await {
+                Ok(response) => response.into_inner(),
                 Err(status) => {
                     last = format!("{}: {}", other.name, status.message());
                     continue;
                 }
             };
             let same = |node: &&wire::Node| node.peer_urls.iter().any(|url| own.urls.contains(url));
-            match answer.members.iter().find(same) {
+            match response.members.iter().find(same) {
                 Some(node) => {
                     let identity =
-                        Identity { cluster_id: answer.cluster_id, member_id: node.id, name: own.name.clone() };
+                        Identity { cluster_id: response.cluster_id, member_id: node.id, name: own.name.clone() };
                     // One that cannot tell has no quorum, as when this member was added as its second voter.
                     let known = client.identify(wire::IdentifyRequest { asker: node.id }).await;
-                    return match known.map(|answer| answer.into_inner().knows_asker) {
+                    return match known.map(|response| response.into_inner().knows_asker) {
                         Ok(Some(true)) => Ok(Err(Wiped(identity))),
                         _ => Ok(Ok(identity)),
                     };

@@ -189,9 +189,9 @@ impl Housekeeper {
     }
 
     async fn propose(&self, change: Change) {
-        if let Err(refusal) = self.consensus.propose(wire::Command { change: Some(change) }).await {
+        if let Err(rejection) = self.consensus.propose(wire::Command { change: Some(change) }).await {
             // The next turn tries again.
-            tracing::debug!(error = %refusal, "housekeeping could not propose");
+            tracing::debug!(error = %rejection, "housekeeping could not propose");
         }
     }
 }

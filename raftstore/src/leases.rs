@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::mvcc::Lease;
 use crate::raft::{Consensus, PeerChannel};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// Leases that are revoked in one turn at most: many may end at one moment. As many in a second as in etcd.
 const REVOKE_TOGETHER: usize = 500;
@@ -54,7 +54,7 @@ impl Deadlines {
         if self.known.ptr_eq(leases) {
             return;
         }
-        // What two pictures share is skipped: a change costs what changed, however many leases there are.
+        // What two views share is skipped: a change costs what changed, however many leases there are.
         let known = std::mem::replace(&mut self.known, leases.clone());
         for difference in known.diff(leases) {
             match difference {
@@ -114,17 +114,17 @@ impl Leases {
     }
 
     /// Begins the time anew; 0 if there is no such lease. Asks the leader if it is another.
-    pub async fn renew(&self, id: i64) -> Result<i64, Refusal> {
+    pub async fn renew(&self, id: i64) -> Result<i64, Rejection> {
         if self.consensus.leadership().is_leader {
             return self.renew_here(id).await;
         }
         let request = wire::RenewLeaseRequest { cluster_id: self.consensus.cluster_id(), id };
-        let answer = self.leader_client()?.renew_lease(request).await.map_err(|_| Refusal::LeaderChanged)?;
-        Ok(answer.into_inner().ttl)
+        let response = self.leader_client()?.renew_lease(request).await.map_err(|_| Rejection::LeaderChanged)?;
+        Ok(response.into_inner().ttl)
     }
 
     /// Waits, as etcd does, for the end of a lease whose time is up.
-    pub async fn renew_here(&self, id: i64) -> Result<i64, Refusal> {
+    pub async fn renew_here(&self, id: i64) -> Result<i64, Rejection> {
         // Whoever was deposed and does not know it must not say that a lease lives, whether to its own client or to that
         // of another member that does not know it either.
         self.consensus.read_barrier().await?;
@@ -132,7 +132,7 @@ impl Leases {
         loop {
             let leadership = self.consensus.leadership();
             if !leadership.is_leader {
-                return Err(Refusal::NotLeader);
+                return Err(Rejection::NotLeader);
             }
             let state = machine.state();
             let Some(lease) = state.leases.get(&id) else { return Ok(0) };
@@ -144,25 +144,25 @@ impl Leases {
                 }
             }
             let ended = machine.wait_applied(state.applied_index() + 1);
-            tokio::time::timeout(self.consensus.patience(), ended).await.map_err(|_| Refusal::Timeout)?;
+            tokio::time::timeout(self.consensus.timeout(), ended).await.map_err(|_| Rejection::Timeout)?;
         }
     }
 
     /// Seconds left and seconds granted; -1 and 0 if there is no such lease.
-    pub async fn remaining(&self, id: i64) -> Result<(i64, i64), Refusal> {
+    pub async fn remaining(&self, id: i64) -> Result<(i64, i64), Rejection> {
         if self.consensus.leadership().is_leader {
             return self.remaining_here(id);
         }
         let request = wire::RemainingLeaseRequest { cluster_id: self.consensus.cluster_id(), id };
-        let answer = self.leader_client()?.remaining_lease(request).await.map_err(|_| Refusal::LeaderChanged)?;
-        let answer = answer.into_inner();
-        Ok((answer.ttl, answer.granted_ttl))
+        let response = self.leader_client()?.remaining_lease(request).await.map_err(|_| Rejection::LeaderChanged)?;
+        let response = response.into_inner();
+        Ok((response.ttl, response.granted_ttl))
     }
 
-    pub fn remaining_here(&self, id: i64) -> Result<(i64, i64), Refusal> {
+    pub fn remaining_here(&self, id: i64) -> Result<(i64, i64), Rejection> {
         let leadership = self.consensus.leadership();
         if !leadership.is_leader {
-            return Err(Refusal::NotLeader);
+            return Err(Rejection::NotLeader);
         }
         let state = self.consensus.machine().state();
         let Some(lease) = state.leases.get(&id) else { return Ok((-1, 0)) };
@@ -173,25 +173,25 @@ impl Leases {
         Ok((left.as_secs_f64().ceil() as i64, lease.ttl))
     }
 
-    fn leader_client(&self) -> Result<RaftClient<PeerChannel>, Refusal> {
-        let leader = self.consensus.leadership().leader.ok_or(Refusal::NoLeader)?;
-        let peer = self.consensus.peer(leader).ok_or(Refusal::NoLeader)?;
-        self.consensus.dialer().client(&peer).map_err(|_| Refusal::NoLeader)
+    fn leader_client(&self) -> Result<RaftClient<PeerChannel>, Rejection> {
+        let leader = self.consensus.leadership().leader.ok_or(Rejection::NoLeader)?;
+        let peer = self.consensus.peer(leader).ok_or(Rejection::NoLeader)?;
+        self.consensus.dialer().client(&peer).map_err(|_| Rejection::NoLeader)
     }
 }
 
 /// The role that ends leases. Its mail is the passing of time.
-pub struct Keeper {
+pub struct Expirer {
     leases: Leases,
 }
 
-impl Keeper {
+impl Expirer {
     pub fn new(leases: Leases) -> Self {
         Self { leases }
     }
 }
 
-impl Role for Keeper {
+impl Role for Expirer {
     type Mail = ();
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
@@ -212,9 +212,9 @@ impl Role for Keeper {
             consensus.propose_as_leader(leadership.term, wire::Command { change: Some(revoke) })
         });
         for outcome in futures::future::join_all(revoked).await {
-            if let Err(refusal) = outcome {
+            if let Err(rejection) = outcome {
                 // It is tried again at the next turn, here or by the next leader.
-                tracing::debug!(error = %refusal, "cannot revoke an expired lease");
+                tracing::debug!(error = %rejection, "cannot revoke an expired lease");
             }
         }
         Ok(())

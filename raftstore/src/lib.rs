@@ -8,11 +8,11 @@ mod backup;
 pub mod bootstrap;
 mod command_line;
 pub mod disk;
-mod doors;
 mod failpoints;
 mod housekeeping;
 mod journal;
 mod leases;
+mod listeners;
 mod member;
 mod metrics;
 pub mod mvcc;
@@ -20,7 +20,7 @@ mod novelty;
 mod offline;
 mod options;
 mod raft;
-pub mod refusal;
+pub mod rejection;
 mod repair;
 #[cfg(test)]
 mod simulation;
@@ -65,3 +65,7 @@ pub enum Error {
     #[error("stopped before it took part")]
     Stopped,
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use rejection as refusal;

@@ -1,4 +1,4 @@
-//! One member, put together: disk, consensus, roles, doors; and taken apart in the opposite order.
+//! One member, put together: disk, consensus, roles, listeners; and taken apart in the opposite order.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,17 +14,17 @@ use keelson_wire::raft as wire;
 use keelson_wire::raft::command::Change;
 
 use crate::Error;
-use crate::doors::{Answers, Door, DoorTls, Lanes, Place, Requests, Services, listen};
 use crate::housekeeping::{Housekeeper, Retention};
-use crate::leases::{Keeper, Leases};
+use crate::leases::{Expirer, Leases};
+use crate::listeners::{Endpoint, EndpointTls, Handler, Lanes, ListenAddress, Requests, Services, listen};
 use crate::mvcc::Limits;
 use crate::options::{CompactionMode, Options, duration};
-use crate::raft::{Consensus, Dialer, Entrance, PeerDoor, PeerTls, Settings};
+use crate::raft::{Consensus, Dialer, Entrance, PeerService, PeerTls, Settings};
 use crate::repair::{self, Opened, Opening, RecordFile, RepairService};
 use crate::watch;
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
-/// Connections at the peer door, at most, and no more than an eighth of the files that may be open: each of the others has
+/// Connections at the peer listener, at most, and no more than an eighth of the files that may be open: each of the others has
 /// a few.
 const PEER_CONNECTIONS: usize = 256;
 const LEASE_TURN: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ const HOUSEKEEPING_TURN: Duration = Duration::from_secs(1);
 /// A member that runs, until its process' shutdown.
 pub struct Running {
     consensus: Arc<Consensus>,
-    /// Where the client doors are, in the flags' order: a port 0 was chosen by the kernel.
+    /// Where the client listeners are, in the flags' order: a port 0 was chosen by the kernel.
     pub client_addresses: Vec<SocketAddr>,
 }
 
@@ -64,7 +64,7 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     let record = RecordFile::open(record.unwrap_or_else(|| data_dir.join("record.json")))?;
     let entrance = Entrance::default();
     let descriptors = usize::try_from(raise_limit()).unwrap_or(usize::MAX);
-    open_peer_doors(&options, &entrance, descriptors, &process.shutdown).await?;
+    open_peer_listeners(&options, &entrance, descriptors, &process.shutdown).await?;
     tracing::info!(name = options.name, data_dir = %data_dir.display(), "checking the data");
     let opening = Opening {
         options: &options,
@@ -97,7 +97,7 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     consensus.heed_departures();
     register_metrics(process, &consensus);
     let leases = Leases::new(consensus.clone());
-    entrance.open(PeerDoor::service(consensus.clone(), leases.clone()), RepairService::server(consensus.clone()));
+    entrance.open(PeerService::service(consensus.clone(), leases.clone()), RepairService::server(consensus.clone()));
     let (own, file) = (consensus.clone(), record.clone());
     spawn_until_shutdown(process, async move { supervised!("member-record", file.follow(&own, instance)).await });
     if let Some(founders) = founders.filter(|_| is_new) {
@@ -123,7 +123,7 @@ async fn start_with(options: Options, record: Option<PathBuf>, process: &Process
     start_roles(process, &options, retention, &consensus, &leases);
     let limits = Limits { max_txn_ops: options.max_txn_ops, max_request_bytes: options.max_request_bytes as usize };
     let requests = Arc::new(Requests::new(consensus.clone(), leases, limits));
-    let client_addresses = open_client_doors(&options, &requests, descriptors, &process.shutdown).await?;
+    let client_addresses = open_client_listeners(&options, &requests, descriptors, &process.shutdown).await?;
     let attributes =
         wire::MemberAttributes { id: consensus.id(), name: options.name.clone(), client_urls: client_urls(&options) };
     let (own, shutdown) = (consensus.clone(), process.shutdown.clone());
@@ -160,8 +160,8 @@ impl Running {
 
 async fn recover(consensus: &Consensus) -> Result<(), Error> {
     consensus.recovered().await?;
-    while let Err(refusal) = crate::raft::skip_revisions(consensus).await {
-        tracing::warn!(error = %refusal, "cannot skip the revisions that a crash may have lost, trying again");
+    while let Err(rejection) = crate::raft::skip_revisions(consensus).await {
+        tracing::warn!(error = %rejection, "cannot skip the revisions that a crash may have lost, trying again");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(())
@@ -174,14 +174,14 @@ fn start_roles(
     consensus: &Arc<Consensus>,
     leases: &Leases,
 ) {
-    let keeper_leases = leases.clone();
-    let keeper =
-        supervise(process, Spec::new("lease-keeper").mailbox_capacity(1), move || Keeper::new(keeper_leases.clone()));
+    let expired_leases = leases.clone();
+    let expirer =
+        supervise(process, Spec::new("lease-keeper").mailbox_capacity(1), move || Expirer::new(expired_leases.clone()));
     let (housekeeper_consensus, checkpoint_entries) = (consensus.clone(), options.snapshot_count);
     let housekeeper = supervise(process, Spec::new("housekeeper").mailbox_capacity(1), move || {
         Housekeeper::new(housekeeper_consensus.clone(), retention, checkpoint_entries)
     });
-    for (inbox, turn) in [(keeper, LEASE_TURN), (housekeeper, HOUSEKEEPING_TURN)] {
+    for (inbox, turn) in [(expirer, LEASE_TURN), (housekeeper, HOUSEKEEPING_TURN)] {
         let shutdown = process.shutdown.clone();
         tokio::spawn(async move {
             supervised!("timer", async {
@@ -224,8 +224,8 @@ async fn introduce(consensus: &Arc<Consensus>, attributes: &wire::MemberAttribut
             return;
         }
         let command = wire::Command { change: Some(Change::Member(attributes.clone())) };
-        if let Err(refusal) = consensus.propose(command).await {
-            tracing::debug!(error = %refusal, "cannot publish this member's name and client URLs yet");
+        if let Err(rejection) = consensus.propose(command).await {
+            tracing::debug!(error = %rejection, "cannot publish this member's name and client URLs yet");
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }
@@ -245,12 +245,12 @@ fn file(url: &str) -> Option<&Path> {
     url.strip_prefix("unix://").map(Path::new)
 }
 
-/// A URL of the flags: whether it is https, and where the door is.
-fn place(url: &str) -> Result<(bool, Place), Error> {
+/// A URL of the flags: whether it is https, and where the listener is.
+fn address_of(url: &str) -> Result<(bool, ListenAddress), Error> {
     match file(url) {
-        Some(path) if path.is_absolute() => Ok((false, Place::File(path.to_owned()))),
+        Some(path) if path.is_absolute() => Ok((false, ListenAddress::File(path.to_owned()))),
         Some(_) => Err(Error::Options(format!("cannot listen on {url:?}: a path must follow, as in unix:///run/x"))),
-        None => address(url).map(|(secure, address)| (secure, Place::Address(address))),
+        None => address(url).map(|(secure, address)| (secure, ListenAddress::Address(address))),
     }
 }
 
@@ -297,52 +297,52 @@ fn peer_client_tls(options: &Options) -> Result<Option<PeerTls>, Error> {
     Ok(Some(Arc::new(config)))
 }
 
-fn door_tls(files: Option<TlsFiles>, allowed: &[String]) -> Result<Option<DoorTls>, Error> {
+fn endpoint_tls(files: Option<TlsFiles>, allowed: &[String]) -> Result<Option<EndpointTls>, Error> {
     let Some(files) = files else { return Ok(None) };
     let mut config = files.server_config(ClientAuth::Required)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Some(DoorTls { config: Arc::new(config), allowed: allowed.to_vec() }))
+    Ok(Some(EndpointTls { config: Arc::new(config), allowed: allowed.to_vec() }))
 }
 
-async fn open_doors(
+async fn open_listeners(
     name: &'static str,
     urls: &[String],
-    tls: Option<DoorTls>,
-    answers: &impl Answers,
-    places: usize,
+    tls: Option<EndpointTls>,
+    handler: &impl Handler,
+    most_connections: usize,
     shutdown: &Shutdown,
 ) -> Result<Vec<SocketAddr>, Error> {
     let mut bound = Vec::new();
-    let lanes = Lanes::new(places);
+    let lanes = Lanes::new(most_connections);
     for url in urls {
-        let (secure, place) = place(url)?;
+        let (secure, address) = address_of(url)?;
         let tls = match (secure, &tls) {
             (false, _) => None,
             (true, Some(tls)) => Some(tls.clone()),
             (true, None) => return Err(Error::Options(format!("{url} needs certificate, key and CA files"))),
         };
-        let door = Door { name, place, tls, lanes: lanes.clone() };
-        let listening = listen(door, answers.clone(), shutdown.clone()).await;
+        let endpoint = Endpoint { name, address, tls, lanes: lanes.clone() };
+        let listening = listen(endpoint, handler.clone(), shutdown.clone()).await;
         bound.extend(listening.map_err(|source| Error::Listen { url: url.clone(), source })?);
     }
     Ok(bound)
 }
 
-async fn open_peer_doors(
+async fn open_peer_listeners(
     options: &Options,
     entrance: &Entrance,
     descriptors: usize,
     shutdown: &Shutdown,
 ) -> Result<(), Error> {
-    let tls = door_tls(peer_files(options)?, &options.peer_cert_allowed_cn)?;
-    let places = PEER_CONNECTIONS.min(descriptors / 8);
+    let tls = endpoint_tls(peer_files(options)?, &options.peer_cert_allowed_cn)?;
+    let most_connections = PEER_CONNECTIONS.min(descriptors / 8);
     if let Some(url) = options.listen_peer_urls.iter().find(|url| file(url).is_some()) {
         return Err(Error::Options(format!("{url}: members reach each other by http:// or https://")));
     }
-    open_doors("peer", &options.listen_peer_urls, tls, entrance, places, shutdown).await.map(drop)
+    open_listeners("peer", &options.listen_peer_urls, tls, entrance, most_connections, shutdown).await.map(drop)
 }
 
-async fn open_client_doors(
+async fn open_client_listeners(
     options: &Options,
     requests: &Arc<Requests>,
     descriptors: usize,
@@ -350,7 +350,7 @@ async fn open_client_doors(
 ) -> Result<Vec<SocketAddr>, Error> {
     let (ca, certificate) = (options.trusted_ca_file.as_deref(), options.cert_file.as_deref());
     let files = files(ca, certificate, options.key_file.as_deref(), "")?;
-    let tls = door_tls(files, &options.client_cert_allowed_cn)?;
+    let tls = endpoint_tls(files, &options.client_cert_allowed_cn)?;
     let time = |flag: &str, text: &String| {
         let time = duration(text).filter(|time| !time.is_zero());
         time.ok_or_else(|| {
@@ -360,15 +360,15 @@ async fn open_client_doors(
     let header = requests.clone();
     let settings = watch::Settings {
         progress_interval: time("watch-progress-notify-interval", &options.watch_progress_notify_interval)?,
-        patience: time("watch-stall-timeout", &options.watch_stall_timeout)?,
+        timeout: time("watch-stall-timeout", &options.watch_stall_timeout)?,
         fragment_bytes: options.max_request_bytes as usize,
-        is_patient: false,
+        knows_own_changes: false,
         header: Arc::new(move |revision| header.header(revision)),
     };
     let services = Services::new(requests, settings);
     // The rest is for the peers, and for the files of the log and of the state.
-    let places = (options.max_connections as usize).min(descriptors / 2);
-    open_doors("client", &options.listen_client_urls, tls, &services, places, shutdown).await
+    let most_connections = (options.max_connections as usize).min(descriptors / 2);
+    open_listeners("client", &options.listen_client_urls, tls, &services, most_connections, shutdown).await
 }
 
 async fn serve_metrics(options: &Options, process: &Process) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 //! The flags alone do not tell: both are started with the same ones, and both have the same id. But one that has lost its
 //! vote and its entries must not take part under that id again: it could vote a second time in a term, and make a quorum
 //! for a history without the entries that it acknowledged. So it asks the others first. (etcd asks, too, and goes on when
-//! nobody answers.)
+//! nobody responds.)
 //!
 //! It is new if a member with a history says so, after a look at what is committed; or if so many members are as young as
 //! this one that all of them together are a quorum, for then no quorum has a history that this member was needed for.
@@ -20,18 +20,18 @@ use crate::Error;
 use crate::disk::Identity;
 use crate::raft::{Dialer, Peer};
 
-const ANSWER: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How often the log says what is waited for.
 const REMINDER: Duration = Duration::from_secs(5);
 
 /// What one of the others says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum Reply {
     Young,
     Knows(bool),
     OtherCluster(u64),
-    /// It does not answer, or cannot tell at present.
+    /// It does not respond, or cannot tell at present.
     Nothing,
 }
 
@@ -43,31 +43,31 @@ enum Verdict {
     AskAgain,
 }
 
-fn judge(founders: usize, answers: &[Answer]) -> Verdict {
-    if answers.contains(&Answer::Knows(true)) {
+fn check(founders: usize, responses: &[Reply]) -> Verdict {
+    if responses.contains(&Reply::Knows(true)) {
         return Verdict::Wiped;
     }
-    let other = |answer: &Answer| match answer {
-        Answer::OtherCluster(id) => Some(*id),
+    let other = |response: &Reply| match response {
+        Reply::OtherCluster(id) => Some(*id),
         _ => None,
     };
-    if let Some(id) = answers.iter().find_map(other) {
+    if let Some(id) = responses.iter().find_map(other) {
         return Verdict::OtherCluster(id);
     }
-    let young = 1 + answers.iter().filter(|answer| **answer == Answer::Young).count();
-    if answers.contains(&Answer::Knows(false)) || young > founders / 2 { Verdict::New } else { Verdict::AskAgain }
+    let young = 1 + responses.iter().filter(|response| **response == Reply::Young).count();
+    if responses.contains(&Reply::Knows(false)) || young > founders / 2 { Verdict::New } else { Verdict::AskAgain }
 }
 
-async fn ask(dialer: &Dialer, identity: &Identity, other: &Peer) -> Answer {
-    let Ok(mut client) = dialer.client(other) else { return Answer::Nothing };
+async fn ask(dialer: &Dialer, identity: &Identity, other: &Peer) -> Reply {
+    let Ok(mut client) = dialer.client(other) else { return Reply::Nothing };
     let asked = client.identify(wire::IdentifyRequest { asker: identity.member_id });
-    let Ok(Ok(answer)) = tokio::time::timeout(ANSWER, asked).await else { return Answer::Nothing };
-    let answer = answer.into_inner();
-    match (answer.knows_asker, answer.is_young) {
-        _ if answer.cluster_id != identity.cluster_id => Answer::OtherCluster(answer.cluster_id),
-        (Some(knows), _) => Answer::Knows(knows),
-        (None, true) => Answer::Young,
-        (None, false) => Answer::Nothing,
+    let Ok(Ok(response)) = tokio::time::timeout(RESPONSE_TIMEOUT, asked).await else { return Reply::Nothing };
+    let response = response.into_inner();
+    match (response.knows_asker, response.is_young) {
+        _ if response.cluster_id != identity.cluster_id => Reply::OtherCluster(response.cluster_id),
+        (Some(knows), _) => Reply::Knows(knows),
+        (None, true) => Reply::Young,
+        (None, false) => Reply::Nothing,
     }
 }
 
@@ -91,8 +91,8 @@ pub async fn assure(
     let mut reminded = Instant::now();
     loop {
         let asked = others.iter().map(|other| ask(dialer, identity, other));
-        let answers = futures::future::join_all(asked).await;
-        match judge(founders.len(), &answers) {
+        let responses = futures::future::join_all(asked).await;
+        match check(founders.len(), &responses) {
             Verdict::New => return Ok(Ok(())),
             Verdict::Wiped => return Ok(Err(Wiped(identity.clone()))),
             Verdict::OtherCluster(other) => {
@@ -123,8 +123,8 @@ mod tests {
 
     #[test]
     fn a_member_is_new_by_a_quorum_of_young_ones_or_by_the_word_of_one_with_a_history() {
-        use Answer::*;
-        let table: [(&str, usize, &[Answer], Verdict); 10] = [
+        use Reply::*;
+        let table: [(&str, usize, &[Reply], Verdict); 10] = [
             ("alone of three", 3, &[Nothing, Nothing], Verdict::AskAgain),
             ("two young ones of three", 3, &[Young, Nothing], Verdict::New),
             ("two young ones of five", 5, &[Young, Nothing, Nothing, Nothing], Verdict::AskAgain),
@@ -136,8 +136,8 @@ mod tests {
             ("of another cluster", 3, &[Young, OtherCluster(7)], Verdict::OtherCluster(7)),
             ("wiped, and another cluster", 3, &[OtherCluster(7), Knows(true)], Verdict::Wiped),
         ];
-        for (name, founders, answers, expected) in table {
-            assert_eq!(judge(founders, answers), expected, "{name}");
+        for (name, founders, responses, expected) in table {
+            assert_eq!(check(founders, responses), expected, "{name}");
         }
     }
 }

@@ -5,7 +5,7 @@ mod unfit;
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-pub(crate) use unfit::{Reasons, Refusals};
+pub(crate) use unfit::{Reasons, Rejections};
 pub use unfit::{Unfit, histogram};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
@@ -20,7 +20,7 @@ pub fn enough(nodes: usize) -> usize {
     enough_by(nodes, 0)
 }
 
-/// The same by a profile's wish; 0: none.
+/// The same as a profile sets it; 0 for none.
 pub(crate) fn enough_by(nodes: usize, percent: u8) -> usize {
     if nodes < LOOK_AT_LEAST {
         return nodes;
@@ -50,7 +50,7 @@ pub fn decide(
     start: usize,
     dice: impl FnMut(usize) -> usize,
 ) -> Result<String, Unfit> {
-    let choices = survey(cluster, pod, start).map_err(|refusals| refusals.unfit(cluster))?;
+    let choices = survey(cluster, pod, start).map_err(|rejections| rejections.unfit(cluster))?;
     Ok(best(&choices, dice).map(|node| node.name().to_owned()).unwrap_or_default())
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn survey<'a>(
     cluster: &'a ClusterState,
     pod: &PodInfo,
     start: usize,
-) -> Result<Vec<(&'a NodeInfo, i64)>, Refusals<'a>> {
+) -> Result<Vec<(&'a NodeInfo, i64)>, Rejections<'a>> {
     let nodes = cluster.node_count();
     let enough = enough_by(nodes, pod.profile().enough);
     let status = |passed| if passed { "Success" } else { "Unschedulable" };
@@ -67,18 +67,18 @@ pub(crate) fn survey<'a>(
     let prepared = filters::prepare(cluster, pod);
     let began = metrics::step("PreFilter", pod, status(prepared.obstacle().is_none()), began);
     if let Some(rejection) = prepared.obstacle() {
-        return Err(Refusals::Everywhere(rejection.clone()));
+        return Err(Rejections::Everywhere(rejection.clone()));
     }
-    let judge = |node: &NodeInfo| filters::judge(cluster, &prepared, pod, node);
+    let evaluate = |node: &NodeInfo| filters::evaluate(cluster, &prepared, pod, node);
     // Room was made there for this pod.
     let promised = cluster.promised(pod);
-    if let Some(node) = promised.filter(|node| judge(node).is_ok()) {
+    if let Some(node) = promised.filter(|node| evaluate(node).is_ok()) {
         return Ok(vec![(node, 0)]);
     }
     let mut rejections = Vec::new();
     let mut feasible = Vec::with_capacity(enough);
     for node in cluster.nodes_from(start) {
-        match judge(node) {
+        match evaluate(node) {
             Ok(()) => feasible.push(node),
             // Reasons are only wanted where no node does.
             Err(rejection) if feasible.is_empty() => rejections.push((node, rejection)),
@@ -90,7 +90,7 @@ pub(crate) fn survey<'a>(
     }
     let began = metrics::step("Filter", pod, status(!feasible.is_empty()), began);
     match feasible.as_slice() {
-        [] => return Err(Refusals::ByNodes(rejections)),
+        [] => return Err(Rejections::ByNodes(rejections)),
         [only] => return Ok(vec![(*only, 0)]),
         _ => {}
     }
@@ -100,23 +100,25 @@ pub(crate) fn survey<'a>(
 }
 
 /// What the filters have against nodes, and what extenders have against the others.
-pub(crate) fn refusals_with<'a>(
+pub(crate) fn rejections_with<'a>(
     cluster: &'a ClusterState,
     pod: &PodInfo,
     by_extenders: Vec<(String, Rejection)>,
-) -> Refusals<'a> {
+) -> Rejections<'a> {
     let prepared = filters::prepare(cluster, pod);
     let mut by_extenders: HashMap<String, Rejection> = by_extenders.into_iter().collect();
     let refused = |node: &'a NodeInfo| {
-        let refusal = filters::judge(cluster, &prepared, pod, node).err();
-        Some((node, refusal.or_else(|| by_extenders.remove(node.name()).map(Cow::Owned))?))
+        let rejection = filters::evaluate(cluster, &prepared, pod, node).err();
+        Some((node, rejection.or_else(|| by_extenders.remove(node.name()).map(Cow::Owned))?))
     };
-    Refusals::ByNodes(cluster.nodes().filter_map(refused).collect())
+    Rejections::ByNodes(cluster.nodes().filter_map(refused).collect())
 }
 
 /// Whether a node still does, after others were placed.
 pub fn still_does(cluster: &ClusterState, pod: &PodInfo, node: &str) -> bool {
-    cluster.node(node).is_some_and(|node| filters::judge(cluster, &filters::prepare(cluster, pod), pod, node).is_ok())
+    cluster
+        .node(node)
+        .is_some_and(|node| filters::evaluate(cluster, &filters::prepare(cluster, pod), pod, node).is_ok())
 }
 
 #[cfg(test)]

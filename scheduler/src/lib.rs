@@ -1,6 +1,6 @@
 //! The scheduler: gives each pod that has none a node, by Kubernetes' own rules.
 //!
-//! The core is pure: [`cluster`] is what it knows, [`filters`] and [`scores`] judge nodes, [`decide`] chooses one,
+//! The core is pure: [`cluster`] is what it knows, [`filters`] and [`scores`] evaluate nodes, [`decide`] chooses one,
 //! [`queue`] says whose turn it is, [`hints`] whom a change can help, [`preempt`] finds room for the important. The shell
 //! feeds it from caches and posts what it decides: `service` is the actor, `outcome` what it tells the API server.
 //!

@@ -34,15 +34,15 @@ const CONCURRENT: usize = 128;
 /// Why a pod was not bound.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}")]
-pub(crate) struct Refusal {
+pub(crate) struct BindFailure {
     why: String,
     /// There is no such pod any more.
     is_gone: bool,
 }
 
-impl Refusal {
-    fn of(error: Error) -> Refusal {
-        Refusal { why: error.to_string(), is_gone: error.is_not_found() }
+impl BindFailure {
+    fn of(error: Error) -> BindFailure {
+        BindFailure { why: error.to_string(), is_gone: error.is_not_found() }
     }
 }
 
@@ -111,27 +111,27 @@ impl Outcomes {
         span: Span,
         done: Done,
     ) where
-        Done: FnOnce(Result<(), Refusal>) -> Ending + Send + 'static,
+        Done: FnOnce(Result<(), BindFailure>) -> Ending + Send + 'static,
         Ending: Future<Output = ()> + Send,
     {
         let outcomes = self.clone();
         tokio::spawn(async move {
-            let refusal = |why| Refusal { why, is_gone: false };
+            let rejection = |why| BindFailure { why, is_gone: false };
             let binding = async {
                 match binder {
-                    None => outcomes.post_binding(&pod, &node).instrument(span).await.map_err(Refusal::of),
-                    Some(binder) => binder.bind(&pod, &node).await.map_err(refusal),
+                    None => outcomes.post_binding(&pod, &node).instrument(span).await.map_err(BindFailure::of),
+                    Some(binder) => binder.bind(&pod, &node).await.map_err(rejection),
                 }
             };
-            let result = caught("binding", binding).await.map_err(refusal).flatten();
+            let result = caught("binding", binding).await.map_err(rejection).flatten();
             match &result {
                 Ok(()) => {
                     let message = format!("Successfully assigned {} to {node}", pod.key);
                     outcomes.tell(&pod, &pod, EventType::Normal, "Scheduled", message);
                 }
-                Err(refusal) if refusal.is_gone => {}
-                Err(refusal) => {
-                    let message = format!("binding rejected: {}", refusal.why);
+                Err(rejection) if rejection.is_gone => {}
+                Err(rejection) => {
+                    let message = format!("binding rejected: {}", rejection.why);
                     outcomes.tell(&pod, &pod, EventType::Warning, "FailedScheduling", message);
                 }
             }
@@ -139,7 +139,7 @@ impl Outcomes {
         });
     }
 
-    /// Asks for the volumes that a pod is to have on its node; `done` learns which versions carry the wish.
+    /// Asks for the volumes that a pod is to have on its node; `done` learns which versions carry the request.
     pub(crate) fn ask_for_volumes<Done>(&self, pod: Arc<PodInfo>, node: String, plan: Plan, done: Done)
     where
         Done: FnOnce(Result<Written, Error>) + Send + 'static,

@@ -12,8 +12,8 @@ use jiff::Timestamp;
 use keelson_client::ObjectKey;
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
-use crate::decide::{Reasons, Refusals, Unfit};
-use crate::filters::{self, Prepared, Refusal, Trial, Verdict};
+use crate::decide::{Reasons, Rejections, Unfit};
+use crate::filters::{self, Prepared, SharedRejection, Trial, Verdict};
 
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
@@ -47,13 +47,17 @@ type Rank = (usize, i32, i64, usize, Reverse<Timestamp>);
 
 /// The best candidate, or the reason why there is none in upstream's words.
 pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<Candidate, String> {
-    make_room(cluster, pod, &Refusals::of(cluster, unfit.rejections.iter().cloned()))
+    make_room(cluster, pod, &Rejections::of(cluster, unfit.rejections.iter().cloned()))
 }
 
-pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Candidate, String> {
+pub(crate) fn make_room(
+    cluster: &ClusterState,
+    pod: &PodInfo,
+    rejections: &Rejections<'_>,
+) -> Result<Candidate, String> {
     let mut best: Option<(Rank, Candidate)> = None;
     let few = if cluster.node_count() > LOOK_AT_LEAST { FEW } else { usize::MAX };
-    look(cluster, pod, refusals, few, &mut |rank, node, victims| {
+    look(cluster, pod, rejections, few, &mut |rank, node, victims| {
         if best.as_ref().is_none_or(|(best, _)| rank < *best) {
             best = Some((rank, candidate(node, victims)));
         }
@@ -62,10 +66,10 @@ pub(crate) fn make_room(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusa
 }
 
 /// All that [`make_room`] would choose among.
-pub(crate) fn offers(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Result<Vec<Offer>, String> {
+pub(crate) fn offers(cluster: &ClusterState, pod: &PodInfo, rejections: &Rejections<'_>) -> Result<Vec<Offer>, String> {
     let mut offers = Vec::new();
     // Extenders may strike out any of them.
-    look(cluster, pod, refusals, usize::MAX, &mut |(violations, ..), node, victims| {
+    look(cluster, pod, rejections, usize::MAX, &mut |(violations, ..), node, victims| {
         let residents = node.pods.values().cloned().collect();
         offers.push(Offer { candidate: candidate(node, victims), violations, residents });
     })?;
@@ -89,7 +93,7 @@ fn candidate(node: &NodeInfo, victims: &[&Arc<PodInfo>]) -> Candidate {
 fn look(
     cluster: &ClusterState,
     pod: &PodInfo,
-    refusals: &Refusals<'_>,
+    rejections: &Rejections<'_>,
     few: usize,
     each: &mut impl FnMut(Rank, &NodeInfo, &[&Arc<PodInfo>]),
 ) -> Result<(), String> {
@@ -108,10 +112,10 @@ fn look(
     let mut search = Search { cluster, pod, rivals, prepared, victims: Vec::new() };
     let (mut found, mut keeps_budgets, mut is_cheapest) = (0, false, false);
     let mut reasons = Reasons::default();
-    for node in refusals.resolvable() {
+    for node in rejections.resolvable() {
         match search.on(node) {
             Ok(None) => reasons.add(NO_VICTIMS, 1),
-            Err(refusal) => refusal.reasons.iter().for_each(|reason| reasons.add(reason, 1)),
+            Err(rejection) => rejection.reasons.iter().for_each(|reason| reasons.add(reason, 1)),
             Ok(Some(rank)) => {
                 found += 1;
                 keeps_budgets |= rank.0 == 0;
@@ -126,7 +130,7 @@ fn look(
     if found > 0 {
         return Ok(());
     }
-    reasons.add(NOT_HELPFUL, nodes.saturating_sub(refusals.resolvable().count()));
+    reasons.add(NOT_HELPFUL, nodes.saturating_sub(rejections.resolvable().count()));
     Err(reasons.histogram(nodes))
 }
 
@@ -160,7 +164,7 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     /// Finds the fewest pods that must leave the node. None: no pod of lower priority is in the way. An error: what it lacks even without
     /// any of them.
-    fn on(&mut self, node: &'a NodeInfo) -> Result<Option<Rank>, Refusal> {
+    fn on(&mut self, node: &'a NodeInfo) -> Result<Option<Rank>, SharedRejection> {
         let (cluster, pod) = (self.cluster, self.pod);
         let mut lower: Vec<&Arc<PodInfo>> = node.pods.values().filter(|other| other.priority < pod.priority).collect();
         if lower.is_empty() {
@@ -174,26 +178,26 @@ impl<'a> Search<'a> {
         }
         let has_left = |key: &ObjectKey| lower.iter().any(|other| other.key == *key);
         let claims = |()| filters::claims(cluster, pod, node, has_left).map_err(Cow::Owned);
-        if let Err(refusal) = self.judge(&trial, node).and_then(claims) {
+        if let Err(rejection) = self.evaluate(&trial, node).and_then(claims) {
             lower.iter().for_each(|other| self.prepared.shift(cluster, other, node, 1));
-            return Err(refusal);
+            return Err(rejection);
         }
         // In this order they are let stay.
         by_importance(&mut lower);
         let protected = cluster.protected_first(&mut lower);
         self.victims.clear();
         let mut violations = 0;
-        for (place, other) in lower.into_iter().enumerate() {
+        for (index, other) in lower.into_iter().enumerate() {
             if !self.rivals.contains(&other.key) {
                 trial.add(other);
                 self.prepared.shift(cluster, other, node, 1);
-                if self.judge(&trial, node).is_ok() {
+                if self.evaluate(&trial, node).is_ok() {
                     continue;
                 }
                 trial.remove(other);
                 self.prepared.shift(cluster, other, node, -1);
             }
-            violations += usize::from(place < protected);
+            violations += usize::from(index < protected);
             self.victims.push(other);
         }
         self.victims.iter().for_each(|victim| self.prepared.shift(cluster, victim, node, 1));
@@ -201,7 +205,7 @@ impl<'a> Search<'a> {
         Ok((!self.victims.is_empty()).then(|| rank(violations, &self.victims)))
     }
 
-    fn judge(&self, trial: &Trial<'_>, node: &NodeInfo) -> Verdict {
+    fn evaluate(&self, trial: &Trial<'_>, node: &NodeInfo) -> Verdict {
         trial.has_room()?;
         trial.can_attach(&self.cluster.storage)?;
         filters::company(&self.prepared, self.pod, node)
@@ -261,8 +265,8 @@ mod tests {
         let tried = |cluster: &ClusterState| {
             let unfit = decide(cluster, &urgent, 0, |_| 0).unwrap_err();
             let mut tried = 0;
-            let refusals = Refusals::of(cluster, unfit.rejections.iter().cloned());
-            look(cluster, &urgent, &refusals, FEW, &mut |_, _, _| tried += 1).expect("victims");
+            let rejections = Rejections::of(cluster, unfit.rejections.iter().cloned());
+            look(cluster, &urgent, &rejections, FEW, &mut |_, _, _| tried += 1).expect("victims");
             tried
         };
         assert_eq!((tried(&cluster), outcome(&cluster, &urgent).expect("victims").0.as_str()), (51, "n050"));

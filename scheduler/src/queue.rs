@@ -23,7 +23,7 @@ const FLUSH_AFTER: Duration = Duration::from_secs(300);
 
 /// Where a pod waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Stage {
     Active,
     /// Until the time; after an error the wait is kept in any case.
     Backoff {
@@ -42,7 +42,7 @@ enum Place {
 
 struct Waiting {
     pod: Arc<PodInfo>,
-    place: Place,
+    stage: Stage,
     /// The order among equals of a priority.
     number: u64,
     attempts: u32,
@@ -90,19 +90,19 @@ impl Queue {
         let key = pod.key.clone();
         match self.pods.get_mut(&key) {
             Some(waiting) if waiting.pod.uid() == pod.uid() => {
-                let place = waiting.place;
+                let stage = waiting.stage;
                 let reordered = waiting.pod.priority != pod.priority;
                 let changed = decides_otherwise(&waiting.pod, &pod);
-                if place == Place::Active && reordered {
+                if stage == Stage::Active && reordered {
                     self.active.remove(&active_key(waiting));
                 }
                 waiting.pod = pod;
-                match place {
-                    Place::Active if reordered => {
+                match stage {
+                    Stage::Active if reordered => {
                         self.active.insert(active_key(waiting));
                     }
-                    Place::Gated if !is_gated(&waiting.pod) => self.activate(&key, "UnschedulablePodUpdate"),
-                    Place::Unschedulable { .. } if changed => self.activate(&key, "UnschedulablePodUpdate"),
+                    Stage::Gated if !is_gated(&waiting.pod) => self.activate(&key, "UnschedulablePodUpdate"),
+                    Stage::Unschedulable { .. } if changed => self.activate(&key, "UnschedulablePodUpdate"),
                     _ => {}
                 }
             }
@@ -112,7 +112,7 @@ impl Queue {
                 let number = self.next_number;
                 self.next_number += 1;
                 let waiting =
-                    Waiting { pod, place: Place::Gated, number, attempts: 0, began: None, failed: BTreeSet::new() };
+                    Waiting { pod, stage: Stage::Gated, number, attempts: 0, began: None, failed: BTreeSet::new() };
                 self.pods.insert(key.clone(), waiting);
                 if !gated {
                     self.activate(&key, "UnschedulablePodAdd");
@@ -124,11 +124,11 @@ impl Queue {
     /// The pod waits no longer: it is gone, bound, or assumed somewhere.
     pub fn remove(&mut self, key: &ObjectKey) {
         let Some(waiting) = self.pods.remove(key) else { return };
-        match waiting.place {
-            Place::Active => {
+        match waiting.stage {
+            Stage::Active => {
                 self.active.remove(&active_key(&waiting));
             }
-            Place::Backoff { until, .. } => {
+            Stage::Backoff { until, .. } => {
                 self.backoff.remove(&(until, key.clone()));
             }
             _ => {}
@@ -151,7 +151,7 @@ impl Queue {
             None => self.early()?,
         };
         let waiting = self.pods.get_mut(&key)?;
-        waiting.place = Place::Trying;
+        waiting.stage = Stage::Trying;
         waiting.attempts += 1;
         waiting.began = Some(Began { first: waiting.began.map_or(now, |began| began.first), last: now });
         Some((waiting.pod.clone(), waiting.attempts))
@@ -161,8 +161,8 @@ impl Queue {
     fn early(&mut self) -> Option<ObjectKey> {
         let pods = &self.pods;
         let entry = self.backoff.iter().find(|(_, key)| {
-            let place = pods.get(key).map(|waiting| waiting.place);
-            matches!(place, Some(Place::Backoff { after_error: false, .. }))
+            let stage = pods.get(key).map(|waiting| waiting.stage);
+            matches!(stage, Some(Stage::Backoff { after_error: false, .. }))
         })?;
         let entry = entry.clone();
         self.backoff.remove(&entry);
@@ -172,7 +172,7 @@ impl Queue {
     /// The attempt found no node; these plugins rejected it.
     pub fn unschedulable(&mut self, key: &ObjectKey, failed: BTreeSet<Plugin>, now: Instant) {
         if let Some(waiting) = self.pods.get_mut(key) {
-            waiting.place = Place::Unschedulable { since: now };
+            waiting.stage = Stage::Unschedulable { since: now };
             waiting.failed = failed;
             queued("ScheduleAttemptFailure", "unschedulable");
         }
@@ -183,12 +183,12 @@ impl Queue {
         let key = pod.key.clone();
         self.set(pod);
         if let Some(waiting) = self.pods.get_mut(&key) {
-            if waiting.place == Place::Active {
+            if waiting.stage == Stage::Active {
                 self.active.remove(&active_key(waiting));
             }
             waiting.attempts = waiting.attempts.max(attempts);
             let until = now + backoff(waiting.attempts);
-            waiting.place = Place::Backoff { until, after_error: true };
+            waiting.stage = Stage::Backoff { until, after_error: true };
             queued("ScheduleAttemptFailure", "backoff");
             self.backoff.insert((until, key));
         }
@@ -199,7 +199,7 @@ impl Queue {
         let keys: Vec<ObjectKey> = self
             .pods
             .iter()
-            .filter(|(_, waiting)| matches!(waiting.place, Place::Unschedulable { .. }))
+            .filter(|(_, waiting)| matches!(waiting.stage, Stage::Unschedulable { .. }))
             .filter(|(_, waiting)| helps(&waiting.pod, &waiting.failed))
             .map(|(key, _)| key.clone())
             .collect();
@@ -225,7 +225,7 @@ impl Queue {
             .pods
             .iter()
             .filter(
-                |(_, waiting)| matches!(waiting.place, Place::Unschedulable { since } if since + FLUSH_AFTER <= now),
+                |(_, waiting)| matches!(waiting.stage, Stage::Unschedulable { since } if since + FLUSH_AFTER <= now),
             )
             .map(|(key, _)| key.clone())
             .collect();
@@ -242,11 +242,11 @@ impl Queue {
     pub fn depth(&self) -> Depth {
         let mut depth = Depth::default();
         for waiting in self.pods.values() {
-            match waiting.place {
-                Place::Active | Place::Trying => depth.active += 1,
-                Place::Backoff { .. } => depth.backoff += 1,
-                Place::Unschedulable { .. } => depth.unschedulable += 1,
-                Place::Gated => depth.gated += 1,
+            match waiting.stage {
+                Stage::Active | Stage::Trying => depth.active += 1,
+                Stage::Backoff { .. } => depth.backoff += 1,
+                Stage::Unschedulable { .. } => depth.unschedulable += 1,
+                Stage::Gated => depth.gated += 1,
             }
         }
         depth
@@ -255,21 +255,21 @@ impl Queue {
     /// From unschedulable to active, by way of the back-off that its last attempt began.
     fn wake(&mut self, key: &ObjectKey, now: Instant, event: &str) {
         let Some(waiting) = self.pods.get_mut(key) else { return };
-        let Place::Unschedulable { since } = waiting.place else { return };
+        let Stage::Unschedulable { since } = waiting.stage else { return };
         let until = since + backoff(waiting.attempts);
         if until <= now {
             return self.activate(key, event);
         }
         queued(event, "backoff");
         // Every change wakes a pod that an extender refused, and the extender is not to be asked at that rate.
-        waiting.place = Place::Backoff { until, after_error: waiting.failed.contains(&Plugin::Extender) };
+        waiting.stage = Stage::Backoff { until, after_error: waiting.failed.contains(&Plugin::Extender) };
         self.backoff.insert((until, key.clone()));
     }
 
     fn activate(&mut self, key: &ObjectKey, event: &str) {
         if let Some(waiting) = self.pods.get_mut(key) {
             queued(event, "active");
-            waiting.place = Place::Active;
+            waiting.stage = Stage::Active;
             self.active.insert(active_key(waiting));
         }
     }

@@ -17,7 +17,7 @@ use crate::cluster::{ClusterState, PodInfo, Storage};
 use crate::filters::volumes::Plan;
 
 /// Volumes that take longer than this are given up, as upstream does it.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub struct Reservation {
     pub pod: Arc<PodInfo>,
@@ -26,7 +26,7 @@ pub struct Reservation {
     pub span: Span,
     pub since: Instant,
     pub plan: Plan,
-    /// The versions in which claims and volumes carry the wish; none until it is written.
+    /// The versions in which claims and volumes carry the request; none until it is written.
     pub written: Option<Written>,
 }
 
@@ -46,7 +46,7 @@ pub enum Progress {
 
 impl Reservation {
     pub fn progress(&self, cluster: &ClusterState, now: Instant) -> Progress {
-        if now.duration_since(self.since) > PATIENCE {
+        if now.duration_since(self.since) > TIMEOUT {
             return Progress::Failed("binding volumes: context deadline exceeded".to_owned());
         }
         let Some(written) = &self.written else { return Progress::Waits };
@@ -197,7 +197,7 @@ mod tests {
         let failed = "binding volumes: provisioning failed for PVC \"data\"".to_owned();
         assert_eq!(after(claim("12", json!({})), Some("10")), Progress::Failed(failed));
 
-        let late = since + PATIENCE + Duration::from_secs(1);
+        let late = since + TIMEOUT + Duration::from_secs(1);
         assert!(matches!(reservations.pods[&pod].progress(&cluster, late), Progress::Failed(_)));
         reservations.remove(&pod, &mut cluster.storage);
         assert!(reservations.all().is_empty() && reservations.of_claim(&key).is_empty());

@@ -30,7 +30,7 @@ use crate::outcome::{ClaimWrites, Outcomes};
 use crate::profile::Profiles;
 use crate::queue::Queue;
 use crate::reservations::{Reservations, Written};
-use consulting::{Answer, Line};
+use consulting::{Line, Reply};
 pub(crate) use devices::DeviceCaches;
 
 /// Decisions in one go, before other mail gets its turn.
@@ -68,11 +68,11 @@ pub(crate) enum Mail {
         pod: Arc<PodInfo>,
         outcome: Result<Written, Error>,
     },
-    /// Extenders have answered, or one has failed.
+    /// Extenders have responded, or one has failed.
     Answered {
         pod: Arc<PodInfo>,
         attempts: u32,
-        answer: Result<Answer, String>,
+        response: Result<Reply, String>,
     },
     /// There may be pods to decide for.
     Continue,
@@ -237,7 +237,7 @@ impl Scheduler {
 
     fn take_pod(&mut self, key: &ObjectKey, changes: &mut Changes) {
         let pod = self.caches.pods.get_key(key).filter(|pod| !pod.is_finished());
-        let Some(pod) = pod.map(|pod| self.judged(pod)) else {
+        let Some(pod) = pod.map(|pod| self.evaluated(pod)) else {
             self.queue.remove(key);
             self.reservations.remove(key, &mut self.cluster.storage);
             changes.nodes.extend(self.cluster.remove_pod(key));
@@ -263,7 +263,7 @@ impl Scheduler {
     }
 
     /// A pod that is to be placed is looked at by the rules of its profile.
-    fn judged(&self, pod: Arc<Pod>) -> Arc<PodInfo> {
+    fn evaluated(&self, pod: Arc<Pod>) -> Arc<PodInfo> {
         let pod = PodInfo::new(pod);
         let profile = self.profiles.get(pod.scheduler_name()).filter(|_| pod.node_name().is_none());
         Arc::new(match profile {
@@ -311,7 +311,7 @@ impl Scheduler {
         self.counts.failed(pod, "error", pod.began.get().copied());
         changes.nodes.extend(self.cluster.forget(&pod.key, pod.uid()));
         let present = self.caches.pods.get_key(&pod.key);
-        let present = present.filter(|present| !present.is_finished()).map(|present| self.judged(present));
+        let present = present.filter(|present| !present.is_finished()).map(|present| self.evaluated(present));
         if let Some(present) = present.filter(|present| present.node_name().is_none() && self.is_mine(present)) {
             self.queue.failed(present, attempts, Instant::now());
         }
@@ -345,7 +345,7 @@ impl Role for Scheduler {
             Mail::Allocated { pod, attempts, writes } => self.allocated(pod, attempts, writes, &mut changes),
             Mail::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
             Mail::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),
-            Mail::Answered { pod, attempts, answer } => self.answered(&pod, attempts, answer, &mut changes),
+            Mail::Answered { pod, attempts, response } => self.answered(&pod, attempts, response, &mut changes),
             Mail::Continue => {}
             Mail::Reload => self.load(),
             Mail::Flush => {

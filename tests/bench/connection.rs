@@ -76,7 +76,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Sends a request and reads the whole answer; an answer that is no success is an error.
+    /// Sends a request and reads the whole response; a response that is no success is an error.
     pub async fn call(&mut self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<Bytes> {
         let (code, body) = self.attempt(method, path, "application/json", body).await?;
         if code < 300 { Ok(body) } else { Err(format!("{path}: {code} {}", String::from_utf8_lossy(&body)).into()) }
@@ -94,7 +94,7 @@ impl Connection {
         Ok((code, response.into_body().collect().await?.to_bytes()))
     }
 
-    /// Sends a request and hands the answer's body over as it comes.
+    /// Sends a request and hands the response's body over as it comes.
     pub async fn open(
         &mut self,
         method: Method,

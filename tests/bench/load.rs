@@ -1,4 +1,4 @@
-//! Closed loops: so many clients, each sending its next request when it has the answer to the last.
+//! Closed loops: so many clients, each sending its next request when it has the response to the last.
 
 use std::time::{Duration, Instant};
 
@@ -79,6 +79,6 @@ pub async fn closed_loop(
 /// Sorts, and takes the value below which so many per cent lie; zero of nothing.
 pub fn percentile(times: &mut [Duration], percent: usize) -> Duration {
     times.sort_unstable();
-    let place = (times.len() * percent / 100).min(times.len().saturating_sub(1));
-    times.get(place).copied().unwrap_or_default()
+    let index = (times.len() * percent / 100).min(times.len().saturating_sub(1));
+    times.get(index).copied().unwrap_or_default()
 }

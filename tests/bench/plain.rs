@@ -9,7 +9,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::connection::Server;
 
-/// An answer's head ends before this many bytes.
+/// A response's head ends before this many bytes.
 const MAX_HEAD: usize = 16 << 10;
 pub const JSON: &str = "application/json";
 pub const END_OF_HEAD: &[u8] = b"\r\n\r\n";
@@ -18,7 +18,7 @@ pub struct PlainConnection {
     stream: TlsStream<TcpStream>,
     request: Vec<u8>,
     /// What has come since the last request.
-    answer: Vec<u8>,
+    response: Vec<u8>,
     pub content_type: &'static str,
 }
 
@@ -27,55 +27,55 @@ impl PlainConnection {
         Ok(Self {
             stream: server.stream().await?,
             request: Vec::new(),
-            answer: Vec::with_capacity(MAX_HEAD),
+            response: Vec::with_capacity(MAX_HEAD),
             content_type: JSON,
         })
     }
 
-    /// Sends a request and reads the whole answer; an answer that is no success is an error.
+    /// Sends a request and reads the whole response; a response that is no success is an error.
     pub async fn call(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<()> {
-        let head = self.open_answer(method, path, body).await?;
-        let length = content_length(&self.answer[..head]);
+        let head = self.open_response(method, path, body).await?;
+        let length = content_length(&self.response[..head]);
         // Upstream sends what is larger than 2 KiB in chunks. JSON has no line breaks that could be taken for their end.
-        while length.map_or(!self.answer.ends_with(b"\r\n0\r\n\r\n"), |length| self.answer.len() < head + length) {
+        while length.map_or(!self.response.ends_with(b"\r\n0\r\n\r\n"), |length| self.response.len() < head + length) {
             self.read().await?;
         }
-        succeeded(&self.answer).map_err(|error| format!("{path}: {error}").into())
+        succeeded(&self.response).map_err(|error| format!("{path}: {error}").into())
     }
 
-    /// Sends a request and reads the answer's head: how long it is. A part of the body may have come with it.
-    async fn open_answer(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<usize> {
+    /// Sends a request and reads the response's head: how long it is. A part of the body may have come with it.
+    async fn open_response(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<usize> {
         self.request.clear();
         self.request.extend_from_slice(typed_head(method, path, self.content_type, body.len()).as_bytes());
         self.request.extend_from_slice(body);
         self.stream.write_all(&self.request).await?;
         self.stream.flush().await?;
-        self.answer.clear();
+        self.response.clear();
         loop {
-            if let Some(end) = find(&self.answer, END_OF_HEAD) {
+            if let Some(end) = find(&self.response, END_OF_HEAD) {
                 return Ok(end + END_OF_HEAD.len());
             }
-            if self.answer.len() > MAX_HEAD {
+            if self.response.len() > MAX_HEAD {
                 return Err(format!("{path}: the answer's head has no end").into());
             }
             self.read().await?;
         }
     }
 
-    /// Waits for more of the answer.
+    /// Waits for more of the response.
     async fn read(&mut self) -> Result<()> {
-        match self.stream.read_buf(&mut self.answer).await? {
+        match self.stream.read_buf(&mut self.response).await? {
             0 => Err("the server ended the connection".into()),
             _ => Ok(()),
         }
     }
 }
 
-/// Whether an answer that begins like this is a success.
-pub fn succeeded(answer: &[u8]) -> Result<()> {
-    match answer.get(9) {
+/// Whether a response that begins like this is a success.
+pub fn succeeded(response: &[u8]) -> Result<()> {
+    match response.get(9) {
         Some(b'2') => Ok(()),
-        _ => Err(String::from_utf8_lossy(answer).into_owned().into()),
+        _ => Err(String::from_utf8_lossy(response).into_owned().into()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Many connections that one thread serves, with nothing between it and the kernel but TLS.
 //!
 //! A hundred watchers share two processors with the server that they measure: what a runtime costs for each of them is
-//! a part of every delivery. So their sockets wait together, and an answer is looked at where it was decrypted.
+//! a part of every delivery. So their sockets wait together, and a response is looked at where it was decrypted.
 
 use std::io::{self, BufRead as _, Read, Write as _};
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ pub struct Wires {
 
 /// Which of the connections.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Place(usize);
+pub struct WireId(usize);
 
 struct Wire {
     socket: mio::net::TcpStream,
@@ -51,7 +51,7 @@ impl Wires {
     }
 
     /// Opens another one, and waits until it may be used.
-    pub fn open(&mut self, server: &Server) -> Result<Place> {
+    pub fn open(&mut self, server: &Server) -> Result<WireId> {
         let (mut tls, mut socket) = server.plain_stream()?;
         while tls.is_handshaking() {
             tls.complete_io(&mut socket)?;
@@ -61,15 +61,15 @@ impl Wires {
         take(&mut tls, &mut pending)?;
         socket.set_nonblocking(true)?;
         let mut socket = mio::net::TcpStream::from_std(socket);
-        let place = Place(self.wires.len());
-        self.poll.registry().register(&mut socket, Token(place.0), Interest::READABLE)?;
+        let id = WireId(self.wires.len());
+        self.poll.registry().register(&mut socket, Token(id.0), Interest::READABLE)?;
         self.wires.push(Wire { socket, tls, pending });
-        Ok(place)
+        Ok(id)
     }
 
     /// Sends a request; what came before is forgotten. Requests are small: there is always room for one.
-    pub fn send(&mut self, place: Place, method: &Method, path: &str, body: &[u8]) -> Result<()> {
-        let wire = &mut self.wires[place.0];
+    pub fn send(&mut self, id: WireId, method: &Method, path: &str, body: &[u8]) -> Result<()> {
+        let wire = &mut self.wires[id.0];
         wire.pending.clear();
         let mut request = head(method, path, body.len()).into_bytes();
         request.extend_from_slice(body);
@@ -82,33 +82,33 @@ impl Wires {
 
     /// Waits for what comes until `until` at the latest; calls `look` with all that has come on a connection and is not
     /// done with, which says how many bytes of it are done with.
-    pub fn wait(&mut self, until: Instant, mut look: impl FnMut(Place, &[u8]) -> Result<usize>) -> Result<()> {
+    pub fn wait(&mut self, until: Instant, mut look: impl FnMut(WireId, &[u8]) -> Result<usize>) -> Result<()> {
         // The kernel counts in milliseconds, and rounds up.
-        let patience = until.saturating_duration_since(Instant::now());
-        match self.poll.poll(&mut self.events, Some(patience)) {
+        let timeout = until.saturating_duration_since(Instant::now());
+        match self.poll.poll(&mut self.events, Some(timeout)) {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error.into()),
             _ => {}
         }
         for event in &self.events {
-            let place = Place(event.token().0);
-            let wire = &mut self.wires[place.0];
+            let id = WireId(event.token().0);
+            let wire = &mut self.wires[id.0];
             wire.read()?;
-            let done = look(place, &wire.pending)?;
+            let done = look(id, &wire.pending)?;
             wire.pending.drain(..done);
         }
         Ok(())
     }
 
-    /// Waits for an answer's head, and for nothing else. It is to be a success.
-    pub fn succeed(&mut self, place: Place, patience: Duration) -> Result<()> {
-        let until = Instant::now() + patience;
+    /// Waits for a response's head, and for nothing else. It is to be a success.
+    pub fn succeed(&mut self, id: WireId, timeout: Duration) -> Result<()> {
+        let until = Instant::now() + timeout;
         let mut answered = false;
         while !answered {
             if Instant::now() > until {
                 return Err("the server does not answer".into());
             }
             self.wait(until, |at, bytes| {
-                if at != place || find(bytes, END_OF_HEAD).is_none() {
+                if at != id || find(bytes, END_OF_HEAD).is_none() {
                     return Ok(0);
                 }
                 answered = true;

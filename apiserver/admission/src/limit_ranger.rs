@@ -52,8 +52,8 @@ impl Plugin for LimitRanger {
             let mut problems = Vec::new();
             for limit in limits {
                 match is_pod(attributes.kind) {
-                    true => judge_pod(spec, &limit.value, &mut problems),
-                    false => judge_claim(spec, &limit.value, &mut problems),
+                    true => check_pod(spec, &limit.value, &mut problems),
+                    false => check_claim(spec, &limit.value, &mut problems),
                 }
             }
             if !problems.is_empty() {
@@ -110,30 +110,30 @@ fn fill(pod: &mut Value, limits: &[Limit]) {
     }
 }
 
-fn judge_pod(spec: &Value, limit: &Value, problems: &mut Vec<String>) {
+fn check_pod(spec: &Value, limit: &Value, problems: &mut Vec<String>) {
     match limit.text("type") {
         "Container" => {
             for container in spec.items("containers").iter().chain(spec.items("initContainers")) {
                 let of = |list| amounts::read(container.sub("resources").sub(list));
-                judge(limit, &of("requests"), Some(&of("limits")), problems);
+                check(limit, &of("requests"), Some(&of("limits")), problems);
             }
         }
         "Pod" => {
             let of = |list| amounts::of_pod(spec, list);
-            judge(limit, &of("requests"), Some(&of("limits")), problems);
+            check(limit, &of("requests"), Some(&of("limits")), problems);
         }
         _ => {}
     }
 }
 
-fn judge_claim(spec: &Value, limit: &Value, problems: &mut Vec<String>) {
+fn check_claim(spec: &Value, limit: &Value, problems: &mut Vec<String>) {
     if limit.text("type") == CLAIM {
-        judge(limit, &amounts::read(spec.at(&["resources", "requests"])), None, problems);
+        check(limit, &amounts::read(spec.at(&["resources", "requests"])), None, problems);
     }
 }
 
 /// Holds requests and limits against one item. Claims have no limits: what they ask for is what they get.
-fn judge(limit: &Value, requests: &Amounts, limits: Option<&Amounts>, problems: &mut Vec<String>) {
+fn check(limit: &Value, requests: &Amounts, limits: Option<&Amounts>, problems: &mut Vec<String>) {
     let kind = limit.text("type");
     let most = |name: &str| limits.and_then(|limits| limits.get(name));
     for (name, least) in amounts::read(limit.sub("min")) {
@@ -247,7 +247,7 @@ mod tests {
         ];
         for (limit, spec, expected) in table {
             let mut problems = Vec::new();
-            judge_pod(&spec, limit, &mut problems);
+            check_pod(&spec, limit, &mut problems);
             let found = if problems.is_empty() { String::new() } else { aggregate(&problems) };
             assert_eq!(found, expected, "{limit} {spec}");
         }
@@ -256,13 +256,13 @@ mod tests {
     #[test]
     fn claims_have_bounds() {
         let limit = json!({"type": CLAIM, "min": {"storage": "1Gi"}, "max": {"storage": "2Gi"}});
-        let judged = |storage: &str| {
+        let checked = |storage: &str| {
             let mut problems = Vec::new();
-            judge_claim(&json!({"resources": {"requests": {"storage": storage}}}), &limit, &mut problems);
+            check_claim(&json!({"resources": {"requests": {"storage": storage}}}), &limit, &mut problems);
             problems.join("; ")
         };
-        assert_eq!(judged("1500Mi"), "");
-        assert_eq!(judged("3Gi"), "maximum storage usage per PersistentVolumeClaim is 2Gi, but request is 3Gi");
-        assert_eq!(judged("1Mi"), "minimum storage usage per PersistentVolumeClaim is 1Gi, but request is 1Mi");
+        assert_eq!(checked("1500Mi"), "");
+        assert_eq!(checked("3Gi"), "maximum storage usage per PersistentVolumeClaim is 2Gi, but request is 3Gi");
+        assert_eq!(checked("1Mi"), "minimum storage usage per PersistentVolumeClaim is 1Gi, but request is 1Mi");
     }
 }

@@ -19,7 +19,7 @@ use crate::registry::Kind;
 const NAME: &str = "MutatingAdmissionWebhook";
 const CONFIGURATIONS: &str = "mutatingwebhookconfigurations";
 /// What all webhooks together may take of a request's time, as upstream.
-const PATIENCE: Duration = Duration::from_secs(34);
+const TIMEOUT: Duration = Duration::from_secs(34);
 
 #[derive(Default)]
 pub struct MutatingAdmissionWebhook {
@@ -51,7 +51,7 @@ impl Plugin for MutatingAdmissionWebhook {
             if !holds(&hook.conditions, attributes, &kind).await? {
                 continue;
             }
-            let Some(left) = PATIENCE.checked_sub(since.elapsed()) else {
+            let Some(left) = TIMEOUT.checked_sub(since.elapsed()) else {
                 return Err(StatusError::timeout("request did not complete within requested timeout", 0));
             };
             let round = u8::from(attributes.rounds.is_second());
@@ -77,7 +77,7 @@ async fn ask(
     audit_key: &str,
 ) -> Result<bool, StatusError> {
     match call(hook, attributes, kind, true, left).await {
-        Ok(answer) => match answer.verdict {
+        Ok(response) => match response.verdict {
             Verdict::Allowed => Ok(false),
             Verdict::Denied(error) => Err(error),
             Verdict::Changed(patch) => change(hook, attributes, kind, &patch, audit_key).await,

@@ -50,7 +50,7 @@ impl Plugin for Priority {
         resolve(attributes.object, class).map_err(|why| forbidden(attributes, why))
     }
 
-    /// Pods that name no class must find one answer.
+    /// Pods that name no class must find one response.
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         if !is_class(attributes.kind) || attributes.object.flag("globalDefault") != Some(true) {
             return Ok(());

@@ -1,6 +1,6 @@
 //! Nobody gives away rights that he has not, by a role or by a binding.
 //!
-//! Upstream judges this where roles are stored, not by a plugin of its own, so it cannot be turned off. Two verbs lift the rule:
+//! Upstream checks this where roles are stored, not by a plugin of its own, so it cannot be turned off. Two verbs lift the rule:
 //! `escalate` on the role that is changed, and `bind` on the role that is bound.
 
 use async_trait::async_trait;
@@ -34,8 +34,8 @@ impl Plugin for RoleEscalation {
             return Ok(());
         }
         match attributes.kind.resource.as_ref() {
-            "roles" | "clusterroles" => judge_role(attributes).await,
-            _ => judge_binding(attributes).await,
+            "roles" | "clusterroles" => check_role(attributes).await,
+            _ => check_binding(attributes).await,
         }
     }
 }
@@ -54,7 +54,7 @@ fn only_housekeeping(object: &Value, old: &Value) -> bool {
     same(&rest(object), &rest(old))
 }
 
-async fn judge_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
+async fn check_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     // A POST names no role, so a right to escalate certain roles covers making them only by PUT or apply.
     if may(attributes, "escalate", &attributes.kind.resource, &attributes.request.name).await {
         return Ok(());
@@ -70,7 +70,7 @@ async fn judge_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     Ok(())
 }
 
-async fn judge_binding(attributes: &Attributes<'_>) -> Result<(), StatusError> {
+async fn check_binding(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     let role = attributes.object.sub("roleRef");
     let name = role.text("name");
     let (resource, namespace) = match role.text("kind") {

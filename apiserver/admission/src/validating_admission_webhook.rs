@@ -51,7 +51,7 @@ impl Plugin for ValidatingAdmissionWebhook {
 
 async fn ask(hook: &Hook, index: usize, attributes: &Attributes<'_>, kind: &Kind) -> Result<(), StatusError> {
     match call(hook, attributes, kind, false, Duration::MAX).await {
-        Ok(answer) => match answer.verdict {
+        Ok(response) => match response.verdict {
             Verdict::Denied(error) => Err(error),
             Verdict::Allowed | Verdict::Changed(_) => Ok(()),
         },

@@ -16,7 +16,7 @@ use crate::{
     cache::{Cache, Entry, Snapshot},
     reach::Reach,
     registry::{Kind, Registry},
-    request::{Answer, Request},
+    request::{Reply, Request},
     request_info::RequestInfo,
     settings::Settings,
     storage::Store,
@@ -39,7 +39,7 @@ pub struct Ground {
 pub const DEFINITIONS: GroupResource<'static> =
     GroupResource { group: "apiextensions.k8s.io", resource: "customresourcedefinitions" };
 /// How long a request for a kind that nobody knows waits for the definitions of a moment ago.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Ground {
     /// The kind that a request names. One that is not served may have been defined a moment ago, perhaps by another server.
@@ -65,7 +65,7 @@ impl Ground {
         let Some(definitions) = self.registry.served_resource(DEFINITIONS.group, DEFINITIONS.resource) else { return };
         let revision = self.cache.snapshot(&definitions).revision;
         // Then the requests go on with what there is.
-        let _ = tokio::time::timeout(PATIENCE, self.registry.followed(revision)).await;
+        let _ = tokio::time::timeout(TIMEOUT, self.registry.followed(revision)).await;
     }
 }
 
@@ -88,7 +88,7 @@ pub trait Requests: Any + Send + Sync {
 
     async fn remove(&self, request: &Request) -> Result<(), StatusError>;
 
-    async fn call(self: Arc<Self>, request: Request) -> Result<Answer, StatusError>;
+    async fn call(self: Arc<Self>, request: Request) -> Result<Reply, StatusError>;
 
     async fn admit(self: Arc<Self>, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError>;
 }
@@ -231,7 +231,7 @@ impl Cluster {
     }
 
     /// A further request through the whole pipeline after authentication.
-    pub async fn call(&self, request: Request) -> Result<Answer, StatusError> {
+    pub async fn call(&self, request: Request) -> Result<Reply, StatusError> {
         self.0.clone().call(request).await
     }
 

@@ -7,6 +7,9 @@
 //!
 //! These need each other through released types: the cache takes a `Kind`, whose strategy is given the `Cluster`, which lends the
 //! cache. No built-in kind, admission plugin or listener is known here.
+//!
+//! These modules are one crate because released types tie them: the cache takes a `Kind`, whose strategy is given the `Cluster`,
+//! which lends the cache, the authenticator and the admission chain.
 
 pub mod audit;
 pub mod authentication;
@@ -17,7 +20,6 @@ pub mod cache;
 pub mod caller;
 pub mod certificates;
 pub mod cluster;
-pub mod courtesy;
 pub mod defaults;
 pub mod expiring;
 pub mod metrics;
@@ -33,6 +35,11 @@ pub mod tables;
 #[doc(hidden)]
 pub mod turns;
 pub mod user;
+pub mod yielding;
 
 use apiserver_storage as storage;
 use apiserver_validation::{self as validation, conditions, config_file, fields, pods};
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use yielding as courtesy;

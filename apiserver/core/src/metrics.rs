@@ -55,8 +55,8 @@ impl Metrics {
 
     pub fn answered(&self, verb: Verb, code: u16, seconds: f64) {
         self.requests.get_or_create(&Outcome { verb: verb.name(), code }).inc();
-        if let Some(place) = VERBS.iter().position(|known| *known == verb) {
-            self.seconds[place].observe(seconds);
+        if let Some(index) = VERBS.iter().position(|known| *known == verb) {
+            self.seconds[index].observe(seconds);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What both doors hand to the pipeline, and what they get back.
+//! What both listeners hand to the pipeline, and what they get back.
 
 use std::sync::Arc;
 
@@ -87,8 +87,8 @@ pub struct LeaderGuard {
     pub transitions: i64,
 }
 
-/// A successful answer. Refusals are `StatusError`.
-pub struct Answer {
+/// A successful response. Errors are `StatusError`.
+pub struct Reply {
     pub code: u16,
     pub content: Content,
     /// Texts for the Warning header.
@@ -103,14 +103,18 @@ pub enum Content {
     Watch(Box<WatchStream>),
 }
 
-impl Answer {
+impl Reply {
     /// An object that is not served from shared buffers.
-    pub fn value(code: u16, value: &Value) -> Answer {
+    pub fn value(code: u16, value: &Value) -> Reply {
         let bytes = serde_json::to_vec(value).expect("a JSON value always serializes");
-        Answer { code, content: Content::Object(bytes.into()), warnings: Vec::new() }
+        Reply { code, content: Content::Object(bytes.into()), warnings: Vec::new() }
     }
 
-    pub fn bytes(code: u16, bytes: Bytes) -> Answer {
-        Answer { code, content: Content::Object(bytes), warnings: Vec::new() }
+    pub fn bytes(code: u16, bytes: Bytes) -> Reply {
+        Reply { code, content: Content::Object(bytes), warnings: Vec::new() }
     }
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Reply as Answer;

@@ -9,7 +9,7 @@ use keelson_process::identity::TlsFiles;
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub service_cidr: IpNet,
-    /// Where the cluster's DNS answers.
+    /// Where the cluster's DNS responds.
     pub cluster_dns: Option<IpAddr>,
     /// Where the API is reached from the cluster; the endpoint of the `kubernetes` Service.
     pub advertise_address: IpAddr,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// What authentication found out, and what authorization and admission judge.
+/// The result of authentication, and the input of authorization and admission.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     pub name: String,

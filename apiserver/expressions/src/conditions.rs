@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_is_judged_by_the_failure_policy() {
+    fn what_fails_is_decided_by_the_failure_policy() {
         let missing = "object.spec.replicas > 1";
         let told = "expression 'object.spec.replicas > 1' resulted in error: no such key: spec";
         assert_eq!(hold(&[missing], false), Err(told.to_owned()));

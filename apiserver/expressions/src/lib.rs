@@ -19,6 +19,7 @@
 mod authorizer;
 mod conditions;
 mod known;
+mod released;
 pub mod rules;
 mod run;
 mod schemas;

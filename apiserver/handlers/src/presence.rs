@@ -8,7 +8,7 @@ use std::time::Duration;
 use actix_web::{HttpRequest, http::Version, web::Payload};
 use futures::{FutureExt, Stream, StreamExt, future::Either};
 
-/// So long an answer goes on for nobody at most. Each one that is open is woken as often.
+/// So long a response goes on for nobody at most. Each one that is open is woken as often.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Who made a request, as far as its body tells of them.
@@ -19,11 +19,11 @@ impl Client {
         Client(body.filter(|_| request.version() >= Version::HTTP_2))
     }
 
-    /// The answer, until it ends or the client has given it up.
-    pub fn while_present<Chunk>(self, answer: impl Stream<Item = Chunk>) -> impl Stream<Item = Chunk> {
+    /// The response, until it ends or the client has given it up.
+    pub fn while_present<Chunk>(self, response: impl Stream<Item = Chunk>) -> impl Stream<Item = Chunk> {
         match self.0 {
-            Some(body) => Either::Left(answer.take_until(gone(body))),
-            None => Either::Right(answer),
+            Some(body) => Either::Left(response.take_until(gone(body))),
+            None => Either::Right(response),
         }
     }
 }

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parameters_are_shown_by_their_place() {
+    fn parameters_are_shown_by_their_reference() {
         let table = [
             (Value::Null, "<unset>"),
             (json!({"name": "a", "namespace": "b"}), "b/a"),

@@ -66,7 +66,7 @@ impl Strategy for ServiceStrategy {
         object.put("status", status);
     }
 
-    /// The name says what it is about, which is judged with the rest.
+    /// The name says what it is about, which is validated with the rest.
     fn validate_name(&self, name: &str, _prefix: bool) -> Vec<String> {
         names::path_segment(name)
     }

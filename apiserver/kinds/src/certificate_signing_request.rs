@@ -1,4 +1,4 @@
-//! CertificateSigningRequest (certificates.k8s.io/v1): somebody asks, somebody approves, a signer answers.
+//! CertificateSigningRequest (certificates.k8s.io/v1): somebody asks, somebody approves, a signer issues.
 
 use std::collections::HashSet;
 
@@ -159,14 +159,14 @@ fn date_conditions(request: &mut Value, old: &Value, now: &str) {
 fn validate_conditions(request: &Value, old: &Value, fixed: &[&str]) -> Errors {
     let (path, mut errors, mut seen) = (Path::root("status.conditions"), Errors::new(), HashSet::new());
     for (index, own) in request.sub("status").items("conditions").iter().enumerate() {
-        let (name, place) = (own.text("type"), path.index(index));
+        let (name, at) = (own.text("type"), path.index(index));
         if name.is_empty() {
-            errors.required(&place.child("type"), "");
+            errors.required(&at.child("type"), "");
         }
         let allowed: &[&str] = if VERDICTS.contains(&name) { &["True"] } else { &["False", "True", "Unknown"] };
-        errors.one_of(&place.child("status"), own.text("status"), allowed);
+        errors.one_of(&at.child("status"), own.text("status"), allowed);
         if !seen.insert(name) {
-            errors.duplicate(&place.child("type"), name);
+            errors.duplicate(&at.child("type"), name);
         } else if VERDICTS[..2].contains(&name) && seen.contains("Approved") && seen.contains("Denied") {
             errors.invalid(&path, name, "Approved and Denied conditions are mutually exclusive");
         }
@@ -191,16 +191,16 @@ fn signer_name(name: &str, path: &Path, errors: &mut Errors) {
             errors.invalid(path, name, "the legacy signerName is not allowed via this API version")
         }
         [domain, rest] => {
-            let judged = |part: &str, rule: fn(&str) -> Vec<String>| {
+            let validated = |part: &str, rule: fn(&str) -> Vec<String>| {
                 let of_label =
                     |label| rule(label).into_iter().map(move |why| format!("validating label {label:?}: {why}"));
                 part.split('.').flat_map(of_label).collect()
             };
-            errors.messages(path, domain, judged(domain, names::dns1123_label));
+            errors.messages(path, domain, validated(domain, names::dns1123_label));
             if !domain.contains('.') {
                 errors.invalid(path, domain, "should be a domain with at least two segments separated by dots");
             }
-            errors.messages(path, rest, judged(rest, names::dns1123_subdomain));
+            errors.messages(path, rest, validated(rest, names::dns1123_subdomain));
         }
         _ => errors.invalid(
             path,

@@ -1,4 +1,4 @@
-//! ComponentStatus (core/v1): `kubectl get cs`. The store is well if it answers, a component while one of it renews its Lease.
+//! ComponentStatus (core/v1): `kubectl get cs`. The store is well if it responds, a component while one of it renews its Lease.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,10 +10,10 @@ use crate::cache::{Listing, Selection, decode};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::registry::{Cell, Column, Exchange, Kind, Verb};
-use crate::request::{Answer, Content, Request};
+use crate::request::{Content, Reply, Request};
 use crate::tables::age::epoch_seconds;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn kind() -> Kind {
     let word = |status: &Value, _| if health(status).text("status") == "True" { "Healthy" } else { "Unhealthy" }.into();
@@ -48,13 +48,13 @@ struct Look;
 
 #[async_trait]
 impl Exchange for Look {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Reply, StatusError> {
         let Request { kind, options, .. } = request;
         let selection = Selection::parse(kind, "", &options.label_selector, &options.field_selector)?;
-        let answers = matches!(tokio::time::timeout(PATIENCE, cluster.caught_up()).await, Ok(Ok(())));
+        let responds = matches!(tokio::time::timeout(TIMEOUT, cluster.caught_up()).await, Ok(Ok(())));
         let components = [
             ("controller-manager", is_led(cluster, "kube-controller-manager"), "its Lease is not being renewed"),
-            ("etcd-0", answers, "the store does not respond"),
+            ("etcd-0", responds, "the store does not respond"),
             ("scheduler", is_led(cluster, "kube-scheduler"), "its Lease is not being renewed"),
         ];
         let (revision, mut entries) = (cluster.cache().revision(), Vec::new());
@@ -66,7 +66,7 @@ impl Exchange for Look {
             let status = json!({ "metadata": { "name": name }, "conditions": [condition] }).to_string();
             let entry = decode(kind, name, status.as_bytes(), revision).map_err(StatusError::internal)?;
             if request.name == name {
-                return Ok(Answer::bytes(200, entry.to_json()));
+                return Ok(Reply::bytes(200, entry.to_json()));
             }
             entries.extend(selection.matches(&entry).then(|| Arc::new(entry)));
         }
@@ -74,7 +74,7 @@ impl Exchange for Look {
             return Err(StatusError::not_found(&kind.as_group_resource(), &request.name));
         }
         let listing = Listing { kind: kind.clone(), entries, revision, continue_token: String::new(), remaining: None };
-        Ok(Answer { code: 200, content: Content::List(listing), warnings: Vec::new() })
+        Ok(Reply { code: 200, content: Content::List(listing), warnings: Vec::new() })
     }
 }
 

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schedules_and_zones_are_judged() {
+    fn schedules_and_zones_are_validated() {
         let table = [
             (json!({"schedule": "*/5 * * * *", "timeZone": "Europe/Rome"}), ""),
             (json!({"schedule": ""}), "spec.schedule: Required value"),

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drivers_are_judged() {
+    fn drivers_are_validated() {
         let spec = json!({
             "fsGroupPolicy": "Some", "volumeLifecycleModes": ["Fleeting"],
             "tokenRequests": [{"audience": "a", "expirationSeconds": 5}, {"audience": "a"}],

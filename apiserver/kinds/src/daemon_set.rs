@@ -171,7 +171,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn strategies_are_judged() {
+    fn strategies_are_validated() {
         let rolling = |unavailable: Value, surge: Value| json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": unavailable, "maxSurge": surge}});
         let table = [
             (rolling(json!(1), json!(0)), ""),

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn strategies_are_judged() {
+    fn strategies_are_validated() {
         assert_eq!(
             strategy_errors(json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": "0%"}})),
             ["spec.strategy.rollingUpdate.maxUnavailable: Invalid value: 0: may not be 0 when `maxSurge` is 0"]

@@ -193,14 +193,14 @@ fn validate_hints(hints: &Value, path: &Path, errors: &mut Errors) {
     let lists: [(&str, Rule); 2] =
         [("forZones", |zone| names::label_value(zone)), ("forNodes", |node| names::subdomain(node, false))];
     for (list, rule) in lists {
-        let (places, path) = (hints.items(list), path.child(list));
-        if places.len() > HINTS {
-            errors.too_many(&path, places.len(), HINTS);
+        let (entries, path) = (hints.items(list), path.child(list));
+        if entries.len() > HINTS {
+            errors.too_many(&path, entries.len(), HINTS);
             return;
         }
         let mut seen = HashSet::new();
-        for (index, place) in places.iter().enumerate() {
-            let (name, item) = (place.text("name"), path.index(index));
+        for (index, hint) in entries.iter().enumerate() {
+            let (name, item) = (hint.text("name"), path.index(index));
             let path = item.child("name");
             if !seen.insert(name) {
                 errors.duplicate(&path, name);

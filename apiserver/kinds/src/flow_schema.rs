@@ -58,22 +58,22 @@ impl Strategy for SchemaStrategy {
 
     fn validate(&self, _context: &Context<'_>, schema: &Value) -> Vec<FieldError> {
         let (spec, path, mut errors) = (schema.sub("spec"), Path::root("spec"), Errors::new());
-        let (precedence, place) = (spec.int("matchingPrecedence").unwrap_or(0), path.child("matchingPrecedence"));
+        let (precedence, at) = (spec.int("matchingPrecedence").unwrap_or(0), path.child("matchingPrecedence"));
         match precedence {
-            ..=0 => errors.invalid(&place, precedence, "must be a positive value"),
+            ..=0 => errors.invalid(&at, precedence, "must be a positive value"),
             1 if schema.sub("metadata").text("name") != "exempt" => {
-                errors.invalid(&place, precedence, "only the schema named 'exempt' may have matchingPrecedence 1");
+                errors.invalid(&at, precedence, "only the schema named 'exempt' may have matchingPrecedence 1");
             }
-            10_001.. => errors.invalid(&place, precedence, "must not be greater than 10000"),
+            10_001.. => errors.invalid(&at, precedence, "must not be greater than 10000"),
             _ => {}
         }
         if let Some(method) = spec.get("distinguisherMethod") {
             errors.one_of(&path.child("distinguisherMethod.type"), method.text("type"), &["ByNamespace", "ByUser"]);
         }
-        let place = path.child("priorityLevelConfiguration.name");
+        let at = path.child("priorityLevelConfiguration.name");
         match spec.sub("priorityLevelConfiguration").text("name") {
-            "" => errors.required(&place, "must reference a priority level"),
-            level => errors.messages(&place, level, names::dns1123_subdomain(level)),
+            "" => errors.required(&at, "must reference a priority level"),
+            level => errors.messages(&at, level, names::dns1123_subdomain(level)),
         }
         lists::each(spec, "rules", ANY, &path, &mut errors, &rule);
         fixed_spec(schema, &defaults::SCHEMAS, &mut errors);

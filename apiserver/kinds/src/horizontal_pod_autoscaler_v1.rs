@@ -20,10 +20,10 @@ pub fn kind() -> Kind {
 }
 
 /// Where the parts of a metric stand in this version, and in the stored one.
-type Places = &'static [(&'static str, &'static [&'static str])];
+type Paths = &'static [(&'static str, &'static [&'static str])];
 
 /// By the member that has the metric.
-const WANTED: &[(&str, Places)] = &[
+const WANTED: &[(&str, Paths)] = &[
     (
         "resource",
         &[
@@ -70,7 +70,7 @@ const WANTED: &[(&str, Places)] = &[
     ),
 ];
 
-const PRESENT: &[(&str, Places)] = &[
+const PRESENT: &[(&str, Paths)] = &[
     (
         "resource",
         &[
@@ -118,9 +118,9 @@ const PRESENT: &[(&str, Places)] = &[
 ];
 
 /// A metric in this version's form.
-fn flat(metric: &Value, places: &[(&str, Places)]) -> Value {
+fn flat(metric: &Value, paths: &[(&str, Paths)]) -> Value {
     let mut flat = json!({ "type": metric.text("type") });
-    for (member, parts) in places.iter().filter(|(member, _)| metric.present(member)) {
+    for (member, parts) in paths.iter().filter(|(member, _)| metric.present(member)) {
         for (own, stored) in *parts {
             flat.object(member).put_if_absent(own, metric.sub(member).at(stored).clone());
         }
@@ -129,9 +129,9 @@ fn flat(metric: &Value, places: &[(&str, Places)]) -> Value {
 }
 
 /// The same in the stored form.
-fn deep(metric: &Value, places: &[(&str, Places)]) -> Value {
+fn deep(metric: &Value, paths: &[(&str, Paths)]) -> Value {
     let mut deep = json!({ "type": metric.text("type") });
-    for (member, parts) in places.iter().filter(|(member, _)| metric.present(member)) {
+    for (member, parts) in paths.iter().filter(|(member, _)| metric.present(member)) {
         let target = deep.object(member);
         for (own, stored) in *parts {
             let value = metric.sub(member).sub(own).clone();
@@ -154,8 +154,8 @@ fn deep(metric: &Value, places: &[(&str, Places)]) -> Value {
     deep
 }
 
-fn all(metrics: &[Value], one: fn(&Value, &[(&str, Places)]) -> Value, places: &[(&str, Places)]) -> Vec<Value> {
-    metrics.iter().map(|metric| one(metric, places)).collect()
+fn all(metrics: &[Value], one: fn(&Value, &[(&str, Paths)]) -> Value, paths: &[(&str, Paths)]) -> Vec<Value> {
+    metrics.iter().map(|metric| one(metric, paths)).collect()
 }
 
 /// The behavior is written as Go writes a struct without names for JSON.

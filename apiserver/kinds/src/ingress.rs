@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ingresses_are_judged() {
+    fn ingresses_are_validated() {
         let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
         let rule = |host: &str, path: &str| json!({"rules": [{"host": host, "http": {"paths": [{"path": path, "pathType": "Prefix", "backend": backend}]}}]});
         let table = [

@@ -155,13 +155,13 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn every_kind_has_a_place_of_its_own() {
+    fn every_kind_has_a_resource_of_its_own() {
         let kinds = super::all();
-        let mut places = HashSet::new();
+        let mut seen = HashSet::new();
         let mut keys = HashSet::new();
         for kind in &kinds {
-            let place = (kind.group.clone(), kind.version.clone(), kind.resource.clone());
-            assert!(places.insert(place), "{kind:?} is there twice");
+            let key = (kind.group.clone(), kind.version.clone(), kind.resource.clone());
+            assert!(seen.insert(key), "{kind:?} is there twice");
             let is_stored = kind.translation.is_none();
             assert!(!is_stored || keys.insert(kind.storage_prefix.clone()), "{kind:?} shares its place in the store");
             assert!(kind.storage_prefix.starts_with("/registry/") && kind.storage_prefix.ends_with('/'));

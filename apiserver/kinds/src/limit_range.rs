@@ -97,8 +97,8 @@ const ORDER: &[(&str, &str)] =
 
 fn validate_amounts(limit: &Value, name: &str, path: &Path, errors: &mut Errors) {
     let amount = |list: &str| quantity_of(limit.sub(list).sub(name));
-    for (place, (low, low_name)) in ORDER.iter().enumerate() {
-        for (high, high_name) in &ORDER[place + 1..] {
+    for (index, (low, low_name)) in ORDER.iter().enumerate() {
+        for (high, high_name) in &ORDER[index + 1..] {
             let (Some(lower), Some(higher)) = (amount(low), amount(high)) else { continue };
             if lower <= higher {
                 continue;

@@ -33,12 +33,12 @@ impl Strategy for PolicyStrategy {
 
     fn validate(&self, _context: &Context<'_>, policy: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        judge(policy.sub("spec"), &mut errors);
+        validate(policy.sub("spec"), &mut errors);
         errors.into_vec()
     }
 }
 
-fn judge(spec: &Value, errors: &mut Errors) {
+fn validate(spec: &Value, errors: &mut Errors) {
     let path = Path::root("spec");
     let known = Names { patches: true, ..policy_checks::names_of(spec) };
     let variables = policy_checks::policy(spec, known, &path, errors);
@@ -49,7 +49,7 @@ fn judge(spec: &Value, errors: &mut Errors) {
         errors.required(&mutations, "mutations must contain at least one item");
     }
     for (index, mutation) in spec.items("mutations").iter().enumerate() {
-        judge_mutation(mutation, &compiler, &mutations.index(index), errors);
+        validate_mutation(mutation, &compiler, &mutations.index(index), errors);
     }
     let policy = spec.text("reinvocationPolicy");
     errors.one_of(&path.child("reinvocationPolicy"), policy, admission_checks::REINVOCATION_POLICIES);
@@ -63,7 +63,7 @@ pub fn only_writes(criteria: &Value, path: &Path, errors: &mut Errors) {
     }
 }
 
-fn judge_mutation(mutation: &Value, compiler: &Compiler, path: &Path, errors: &mut Errors) {
+fn validate_mutation(mutation: &Value, compiler: &Compiler, path: &Path, errors: &mut Errors) {
     let patch_type = mutation.text("patchType");
     let Some((_, own, other)) = PATCHES.iter().find(|(known, ..)| *known == patch_type) else {
         let known: Vec<&str> = PATCHES.iter().map(|(known, ..)| *known).collect();
@@ -101,12 +101,12 @@ mod tests {
             "mutations": [mutation],
         });
         let mut errors = Errors::new();
-        judge(&spec, &mut errors);
+        validate(&spec, &mut errors);
         errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
     #[test]
-    fn mutations_are_judged_in_upstreams_words() {
+    fn mutations_are_validated_in_upstreams_words() {
         let apply = |expression: &str| json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}});
         let patch = |expression: &str| json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}});
         let labels = "Object{metadata: Object.metadata{labels: {'a': object.metadata.name}}}";

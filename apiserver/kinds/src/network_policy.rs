@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_judged() {
+    fn ports_are_validated() {
         let table = [
             (json!({"protocol": "TCP", "port": 80, "endPort": 90}), ""),
             (json!({"port": "web"}), ""),

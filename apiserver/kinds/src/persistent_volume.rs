@@ -125,7 +125,7 @@ impl Strategy for VolumeStrategy {
             errors.forbidden(&path.child("persistentvolumesource"), detail);
         }
         errors.immutable(&Path::root("volumeMode"), now.sub("volumeMode"), before.sub("volumeMode"));
-        if before.present("nodeAffinity") && !same(&place(now), &place(before)) {
+        if before.present("nodeAffinity") && !same(&topology(now), &topology(before)) {
             let detail = "field is immutable, except for updating from beta label to GA";
             errors.invalid(&Path::root("nodeAffinity"), now.sub("nodeAffinity").clone(), detail);
         }
@@ -148,16 +148,16 @@ fn csi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
 }
 
 /// Where a volume is, by today's names of the labels that had others as betas.
-fn place(spec: &Value) -> Value {
-    let mut place = spec.sub("nodeAffinity").clone();
-    for term in place.object("required").items_mut("nodeSelectorTerms") {
+fn topology(spec: &Value) -> Value {
+    let mut topology = spec.sub("nodeAffinity").clone();
+    for term in topology.object("required").items_mut("nodeSelectorTerms") {
         for expression in term.items_mut("matchExpressions") {
             let key = expression.text("key").replace("failure-domain.beta.kubernetes.io/", "topology.kubernetes.io/");
             let key = key.replace("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type");
             expression.put("key", key.replace("beta.kubernetes.io/", "kubernetes.io/"));
         }
     }
-    place
+    topology
 }
 
 pub(super) fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volumes_are_judged() {
+    fn volumes_are_validated() {
         let good =
             json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/data"}});
         type Change = fn(&mut Value);

@@ -107,19 +107,19 @@ fn shares(limits: &Value, path: &Path, errors: &mut Errors) {
 }
 
 fn response(response: &Value, path: &Path, errors: &mut Errors) {
-    let place = path.child("queuing");
+    let at = path.child("queuing");
     match (response.text("type"), response.get("queuing")) {
         ("Reject", None) => {}
-        ("Reject", Some(_)) => errors.forbidden(&place, "must be nil if limited.limitResponse.type is not Limited"),
-        ("Queue", None) => errors.required(&place, "must not be empty if limited.limitResponse.type is Limited"),
+        ("Reject", Some(_)) => errors.forbidden(&at, "must be nil if limited.limitResponse.type is not Limited"),
+        ("Queue", None) => errors.required(&at, "must not be empty if limited.limitResponse.type is Limited"),
         ("Queue", Some(queuing)) => {
             let number = |field: &str| queuing.int(field).unwrap_or(0);
             for (field, _) in QUEUING.into_iter().filter(|(field, _)| number(field) <= 0) {
-                errors.invalid(&place.child(field), number(field), "must be positive");
+                errors.invalid(&at.child(field), number(field), "must be positive");
             }
             if number("handSize") > number("queues") {
                 let why = format!("should not be greater than queues ({})", number("queues"));
-                errors.invalid(&place.child("handSize"), number("handSize"), why);
+                errors.invalid(&at.child("handSize"), number("handSize"), why);
             }
         }
         (other, _) => errors.not_supported(&path.child("type"), other, &["Queue", "Reject"]),

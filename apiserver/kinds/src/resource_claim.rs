@@ -1,4 +1,4 @@
-//! ResourceClaim (resource.k8s.io/v1): a wish for devices, and those that somebody has allocated for it.
+//! ResourceClaim (resource.k8s.io/v1): a request for devices, and those that have been allocated for it.
 
 use keelson_objects::field::FieldError;
 use serde_json::Value;
@@ -48,7 +48,7 @@ pub(super) fn validate_spec(context: &Context<'_>, spec: &Value, path: &Path, er
     }
 }
 
-/// What was asked for stays, so it is not judged again.
+/// What was asked for stays, so it is not validated again.
 pub(super) fn same_spec(object: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::new();
     errors.immutable(&Path::root("spec"), object.sub("spec"), old.sub("spec"));

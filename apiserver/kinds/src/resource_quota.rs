@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_are_judged() {
+    fn quotas_are_validated() {
         let table = [
             (json!({"hard": {"pods": "10", "requests.cpu": "1", "count/jobs.batch": "3"}}), ""),
             (

@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn rules_are_about_resources_or_paths() {
-        let judge = |rule: Value, namespaced| {
+        let validate = |rule: Value, namespaced| {
             let mut errors = Errors::new();
             validate_rule(&rule, namespaced, &Path::root("rules").index(0), &mut errors);
             errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -121,7 +121,7 @@ mod tests {
             ),
         ];
         for (rule, namespaced, expected) in table {
-            assert_eq!(judge(rule.clone(), namespaced), expected, "{rule}");
+            assert_eq!(validate(rule.clone(), namespaced), expected, "{rule}");
         }
     }
 }

@@ -126,8 +126,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subjects_are_judged_by_their_kind() {
-        let judge = |subject: &Value, namespaced| {
+    fn subjects_are_validated_by_their_kind() {
+        let validate = |subject: &Value, namespaced| {
             let mut errors = Errors::new();
             validate_subject(subject, namespaced, &Path::root("subjects").index(0), &mut errors);
             errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -145,7 +145,7 @@ mod tests {
             ),
         ];
         for (subject, namespaced, expected) in table {
-            assert_eq!(judge(&subject, namespaced), expected, "{subject}");
+            assert_eq!(validate(&subject, namespaced), expected, "{subject}");
         }
     }
 

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_judged() {
+    fn sets_are_validated() {
         type Change = fn(&mut Value);
         let table: [(Change, &[&str]); 7] = [
             (|_| {}, &[]),

@@ -50,8 +50,9 @@ impl Strategy for ClassStrategy {
     fn warnings(&self, _context: &Context<'_>, class: &Value, _old: Option<&Value>) -> Vec<String> {
         let mut all = Vec::new();
         for (index, topology) in class.items("allowedTopologies").iter().enumerate() {
-            for (place, expression) in topology.items("matchLabelExpressions").iter().enumerate() {
-                let told = |advice| format!("allowedTopologies[{index}].matchLabelExpressions[{place}].key: {advice}");
+            for (position, expression) in topology.items("matchLabelExpressions").iter().enumerate() {
+                let told =
+                    |advice| format!("allowedTopologies[{index}].matchLabelExpressions[{position}].key: {advice}");
                 all.extend(warnings::node_label(expression.text("key")).map(told));
             }
         }
@@ -149,7 +150,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn classes_are_judged() {
+    fn classes_are_validated() {
         let class = json!({"provisioner": "", "reclaimPolicy": "Recycle", "volumeBindingMode": "Immediate"});
         let mut errors = Errors::new();
         validate(&class, &mut errors);

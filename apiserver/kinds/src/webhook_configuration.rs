@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn webhooks_are_judged_in_upstreams_words() {
+    fn webhooks_are_validated_in_upstreams_words() {
         let good = || hook("a.example.com", json!({}));
         assert_eq!(told(vec![good(), hook("b.example.com", json!({}))]), "");
         assert_eq!(told(vec![good(), good()]), r#"webhooks[1].name: Duplicate value: "a.example.com""#);

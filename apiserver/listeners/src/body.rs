@@ -56,8 +56,8 @@ pub(super) fn too_large() -> StatusError {
     StatusError::request_entity_too_large(format!("limit is {BODY_LIMIT}"))
 }
 
-/// Reads on for a while without keeping anything: a client that is still sending would take an early answer with
-/// the end of the connection for a network failure, and never see the answer.
+/// Reads on for a while without keeping anything: a client that is still sending would take an early response with
+/// the end of the connection for a network failure, and never see the response.
 pub(super) async fn drain(payload: &mut Incoming, code: u16) {
     if payload.is_end_stream() {
         return;

@@ -31,17 +31,17 @@ use crate::{
     audit::Origin,
     authentication::User,
     cache::{WatchItem, WatchStream},
-    courtesy,
     explain::advisers,
-    pipeline::{Answer, BODY_LIMIT, Body, Content, LeaderGuard, Options, Request},
+    pipeline::{BODY_LIMIT, Body, Content, LeaderGuard, Options, Reply, Request},
     registry::{Derived, Verb},
     request_info::{RequestInfo, Target},
+    yielding,
 };
 
 /// Watches of one thread that are told within this time are told of the same event.
 const SAME_EVENT: Duration = Duration::from_millis(1);
 
-pub struct Door {
+pub struct Calls {
     gate: Arc<Gate>,
     /// The response to a GET without a target.
     discovery: Derived<Bytes>,
@@ -99,9 +99,9 @@ impl Caller {
     }
 }
 
-impl Door {
-    pub fn new(gate: Arc<Gate>) -> Door {
-        Door { gate, discovery: Derived::new(|kinds, _| discovery::everything(kinds)), remotes: Remotes::default() }
+impl Calls {
+    pub fn new(gate: Arc<Gate>) -> Calls {
+        Calls { gate, discovery: Derived::new(|kinds, _| discovery::everything(kinds)), remotes: Remotes::default() }
     }
 
     fn route<'a>(
@@ -198,7 +198,7 @@ impl Door {
             if body_bytes > BODY_LIMIT {
                 return Err(body::too_large());
             }
-            let answer = match &route.remote {
+            let reply = match &route.remote {
                 Some(remote) => Box::pin(self.relay(caller, &route, remote).call(route.verb, body)).await?,
                 None => {
                     let mut request = self.request(caller, &route).await?;
@@ -213,7 +213,7 @@ impl Door {
                     self.gate.execute(request).await.0?
                 }
             };
-            Ok((answer.code, response(answer)))
+            Ok((reply.code, response(reply)))
         });
         Ok(self.pass((caller, &route), body_bytes, work).await?.0)
     }
@@ -267,15 +267,15 @@ impl Door {
     }
 }
 
-impl Door {
+impl Calls {
     async fn respond(&self, caller: Caller, call: CallRequest) -> CallResponse {
-        let failure = |error: StatusError| response(Answer::bytes(error.code(), error.status().to_bytes().into()));
+        let failure = |error: StatusError| response(Reply::bytes(error.code(), error.status().to_bytes().into()));
         if call.verb() == WireVerb::Get && call.target.as_ref().is_some_and(|target| *target == WireTarget::default()) {
             return Box::pin(self.discover(&caller.user)).await.unwrap_or_else(failure);
         }
         if let Some(target) = call.target.as_ref().filter(|target| advisers::is_meant(target)) {
             let taken = self.gate.explain.advisers.reply(&caller.user, &target.name, call.body);
-            return taken.map_or_else(failure, |()| response(Answer::bytes(200, "{}".into())));
+            return taken.map_or_else(failure, |()| response(Reply::bytes(200, "{}".into())));
         }
         self.call_target(&caller, call).await.unwrap_or_else(failure)
     }
@@ -284,7 +284,7 @@ impl Door {
     async fn discover(&self, user: &User) -> Result<CallResponse, StatusError> {
         let work = pin!(async {
             self.gate.pipeline.kinds_settled().await;
-            Ok(response(Answer::bytes(200, Bytes::clone(&self.discovery.of(&self.gate.pipeline.registry)))))
+            Ok(response(Reply::bytes(200, Bytes::clone(&self.discovery.of(&self.gate.pipeline.registry)))))
         });
         let load = Load { is_public: true, ..Load::of(table::LIGHT) };
         self.gate.pass(&mut Passage::begin(), (user, &RequestInfo::of_path("get", "/apis")), load, work).await
@@ -308,7 +308,7 @@ impl Door {
 }
 
 #[tonic::async_trait]
-impl Api for Door {
+impl Api for Calls {
     async fn call(&self, call: Call<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let (caller, call) = Caller::of(call, &self.gate)?;
         Ok(Response::new(self.respond(caller, call).await))
@@ -322,8 +322,8 @@ impl Api for Door {
     }
 }
 
-fn response(answer: Answer) -> CallResponse {
-    let body = match answer.content {
+fn response(reply: Reply) -> CallResponse {
+    let body = match reply.content {
         Content::Object(json) => json,
         Content::List(mut listing) => {
             listing.entries.iter_mut().for_each(|entry| *entry = entry.traced());
@@ -331,14 +331,14 @@ fn response(answer: Answer) -> CallResponse {
         }
         Content::Watch(_) => Bytes::new(),
     };
-    CallResponse { code: i32::from(answer.code), body, warnings: answer.warnings }
+    CallResponse { code: i32::from(reply.code), body, warnings: reply.warnings }
 }
 
 fn events(watch: Box<WatchStream>) -> impl Stream<Item = WatchResponse> {
     stream::unfold(watch, |mut watch| async move {
         let items = watch.next().await?;
         // The workers of the REST listener have most to do.
-        courtesy::give_way(SAME_EVENT);
+        yielding::give_way(SAME_EVENT);
         Some((WatchResponse { events: items.iter().map(event).collect() }, watch))
     })
 }
@@ -353,3 +353,7 @@ fn event(item: &WatchItem) -> WatchEvent {
     };
     WatchEvent { r#type: kind.into(), object: item.traced_object() }
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Calls as Door;

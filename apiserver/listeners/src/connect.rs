@@ -2,6 +2,9 @@
 //!
 //! Their interface, [`Connect`](crate::registry::Connect), was released with actix-web's request and response, which are made and
 //! taken apart here. Nothing of actix-web's server runs, and bodies are not copied.
+//!
+//! hyper serves all HTTP, so that there is one parser and one h2 to keep safe. These handlers get actix-web's types, because their
+//! interface was released with them.
 
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
 use actix_web::body::{BodySize, MessageBody};

@@ -236,8 +236,8 @@ impl hyper::service::Service<http::Request<Incoming>> for Service {
             let wants_upgrade = head.headers.contains_key(header::UPGRADE);
             // RFC 9112, section 3.2.
             if version == Version::HTTP_11 && head.headers.get_all(header::HOST).iter().count() != 1 {
-                let refusal = message::with_status(StatusCode::BAD_REQUEST).header(header::CONNECTION, "close");
-                return Ok(refusal.bytes("a request needs exactly one Host header\n"));
+                let rejection = message::with_status(StatusCode::BAD_REQUEST).header(header::CONNECTION, "close");
+                return Ok(rejection.bytes("a request needs exactly one Host header\n"));
             }
             let mut response = match is_http2 && heads::is_large(&head.headers) {
                 true => Box::pin(connection.handle_large(head, body)).await,

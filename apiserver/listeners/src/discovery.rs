@@ -91,7 +91,7 @@ impl Discovery {
     }
 }
 
-/// Every group of the cluster in one aggregated document, the core group too: what components ask the gRPC door for.
+/// Every group of the cluster in one aggregated document, the core group too: what components ask the gRPC listener for.
 pub(super) fn everything(kinds: &Kinds) -> Bytes {
     // Where a webhook converts they get the stored version, so that garbage and namespaces go without it.
     let is_offered = |kind: &Kind| {

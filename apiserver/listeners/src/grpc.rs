@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::Server;
 
-use super::{calls::Door, endpoints, gate::Gate};
+use super::{calls::Calls, endpoints, gate::Gate};
 use crate::pipeline::{BODY_LIMIT, Pipeline};
 use accepted::Accepted;
 
@@ -26,7 +26,7 @@ const STREAMS: u32 = 10_000;
 const HANDSHAKES: usize = 4096;
 const HANDSHAKE: Duration = Duration::from_secs(10);
 /// A list can be larger than a request may.
-const ANSWER_LIMIT: usize = 1 << 30;
+const RESPONSE_LIMIT: usize = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -84,9 +84,9 @@ async fn serve_connections(
     endpoints: EndpointsServer<endpoints::Service>,
     shutdown: &Shutdown,
 ) -> Result<(), tonic::transport::Error> {
-    let service = ApiServer::new(Door::new(gate.clone()))
+    let service = ApiServer::new(Calls::new(gate.clone()))
         .max_decoding_message_size(2 * BODY_LIMIT)
-        .max_encoding_message_size(ANSWER_LIMIT);
+        .max_encoding_message_size(RESPONSE_LIMIT);
     Server::builder()
         .max_concurrent_streams(STREAMS)
         .initial_stream_window_size(4 << 20)

@@ -11,14 +11,14 @@ use tokio::sync::oneshot;
 
 use super::gate::Gate;
 use crate::audit;
-use crate::pipeline::{Answer, Pipeline, Request, refused};
+use crate::pipeline::{Pipeline, Reply, Request, refused};
 use crate::registry::Verb;
 
 /// Of the body and the stored object together. Below it, a request takes about a millisecond.
 const LARGE: usize = 64 << 10;
 
 /// The response, and the warnings of a request that failed.
-type Outcome = (Result<Answer, StatusError>, Vec<String>);
+type Outcome = (Result<Reply, StatusError>, Vec<String>);
 
 impl Gate {
     /// Gives an authorized request to the pipeline.

@@ -15,7 +15,6 @@ mod credentials;
 mod discovery;
 mod encode;
 mod endpoints;
-pub mod fellows;
 mod flow_control;
 pub mod gate;
 pub mod grpc;
@@ -35,6 +34,7 @@ mod past;
 mod path;
 #[doc(hidden)]
 pub mod peer_encryption;
+pub mod peers;
 mod query;
 mod relay;
 mod respond;
@@ -49,10 +49,14 @@ mod watching;
 mod yaml;
 
 use apiserver_core::{
-    audit, authentication, authorization, cache, caller, cluster, courtesy, defaults, metrics, pipeline, reach,
-    registry, request, request_info, tables, user,
+    audit, authentication, authorization, cache, caller, cluster, defaults, metrics, pipeline, reach, registry,
+    request, request_info, tables, user, yielding,
 };
 use apiserver_explain as explain;
 use apiserver_handlers::{aggregation, proxy, streams};
 use apiserver_storage as storage;
 use apiserver_validation::{amounts, config_file, fields};
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use peers as fellows;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::{StatusCode, header};
 use keelson_objects::openapi::{
-    Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_ANSWER,
+    Custom, Document, Documents, Foreign, Served, Subresource, V2_PROTOBUF, V2_PROTOBUF_RESPONSE,
 };
 use tokio::task::spawn_blocking;
 
@@ -62,7 +62,7 @@ pub(super) async fn respond(request: &Head, documents: &Arc<Documents>) -> Optio
         "/openapi/v3" => message::json(&documents.v3_index()).ok(),
         "/openapi/v2" => {
             let protobuf = request.text(header::ACCEPT).contains(V2_PROTOBUF);
-            let content_type = if protobuf { V2_PROTOBUF_ANSWER } else { "application/json" };
+            let content_type = if protobuf { V2_PROTOBUF_RESPONSE } else { "application/json" };
             let documents = documents.clone();
             let make = move || if protobuf { documents.v2_protobuf() } else { documents.v2_json() };
             Some(send(request, spawn_blocking(make).await.ok()?, content_type))

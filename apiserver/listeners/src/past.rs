@@ -18,7 +18,7 @@ use super::{encode, gate::Gate, history, views, warnings};
 use crate::cache::Listing;
 use crate::caller::{Caller, PREFIX};
 use crate::flow_control::Held;
-use crate::pipeline::{Answer, Content, Options};
+use crate::pipeline::{Content, Options, Reply};
 use crate::registry::Kinds;
 use crate::tables;
 use crate::user::User;
@@ -72,7 +72,7 @@ pub(super) async fn respond(gate: &Gate, user: &Arc<User>, read: Read<'_>) -> Re
         _ if verb == "get" => Content::Object(listing.entries[0].to_json()),
         _ => Content::List(listing),
     };
-    let response = respond::answer(&kind, Answer { code: 200, content, warnings }, form, head, &mut None).await;
+    let response = respond::respond(&kind, Reply { code: 200, content, warnings }, form, head, &mut None).await;
     Ok(response.map(|body| match body {
         Body::Chunks(chunks, length) => Body::Chunks(holding(chunks, held).boxed_local(), length),
         whole => whole,

@@ -1,6 +1,8 @@
 //! Calls of the gRPC port that an extension API server serves: they go on as HTTP, in the caller's name.
 //!
 //! A leader's guard does not reach there, since it is a condition on this cluster's store.
+//!
+//! With this, controllers reach every kind by one client.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +16,7 @@ use super::path;
 use crate::aggregation::{self, Question, Remote};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
-use crate::pipeline::{Answer, Body, Options};
+use crate::pipeline::{Body, Options, Reply};
 use crate::registry::Verb;
 use crate::request_info::Target;
 use crate::user::User;
@@ -63,7 +65,7 @@ pub(super) fn verb_over_http(verb: Verb, target: Target<'_>) -> Result<Verb, Sta
 }
 
 impl Relay<'_> {
-    pub async fn call(self, verb: Verb, body: Body) -> Result<Answer, StatusError> {
+    pub async fn call(self, verb: Verb, body: Body) -> Result<Reply, StatusError> {
         let options = self.options;
         let mut question = self
             .question()?
@@ -84,7 +86,7 @@ impl Relay<'_> {
             Verb::Delete | Verb::DeleteCollection => Method::DELETE,
         };
         let (code, body) = question.ask(&self.cluster, self.remote).await?;
-        Ok(Answer::bytes(code, body))
+        Ok(Reply::bytes(code, body))
     }
 
     pub async fn watch(self) -> Result<BoxStream<'static, WatchResponse>, StatusError> {

@@ -1,4 +1,4 @@
-//! From the pipeline's answer to an HTTP response.
+//! From the pipeline's response to an HTTP response.
 
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header, response::Builder};
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     cache::Listing,
-    pipeline::{Answer, Content},
+    pipeline::{Content, Reply},
     registry::{IncludeObject, Kind},
 };
 
@@ -26,7 +26,7 @@ const ONE_PIECE: usize = 256 * 1024;
 /// A list up to this size is converted in about a millisecond.
 const CONVERTED_IN_PLACE: usize = 64 * 1024;
 
-/// What the client asked of the answer's form.
+/// What the client asked of the response's form.
 #[derive(Clone, Copy)]
 pub(super) struct Form {
     pub accepted: Accepted,
@@ -45,10 +45,10 @@ impl Form {
     };
 }
 
-/// `request` and the rest of its body are of the client that the answer is for.
-pub(super) async fn answer(
+/// `request` and the rest of its body are of the client that the response is for.
+pub(super) async fn respond(
     kind: &Kind,
-    answer: Answer,
+    respond: Reply,
     mut form: Form,
     request: &Head,
     body: &mut Option<Incoming>,
@@ -57,9 +57,9 @@ pub(super) async fn answer(
     if kind.form.is_some() && form.accepted.encoding == Encoding::Protobuf && form.accepted.view == View::Plain {
         form.accepted.encoding = Encoding::Json;
     }
-    let code = StatusCode::from_u16(answer.code).unwrap_or(StatusCode::OK);
-    let builder = begin(code, &answer.warnings);
-    let result = match answer.content {
+    let code = StatusCode::from_u16(respond.code).unwrap_or(StatusCode::OK);
+    let builder = begin(code, &respond.warnings);
+    let result = match respond.content {
         Content::Object(json) => object(kind, &json, form).map(|bytes| send(builder, bytes, form)),
         Content::List(listing) if form.accepted.view == View::Plain && is_json(form) => {
             Ok(plain_list(builder, listing, form))
@@ -106,10 +106,10 @@ async fn converted_list(listing: Listing, form: Form) -> Result<Bytes, StatusErr
 }
 
 pub(super) fn error(failure: &StatusError, form: Form) -> Response {
-    refusal(failure, &[], form)
+    rejection(failure, &[], form)
 }
 
-pub(super) fn refusal(failure: &StatusError, warnings: &[String], form: Form) -> Response {
+pub(super) fn rejection(failure: &StatusError, warnings: &[String], form: Form) -> Response {
     let code = StatusCode::from_u16(failure.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut builder = begin(code, warnings);
     if let Some(seconds) = failure.retry_after_seconds() {

@@ -99,7 +99,7 @@ pub(super) async fn handle(router: &Router, mut head: Head, payload: Incoming) -
     let is_drained = outcome.is_err() || head.version < Version::HTTP_2;
     let mut response = outcome.unwrap_or_else(|failure| {
         passage.record.iter().for_each(|record| record.failed(&failure));
-        respond::refusal(&failure, &exchange.warnings, exchange.form)
+        respond::rejection(&failure, &exchange.warnings, exchange.form)
     });
     if let Some(payload) = exchange.payload.as_mut().filter(|_| is_drained) {
         body::drain(payload, response.status().as_u16()).await;
@@ -303,7 +303,7 @@ async fn resource(
         request.options.forget_delete_options();
     }
     match gate.execute(request).await {
-        (Ok(answer), _) => Ok(respond::answer(&kind, answer, exchange.form, head, &mut exchange.payload).await),
+        (Ok(response), _) => Ok(respond::respond(&kind, response, exchange.form, head, &mut exchange.payload).await),
         (Err(failure), warnings) => {
             exchange.warnings = warnings.into_iter().chain(kind.deprecation.as_deref().map(str::to_owned)).collect();
             Err(failure)

@@ -1,5 +1,5 @@
 //! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service,
-//! the Service at whose address the cluster's DNS answers, and the StorageClass of
+//! the Service at whose address the cluster's DNS responds, and the StorageClass of
 //! claims that name none.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};

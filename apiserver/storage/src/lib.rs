@@ -1,17 +1,19 @@
 //! The store as the API server sees it: an etcd v3 client with optimistic transactions.
 //!
-//! - [`Store`] is the cheap handle. Calls go through a task (`pump`) that keeps a connection, batches what is queued into
+//! - [`Store`] is the cheap handle. Calls go through a task (`connection`) that keeps a connection, batches what is queued into
 //!   raftstore's pipelined stream, or makes plain unary calls where the store is an etcd. Each worker thread of the REST
-//!   door has a pump of its own (`per_thread`).
+//!   listener has a task of its own (`per_thread`).
 //! - [`Write`] and [`Outcome`] are the one transaction that the pipeline makes: the key must still be at a known revision.
-//!   It commits at most once: a lost answer is resolved by asking again under the same condition.
+//!   It commits at most once: a lost response is resolved by asking again under the same condition.
 //! - Values are encrypted and decrypted on their way (`encrypted`): callers see plain ones.
-//! - Several endpoints are tried in turn, and one that hangs is left (`lookout`); a call
-//!   fails only when none has answered within its deadline.
+//! - Several endpoints are tried in turn, and one that hangs is left (`discovery`); a call
+//!   fails only when none has responded within its deadline.
 
 pub mod author;
 pub mod compaction;
 mod companion;
+mod connection;
+mod discovery;
 mod encrypted;
 pub mod encryption;
 mod endpoints;
@@ -19,10 +21,8 @@ mod error;
 #[doc(hidden)]
 pub mod health;
 mod leases;
-mod lookout;
 pub mod members;
 mod per_thread;
-mod pump;
 mod transaction;
 mod unary;
 
@@ -49,7 +49,7 @@ use leases::Leases;
 pub use per_thread::{Lane, PerThread};
 pub use transaction::{Condition, Outcome, Stored, Write};
 
-/// Calls that wait for the pump; beyond it callers wait for a place.
+/// Calls that wait for the connection's task. Beyond that, callers wait to enqueue theirs.
 const QUEUE: usize = 8192;
 /// How long a call may take over all its attempts.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ pub(crate) struct Pending {
     pub reply: oneshot::Sender<Result<answer::Response, Error>>,
 }
 
-/// The way to a pump.
+/// The queue of a connection's task.
 #[derive(Clone)]
 struct Queue {
     calls: mpsc::Sender<Pending>,
@@ -91,18 +91,18 @@ pub struct Store {
 }
 
 impl Store {
-    /// Starts a pump on the present tokio runtime. Pumps end with the last handle; `failed` is called if one ends otherwise.
+    /// Starts the task on the present tokio runtime. It ends with the last handle; `failed` is called if it ends otherwise.
     pub fn start(endpoints: Endpoints, failed: impl Fn(String) + Send + Sync + 'static) -> Store {
         let endpoints = Arc::new(endpoints);
-        keelson_process::spawn(lookout::run(Arc::downgrade(&endpoints)));
-        let (pump_endpoints, failed) = (endpoints.clone(), Arc::new(failed));
+        keelson_process::spawn(discovery::run(Arc::downgrade(&endpoints)));
+        let (connection_endpoints, failed) = (endpoints.clone(), Arc::new(failed));
         let queues = PerThread::new(move || {
             let (queue, calls) = mpsc::channel(QUEUE);
-            let pump = tokio::spawn(pump::run(calls, pump_endpoints.clone()));
+            let task = tokio::spawn(connection::run(calls, connection_endpoints.clone()));
             let failed = failed.clone();
             tokio::spawn(async move {
                 // One that was cancelled went with its runtime.
-                if let Err(error) = pump.await
+                if let Err(error) = task.await
                     && error.is_panic()
                 {
                     failed(format!("the store client failed: {error}"));
@@ -127,9 +127,9 @@ impl Store {
         self.encryption.rules().is_some_and(|rules| rules.providers(key).is_some_and(|it| it.encrypts()))
     }
 
-    /// One attempt; the answer or why there is none.
+    /// One attempt; the response or why there is none.
     async fn call(&self, request: call::Request) -> Result<answer::Response, Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let traceparent = keelson_process::telemetry::current_traceparent().unwrap_or_default();
         let queue = self.queues.get();
         let eagerness = match request {
@@ -137,7 +137,7 @@ impl Store {
             _ => &queue.reads,
         };
         queue.calls.send(Pending { request, traceparent, reply }).await.map_err(|_| Error::Stopped)?;
-        eagerness.wait(answer).await.unwrap_or(Err(Error::Lost("the connection's task ended".to_owned())))
+        eagerness.wait(response).await.unwrap_or(Err(Error::Lost("the connection's task ended".to_owned())))
     }
 
     /// Attempts until the deadline, for calls that may be repeated.

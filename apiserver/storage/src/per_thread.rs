@@ -1,6 +1,6 @@
 //! One of something for each thread that runs a runtime of its own, and a common one for all others.
 //!
-//! A worker of the REST door then speaks with the store itself: a request crosses to no other thread on its way, which at
+//! A worker of the REST listener then speaks with the store itself: a request crosses to no other thread on its way, which at
 //! one client is most of what a read costs.
 
 use std::any::Any;

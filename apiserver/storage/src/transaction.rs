@@ -50,7 +50,7 @@ pub struct Write {
 pub enum Outcome {
     Committed {
         revision: i64,
-        /// The store has said so itself. Else an attempt without an answer must have done it, and of a delete the revision
+        /// The store has said so itself. Else an attempt without a response must have done it, and of a delete the revision
         /// is unknown: it is after the one that is said.
         is_certain: bool,
     },
@@ -104,7 +104,7 @@ impl Write {
         request
     }
 
-    /// Reads the answer. `doubtful`: an earlier attempt of the same transaction may have committed unseen, so finding
+    /// Reads the response. `doubtful`: an earlier attempt of the same transaction may have committed unseen, so finding
     /// our own value (or, for a delete, nothing) means that it did.
     pub(crate) fn outcome(&self, response: TxnResponse, doubtful: bool) -> Result<Outcome, Error> {
         if response.succeeded {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_answer_is_told_from_a_lost_race() {
+    fn a_lost_response_is_told_from_a_lost_race() {
         let ours = Some(("new", 9));
         let theirs = Some(("other", 9));
         let committed = |revision| Ok::<_, ()>(Outcome::Committed { revision, is_certain: false });
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_creation_whose_answer_was_lost_is_known_by_its_uid() {
+    fn a_creation_whose_response_was_lost_is_known_by_its_uid() {
         let creation = Write { expected: 0, ..write(Some(r#"{"metadata":{"uid":"a"}}"#)) };
         for (found, is_ours) in
             [(r#"{"metadata":{"uid":"a"},"status":{}}"#, true), (r#"{"metadata":{"uid":"b"}}"#, false)]
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_condition_that_failed() {
+    fn a_rejection_names_the_condition_that_failed() {
         let mut guarded = write(Some("new"));
         guarded.guard = Some(Condition { key: "/registry/leases/x".into(), revision: 5 });
         guarded.companions =

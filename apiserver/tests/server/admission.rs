@@ -45,8 +45,8 @@ async fn a_namespace_holds_its_pods_to_a_standard() {
         .once(NAMESPACE, |namespace| namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"].is_string())
         .await;
 
-    let (code, refusal, _) = ask(&mut client, Method::POST, PODS, pod("late", true)).await;
-    assert_eq!((code, &refusal["message"]), (403, &json!(format!("pods \"late\" is forbidden: violates {FOUND}"))));
+    let (code, rejection, _) = ask(&mut client, Method::POST, PODS, pod("late", true)).await;
+    assert_eq!((code, &rejection["message"]), (403, &json!(format!("pods \"late\" is forbidden: violates {FOUND}"))));
     assert_eq!(ask(&mut client, Method::POST, PODS, pod("modest", false)).await.0, 201);
     let early = format!("{PODS}/early");
     assert_eq!(ask(&mut client, Method::PATCH, &early, json!({"metadata": {"labels": {"a": "b"}}})).await.0, 200);
@@ -92,7 +92,7 @@ async fn a_binding_passes_admission_and_brings_the_zone_of_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_comes_with_the_warnings_so_far() {
+async fn a_rejection_comes_with_the_warnings_so_far() {
     let (_cluster, mut client) = start().await;
     let misspelled = json!({"metadata": {"name": "web"}, "spec": {"contianers": []}});
     let (code, _, warnings) = ask(&mut client, Method::POST, PODS, misspelled).await;

@@ -18,7 +18,7 @@ const THINGS: &str = "/apis/things.example.com/v1/things";
 
 /// Tells who it believes to be asked by.
 async fn things(cluster: &Cluster) -> SocketAddr {
-    let answer = |head: &Parts, body: Value| {
+    let response = |head: &Parts, body: Value| {
         if head.headers.contains_key("upgrade") {
             let upgrade =
                 Response::builder().status(101).header("connection", "upgrade").header("upgrade", "websocket");
@@ -39,7 +39,7 @@ async fn things(cluster: &Cluster) -> SocketAddr {
         });
         Some(Response::builder().status(202).header("x-own", "1").body(seen.to_string()).expect("a response"))
     };
-    listen(cluster, answer).await
+    listen(cluster, response).await
 }
 
 /// A Service of another name for this machine, and an APIService that leads there.
@@ -75,7 +75,7 @@ async fn until(client: &mut Rest, status: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_extension_api_server_answers_for_its_group() {
+async fn an_extension_api_server_serves_its_group() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
     let (code, _) = client.json(Method::GET, THINGS, Value::Null).await;
@@ -162,7 +162,7 @@ async fn a_server_that_is_gone_is_told_of() {
 async fn what_an_extension_api_server_serves_is_discovered_and_described() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
-    let answer = |head: &Parts, _: Value| {
+    let response = |head: &Parts, _: Value| {
         let document = match head.uri.path() {
             "/apis/things.example.com/v1" => json!({"resources": [
                 {"name": "things/status", "kind": "Thing", "verbs": ["get"]},
@@ -176,7 +176,7 @@ async fn what_an_extension_api_server_serves_is_discovered_and_described() {
         };
         Some(Response::new(document.to_string()))
     };
-    register(&mut client, listen(&cluster, answer).await).await;
+    register(&mut client, listen(&cluster, response).await).await;
     until(&mut client, "True").await;
     let things = &discovered(&mut client).await["resources"][0];
     assert_eq!(json!([things["categories"], things["subresources"][0]["subresource"]]), json!([["all"], "status"]));

@@ -13,9 +13,9 @@ const ADDRESSES: &str = "/apis/networking.k8s.io/v1/ipaddresses";
 async fn until(client: &mut Rest, path: &str, expected: impl Fn(u16, &Value) -> bool) -> Value {
     let wait = async {
         loop {
-            let (code, answer) = client.json(Method::GET, path, Value::Null).await;
-            if expected(code, &answer) {
-                return answer;
+            let (code, response) = client.json(Method::GET, path, Value::Null).await;
+            if expected(code, &response) {
+                return response;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

@@ -11,13 +11,13 @@ use crate::custom::{DEFINITIONS, define, get};
 use crate::harness::{ADMIN, Cluster, Events, Rest};
 use crate::listener::listen;
 
-const V1: &str = "/apis/example.com/v1/namespaces/default/doors";
-const V2: &str = "/apis/example.com/v2/namespaces/default/doors";
+const V1: &str = "/apis/example.com/v1/namespaces/default/gates";
+const V2: &str = "/apis/example.com/v2/namespaces/default/gates";
 
 #[derive(Default)]
 struct Webhook {
     converted: usize,
-    /// A place in its answers, and what it wrongly puts there.
+    /// A place in its responses, and what it wrongly puts there.
     fault: Option<(&'static str, Value)>,
 }
 
@@ -47,13 +47,13 @@ fn versions(stored: &str) -> Value {
     json!([version("v1", &["hostPort"]), version("v2", &["host", "port"])])
 }
 
-/// With the door `front`, stored as v1.
+/// With the object `front`, stored as v1.
 async fn start() -> (Cluster, Rest, Arc<Mutex<Webhook>>) {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
     let webhook = Arc::<Mutex<Webhook>>::default();
     let state = webhook.clone();
-    let answer = move |_: &Parts, mut review: Value| {
+    let response = move |_: &Parts, mut review: Value| {
         let (request, mut state) = (review["request"].take(), state.lock().expect("a state"));
         let objects =
             request["objects"].as_array()?.iter().map(|object| convert(object, &request["desiredAPIVersion"]));
@@ -61,15 +61,15 @@ async fn start() -> (Cluster, Rest, Arc<Mutex<Webhook>>) {
         let objects = Value::from_iter(objects);
         review["response"] =
             json!({"uid": request["uid"], "result": {"status": "Success"}, "convertedObjects": objects});
-        if let Some((place, value)) = &state.fault {
-            *review.pointer_mut(place).expect("a place") = value.clone();
+        if let Some((path, value)) = &state.fault {
+            *review.pointer_mut(path).expect("a place") = value.clone();
         }
         Some(Response::new(review.to_string()))
     };
-    let address = listen(&cluster, answer).await;
+    let address = listen(&cluster, response).await;
     let ca = BASE64_STANDARD.encode(std::fs::read(cluster.directory.path().join("ca.crt")).expect("a CA"));
-    let definition = json!({"metadata": {"name": "doors.example.com"}, "spec": {
-        "group": "example.com", "scope": "Namespaced", "names": {"plural": "doors", "kind": "Door"},
+    let definition = json!({"metadata": {"name": "gates.example.com"}, "spec": {
+        "group": "example.com", "scope": "Namespaced", "names": {"plural": "gates", "kind": "Gate"},
         "versions": versions("v1"),
         "conversion": {"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v1"],
             "clientConfig": {"url": format!("https://{address}/convert"), "caBundle": ca}}},
@@ -122,7 +122,7 @@ async fn every_verb_speaks_its_own_version() {
 async fn an_unchanged_write_moves_an_object_to_the_new_storage_version() {
     let (mut cluster, mut client, webhook) = start().await;
     let change = json!({"spec": {"versions": versions("v2")}});
-    assert_eq!(client.json(Method::PATCH, &format!("{DEFINITIONS}/doors.example.com"), change).await.0, 200);
+    assert_eq!(client.json(Method::PATCH, &format!("{DEFINITIONS}/gates.example.com"), change).await.0, 200);
     cluster.restart().await;
     let mut client = cluster.rest(ADMIN).await;
     let path = format!("{V2}/front");
@@ -138,26 +138,26 @@ async fn a_policy_sees_the_version_that_it_names_and_a_quota_counts_each_object_
     let (_cluster, mut client, _) = start().await;
     let group = "/apis/admissionregistration.k8s.io/v1";
     let rule =
-        json!({"apiGroups": ["example.com"], "apiVersions": ["v2"], "operations": ["CREATE"], "resources": ["doors"]});
+        json!({"apiGroups": ["example.com"], "apiVersions": ["v2"], "operations": ["CREATE"], "resources": ["gates"]});
     let spec = json!({"reinvocationPolicy": "Never", "matchConstraints": {"resourceRules": [rule]}, "mutations": [
         {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": "Object{port: object.port + '0'}"}}]});
-    let named = |spec: Value| json!({"metadata": {"name": "doors"}, "spec": spec});
+    let named = |spec: Value| json!({"metadata": {"name": "gates"}, "spec": spec});
     create(&mut client, &format!("{group}/mutatingadmissionpolicies"), named(spec)).await;
-    create(&mut client, &format!("{group}/mutatingadmissionpolicybindings"), named(json!({"policyName": "doors"})))
+    create(&mut client, &format!("{group}/mutatingadmissionpolicybindings"), named(json!({"policyName": "gates"})))
         .await;
     let quotas = "/api/v1/namespaces/default/resourcequotas";
-    create(&mut client, quotas, named(json!({"hard": {"count/doors.example.com": "2"}}))).await;
-    crate::policies::until_used(&mut client, "doors", json!({"count/doors.example.com": "1"})).await;
+    create(&mut client, quotas, named(json!({"hard": {"count/gates.example.com": "2"}}))).await;
+    crate::policies::until_used(&mut client, "gates", json!({"count/gates.example.com": "1"})).await;
 
-    let door = |name: &str| json!({"metadata": {"name": name}, "hostPort": "b:8"});
-    assert_eq!(create(&mut client, V1, door("back")).await["hostPort"], "b:80");
-    assert_eq!(client.json(Method::POST, V1, door("third")).await.0, 403);
+    let gate = |name: &str| json!({"metadata": {"name": name}, "hostPort": "b:8"});
+    assert_eq!(create(&mut client, V1, gate("back")).await["hostPort"], "b:80");
+    assert_eq!(client.json(Method::POST, V1, gate("third")).await.0, 403);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_webhook_harms_only_who_needs_it() {
     let (cluster, mut client, webhook) = start().await;
-    for (place, value, told) in [
+    for (path, value, told) in [
         ("", json!("<html>"), "failed: expected webhook response of"),
         ("/response", json!(7), "failed: no response provided"),
         ("/response/uid", json!("other"), "failed: expected response.uid="),
@@ -168,7 +168,7 @@ async fn a_broken_webhook_harms_only_who_needs_it() {
         ("/response/convertedObjects/0/metadata/labels", json!({"a": 1}), "must be a map of strings"),
         ("/response/convertedObjects/0/metadata/labels", json!({"a b": ""}), "metadata.labels: Invalid value"),
     ] {
-        webhook.lock().expect("a state").fault = Some((place, value));
+        webhook.lock().expect("a state").fault = Some((path, value));
         let (code, status) = get(&mut client, V2).await;
         let message = status["message"].as_str().unwrap_or_default();
         assert!(code == 500 && message.starts_with("conversion webhook for") && message.contains(told), "{status}");
@@ -180,7 +180,7 @@ async fn a_broken_webhook_harms_only_who_needs_it() {
 
     let mut events = Events::new(watcher.open(Method::GET, &format!("{V1}?watch=1"), &[], "").await.into_body());
     assert_eq!(events.next().await.expect("an event")["object"]["hostPort"], "a:1");
-    client.json(Method::DELETE, &format!("{DEFINITIONS}/doors.example.com"), Value::Null).await;
+    client.json(Method::DELETE, &format!("{DEFINITIONS}/gates.example.com"), Value::Null).await;
     assert_eq!(events.next().await.expect("an event")["type"], "DELETED");
 }
 
@@ -188,9 +188,9 @@ async fn a_broken_webhook_harms_only_who_needs_it() {
 async fn ownership_follows_a_field_through_the_webhook() {
     let (_cluster, mut client, webhook) = start().await;
     let apply = async |client: &mut Rest, version: &str, manager: &str, mut config: Value| {
-        (config["apiVersion"], config["kind"]) = (format!("example.com/{version}").into(), "Door".into());
+        (config["apiVersion"], config["kind"]) = (format!("example.com/{version}").into(), "Gate".into());
         config["metadata"] = json!({"name": "side"});
-        let path = format!("/apis/example.com/{version}/namespaces/default/doors/side");
+        let path = format!("/apis/example.com/{version}/namespaces/default/gates/side");
         apply_at(client, &path, manager, false, &config).await.1
     };
     apply(&mut client, "v1", "old", json!({"hostPort": "a:1"})).await;
@@ -199,7 +199,7 @@ async fn ownership_follows_a_field_through_the_webhook() {
     apply(&mut client, "v2", "new", json!({"host": "a", "port": "1"})).await;
     assert_eq!(apply(&mut client, "v1", "old", json!({})).await["hostPort"], "a:1", "the other still wants it");
     let left = apply(&mut client, "v1", "new", json!({})).await;
-    assert_eq!(json!([left["kind"], left["hostPort"]]), json!(["Door", null]), "{left}");
+    assert_eq!(json!([left["kind"], left["hostPort"]]), json!(["Gate", null]), "{left}");
 
     apply(&mut client, "v1", "old", json!({"hostPort": "a:1"})).await;
     let (_, taken) = client.json(Method::PATCH, &format!("{V2}/side?fieldManager=editor"), json!({"port": "3"})).await;

@@ -25,16 +25,16 @@ fn approval() -> Value {
     json!({"status": {"conditions": [{"type": "Approved", "status": "True"}]}})
 }
 
-/// The status with which the signer answers.
+/// The status with which the signer responds.
 async fn approved(admin: &mut Rest, request: Value) -> Value {
     let path = format!("{REQUESTS}/{}", request["metadata"]["name"].as_str().unwrap());
     let (code, made) = admin.json(Method::POST, REQUESTS, request).await;
     assert_eq!((code, &made["spec"]["username"]), (201, &json!("admin")), "{made}");
     assert_eq!(admin.json(Method::PATCH, &format!("{path}/status"), approval()).await.0, 422);
     assert_eq!(admin.json(Method::PATCH, &format!("{path}/approval"), approval()).await.0, 200);
-    let is_answered =
+    let gets_response =
         |found: &Value| found["status"]["certificate"].is_string() || found["status"]["conditions"][1].is_object();
-    admin.once(&path, is_answered).await["status"].take()
+    admin.once(&path, gets_response).await["status"].take()
 }
 
 async fn who(mut client: Rest) -> Value {
@@ -48,7 +48,7 @@ fn text(base64: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_approved_request_gets_a_certificate_that_opens_the_door() {
+async fn an_approved_request_gets_a_certificate_that_authenticates() {
     let cluster = Cluster::start().await;
     let mut admin = cluster.rest(ADMIN).await;
     let key = rcgen::KeyPair::generate().unwrap();
@@ -82,8 +82,8 @@ async fn an_approved_request_gets_a_certificate_that_opens_the_door() {
     admin.json(Method::POST, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", binding).await;
     admin.json(Method::POST, REQUESTS, request(&key, CLIENT, "late", "dev")).await;
     let late = format!("{REQUESTS}/late/approval");
-    let (_, refusal) = cluster.rest(NOBODY).await.json(Method::PATCH, &late, approval()).await;
-    assert!(refusal["message"].as_str().unwrap().contains("user not permitted to approve"), "{refusal}");
+    let (_, rejection) = cluster.rest(NOBODY).await.json(Method::PATCH, &late, approval()).await;
+    assert!(rejection["message"].as_str().unwrap().contains("user not permitted to approve"), "{rejection}");
 
     let long_ago = json!({"type": "Denied", "status": "True", "lastUpdateTime": "2020-01-01T00:00:00Z"});
     assert_eq!(admin.json(Method::PATCH, &late, json!({"status": {"conditions": [long_ago]}})).await.0, 200);

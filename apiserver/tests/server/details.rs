@@ -1,4 +1,4 @@
-//! Small things that clients rely on. What is expected is what a kube-apiserver answers.
+//! Small things that clients rely on. What is expected is what a kube-apiserver returns.
 
 use apiserver::{cache, registry::Kind};
 use http::Method;
@@ -22,7 +22,7 @@ async fn patches_are_read_as_upstream_reads_them() {
     client.json(Method::POST, MAPS, map).await;
     let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"});
     let owned_twice = json!({"metadata": {"ownerReferences": [owner, owner]}}).to_string();
-    // The last is a part of the answer or of its warning.
+    // The last is a part of the response or of its warning.
     let table = [
         (JSON_PATCH, r#"[{"op":"test","path":"/data/x","value":null}]"#, 200, r#"{"a":"1"}"#),
         (JSON_PATCH, r#"[{"op":"test","path":"/data/a","value":null}]"#, 422, "rejected"),
@@ -73,8 +73,8 @@ async fn paths_and_queries_mean_what_they_mean_upstream() {
     }
     let review = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
     assert_eq!(client.send(Method::POST, review, &[("accept", TABLE)], "{}").await.0, 406);
-    let (_, refusal) = cluster.anonymous().await.json(Method::GET, "/api/v1/namespaces/a", Value::Null).await;
-    assert!(refusal["message"].as_str().unwrap().ends_with(r#"in the namespace "a""#), "{refusal}");
+    let (_, rejection) = cluster.anonymous().await.json(Method::GET, "/api/v1/namespaces/a", Value::Null).await;
+    assert!(rejection["message"].as_str().unwrap().ends_with(r#"in the namespace "a""#), "{rejection}");
 
     client.json(Method::POST, MAPS, json!({"metadata": {"name": "a"}})).await;
     let path = format!("{MAPS}/a?propagationPolicy=None");
@@ -118,8 +118,8 @@ async fn each_watcher_gets_its_own_form_of_a_change() {
     let mut watches = Vec::new();
     for (accept, include, pointer, expected) in forms.into_iter().chain(forms) {
         let path = format!("{path}&includeObject={include}");
-        let answer = cluster.rest(ADMIN).await.open(Method::GET, &path, &[("accept", accept)], "").await;
-        let mut events = Events::new(answer.into_body());
+        let response = cluster.rest(ADMIN).await.open(Method::GET, &path, &[("accept", accept)], "").await;
+        let mut events = Events::new(response.into_body());
         assert!(events.next().await.unwrap().to_string().contains("k8s.io/initial-events-end"));
         watches.push((events, pointer, expected));
     }
@@ -129,8 +129,8 @@ async fn each_watcher_gets_its_own_form_of_a_change() {
         ("sec-websocket-version", "13"),
         ("sec-websocket-key", "AAAAAAAAAAAAAAAAAAAAAA=="),
     ];
-    let answer = cluster.rest(ADMIN).await.open(Method::GET, &format!("{MAPS}?watch=1"), &upgrade, "").await;
-    let mut socket = TokioIo::new(hyper::upgrade::on(answer).await.unwrap());
+    let response = cluster.rest(ADMIN).await.open(Method::GET, &format!("{MAPS}?watch=1"), &upgrade, "").await;
+    let mut socket = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
 
     let (_, made) = cluster.rest(ADMIN).await.json(Method::POST, MAPS, json!({"metadata": {"name": "a"}})).await;
     for (mut events, pointer, expected) in watches {
@@ -172,8 +172,8 @@ async fn discovery_says_how_a_kind_is_stored() {
 async fn what_is_not_there_is_made_where_upstream_makes_it() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
-    for place in ["/apis/rbac.authorization.k8s.io/v1/clusterroles", "/api/v1/namespaces/default/limitranges"] {
-        let (code, made) = client.json(Method::PUT, &format!("{place}/a"), json!({"metadata": {"name": "a"}})).await;
+    for at in ["/apis/rbac.authorization.k8s.io/v1/clusterroles", "/api/v1/namespaces/default/limitranges"] {
+        let (code, made) = client.json(Method::PUT, &format!("{at}/a"), json!({"metadata": {"name": "a"}})).await;
         assert_eq!(code, 201, "{made}");
     }
     let exported = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "resourceVersion": "5"}});

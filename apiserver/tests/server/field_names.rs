@@ -1,5 +1,7 @@
 //! Validation and defaulting name fields by strings, and a name that no field has would read as "absent" for ever. So the names in
 //! their source are checked against the schema: the kind must have a field of that name, and of the type that it is read as.
+//!
+//! Typed objects would need no such check, but would have to be converted at each patch, webhook and apply.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};

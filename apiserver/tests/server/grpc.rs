@@ -1,4 +1,4 @@
-//! The gRPC door end to end: calls, watches, and the guard that stops a leader who no longer is one.
+//! The gRPC listener end to end: calls, watches, and the guard that stops a leader who no longer is one.
 
 use crate::harness::Cluster;
 use keelson_wire::api::{

@@ -164,17 +164,17 @@ async fn a_service_has_the_family_that_the_cluster_has() {
     ];
     for (index, (spec, expected)) in table.into_iter().enumerate() {
         let service = json!({"metadata": {"name": format!("s{index}")}, "spec": spec});
-        let (code, answer) = client.json(Method::POST, SERVICES, service).await;
+        let (code, response) = client.json(Method::POST, SERVICES, service).await;
         match expected {
             Ok((policy, families)) => {
-                let spec = &answer["spec"];
+                let spec = &response["spec"];
                 assert_eq!(
                     (code, spec["ipFamilyPolicy"].as_str(), &spec["ipFamilies"]),
                     (201, Some(policy), &families)
                 );
             }
             Err(text) => {
-                let message = answer["message"].as_str().unwrap_or_default();
+                let message = response["message"].as_str().unwrap_or_default();
                 assert!(code == 422 && message.ends_with(text), "{code} {message}");
             }
         }
@@ -252,24 +252,24 @@ async fn a_token_ends_with_the_pod_that_it_is_bound_to() {
 async fn a_namespace_ends_when_its_finalizer_is_given_up() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
-    let place = "/api/v1/namespaces/team";
+    let path = "/api/v1/namespaces/team";
     let (_, made) = client.json(Method::POST, "/api/v1/namespaces", json!({"metadata": {"name": "team"}})).await;
     assert_eq!(made["spec"]["finalizers"], json!(["kubernetes"]));
     assert_eq!(made["metadata"]["labels"]["kubernetes.io/metadata.name"], "team");
 
-    let (_, going) = client.json(Method::DELETE, place, Value::Null).await;
+    let (_, going) = client.json(Method::DELETE, path, Value::Null).await;
     assert_eq!(going["status"]["phase"], "Terminating", "{going}");
     // Admission reads the cache, which a read brings up to date.
-    let (_, mut present) = client.json(Method::GET, place, Value::Null).await;
+    let (_, mut present) = client.json(Method::GET, path, Value::Null).await;
     let (code, refused) =
-        client.json(Method::POST, &format!("{place}/configmaps"), json!({"metadata": {"name": "late"}})).await;
+        client.json(Method::POST, &format!("{path}/configmaps"), json!({"metadata": {"name": "late"}})).await;
     assert_eq!(code, 403);
     assert_eq!(refused["details"]["causes"][0]["reason"], "NamespaceTerminating");
 
     present["spec"]["finalizers"] = json!([]);
-    let (code, finalized) = client.json(Method::PUT, &format!("{place}/finalize"), present).await;
+    let (code, finalized) = client.json(Method::PUT, &format!("{path}/finalize"), present).await;
     assert_eq!(code, 200, "{finalized}");
-    let (code, _) = client.json(Method::GET, place, Value::Null).await;
+    let (code, _) = client.json(Method::GET, path, Value::Null).await;
     assert_eq!(code, 404);
     let (code, kept) = client.json(Method::DELETE, "/api/v1/namespaces/kube-system", Value::Null).await;
     assert_eq!(code, 403);

@@ -18,32 +18,32 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::harness::Cluster;
 
-/// Serves until the test ends. `answer` gets the head and the body; None: it keeps the client waiting. After an upgrade the
+/// Serves until the test ends. `response` gets the head and the body; None: it keeps the client waiting. After an upgrade the
 /// server says what it hears.
 pub async fn listen(
     cluster: &Cluster,
-    answer: impl Fn(&Parts, Value) -> Option<Response<String>> + Send + Sync + 'static,
+    reply: impl Fn(&Parts, Value) -> Option<Response<String>> + Send + Sync + 'static,
 ) -> SocketAddr {
     let file = |name: &str| cluster.directory.path().join(name);
     let files = TlsFiles::new(file("ca.crt"), file("server.crt"), file("server.key"));
     let tls = TlsAcceptor::from(Arc::new(files.server_config(ClientAuth::Optional).expect("a configuration")));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
-    let answer = Arc::new(answer);
+    let reply = Arc::new(reply);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (tls, answer) = (tls.clone(), answer.clone());
+            let (tls, reply) = (tls.clone(), reply.clone());
             tokio::spawn(async move {
                 let Ok(stream) = tls.accept(stream).await else { return };
                 let service = service_fn(|mut request: Request<Incoming>| {
-                    let answer = answer.clone();
+                    let reply = reply.clone();
                     async move {
                         if request.headers().contains_key("upgrade") {
                             tokio::spawn(echo(hyper::upgrade::on(&mut request)));
                         }
                         let (parts, body) = request.into_parts();
                         let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-                        match answer(&parts, serde_json::from_slice(&body).unwrap_or_default()) {
+                        match reply(&parts, serde_json::from_slice(&body).unwrap_or_default()) {
                             Some(response) => Ok::<_, Infallible>(response.map(|text| Full::new(Bytes::from(text)))),
                             None => std::future::pending().await,
                         }

@@ -51,11 +51,11 @@ async fn no_crowd_exceeds_a_quota() {
             let mut made = 0;
             for index in 0..EACH {
                 let secret = json!({"metadata": {"name": format!("s-{writer}-{index}")}});
-                let (code, answer) = client.json(Method::POST, secrets, secret).await;
+                let (code, response) = client.json(Method::POST, secrets, secret).await;
                 let refused = format!(
                     "secrets \"s-{writer}-{index}\" is forbidden: exceeded quota: few, requested: secrets=1, used: secrets={ALLOWED}, limited: secrets={ALLOWED}"
                 );
-                assert!(code == 201 || (code == 403 && answer["message"] == refused), "{code} {answer}");
+                assert!(code == 201 || (code == 403 && response["message"] == refused), "{code} {response}");
                 made += usize::from(code == 201);
             }
             made
@@ -66,8 +66,8 @@ async fn no_crowd_exceeds_a_quota() {
 
     client.json(Method::DELETE, &format!("{secrets}/early"), Value::Null).await;
     until_used(&mut client, "few", json!({"secrets": (ALLOWED - 1).to_string()})).await;
-    let (code, answer) = client.json(Method::POST, &secrets, json!({"metadata": {"name": "late"}})).await;
-    assert_eq!(code, 201, "what was given back can be had again: {answer}");
+    let (code, response) = client.json(Method::POST, &secrets, json!({"metadata": {"name": "late"}})).await;
+    assert_eq!(code, 201, "what was given back can be had again: {response}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,8 +140,8 @@ async fn an_eviction_waits_for_its_budget() {
         "currentHealthy": 2, "expectedPods": 2}});
     let (code, status) = client.json(Method::PATCH, &format!("{budgets}/web/status"), counted).await;
     assert_eq!(code, 200, "{status}");
-    let (code, answer) = client.json(Method::POST, &path, eviction).await;
-    assert_eq!(code, 201, "{answer}");
+    let (code, response) = client.json(Method::POST, &path, eviction).await;
+    assert_eq!(code, 201, "{response}");
     let (_, leaving) = client.json(Method::GET, &format!("{PODS}/a"), Value::Null).await;
     assert!(leaving["metadata"]["deletionTimestamp"].is_string(), "{leaving}");
     let conditions = leaving["status"]["conditions"].as_array().cloned().unwrap_or_default();

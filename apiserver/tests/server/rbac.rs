@@ -34,15 +34,15 @@ async fn bindings_give_rights_and_nobody_gives_more_than_he_has() {
     assert_eq!(nobody.json(Method::GET, MAPS, Value::Null).await.0, 403);
 
     let subject = json!({"kind": "User", "name": "nobody"});
-    let place = format!("{RBAC}/namespaces/default/rolebindings");
-    let (code, made) = admin.json(Method::POST, &place, binding("nobody", "admin", &subject)).await;
+    let at = format!("{RBAC}/namespaces/default/rolebindings");
+    let (code, made) = admin.json(Method::POST, &at, binding("nobody", "admin", &subject)).await;
     assert_eq!((code, &made["subjects"][0]["apiGroup"]), (201, &json!("rbac.authorization.k8s.io")), "{made}");
     assert_eq!(nobody.json(Method::GET, MAPS, Value::Null).await.0, 200);
     assert_eq!(nobody.json(Method::GET, "/api/v1/namespaces/kube-system/configmaps", Value::Null).await.0, 403);
 
     let mut other = made;
     other["roleRef"]["name"] = "view".into();
-    let (code, refused) = admin.json(Method::PUT, &format!("{place}/nobody"), other).await;
+    let (code, refused) = admin.json(Method::PUT, &format!("{at}/nobody"), other).await;
     assert_eq!(code, 422);
     assert!(refused["message"].as_str().is_some_and(|text| text.ends_with("cannot change roleRef")), "{refused}");
 
@@ -57,18 +57,18 @@ async fn bindings_give_rights_and_nobody_gives_more_than_he_has() {
          {APIGroups:[\"\"], Resources:[\"nodes\"], Verbs:[\"get\" \"list\"]}"
     );
     assert_eq!(nobody.json(Method::POST, &roles, role(rule(&["get"], &["pods"]))).await.0, 201);
-    let (code, _) = nobody.json(Method::POST, &place, binding("more", "cluster-admin", &subject)).await;
+    let (code, _) = nobody.json(Method::POST, &at, binding("more", "cluster-admin", &subject)).await;
     assert_eq!(code, 403);
-    assert_eq!(nobody.json(Method::POST, &place, binding("same", "view", &subject)).await.0, 201);
+    assert_eq!(nobody.json(Method::POST, &at, binding("same", "view", &subject)).await.0, 201);
 
-    assert_eq!(admin.json(Method::DELETE, &format!("{place}/nobody"), Value::Null).await.0, 200);
+    assert_eq!(admin.json(Method::DELETE, &format!("{at}/nobody"), Value::Null).await.0, 200);
     let (code, _) = nobody.json(Method::POST, MAPS, json!({"metadata": {"name": "x"}})).await;
     assert_eq!(code, 403);
 
     // To apply what is not there is to create it.
     let patcher = json!({"metadata": {"name": "patcher"}, "rules": [rule(&["patch"], &["configmaps"])]});
     admin.json(Method::POST, &format!("{RBAC}/clusterroles"), patcher).await;
-    assert_eq!(admin.json(Method::POST, &place, binding("patcher", "patcher", &subject)).await.0, 201);
+    assert_eq!(admin.json(Method::POST, &at, binding("patcher", "patcher", &subject)).await.0, 201);
     let path = format!("{MAPS}/x?fieldManager=test");
     let apply = [("content-type", "application/apply-patch+yaml")];
     let map = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"x"}}"#;
@@ -78,7 +78,7 @@ async fn bindings_give_rights_and_nobody_gives_more_than_he_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reviews_answer_who_may_do_what() {
+async fn reviews_say_who_may_do_what() {
     let cluster = Cluster::start().await;
     let mut admin = cluster.rest(ADMIN).await;
     let mut nobody = cluster.rest(NOBODY).await;
@@ -147,8 +147,8 @@ async fn a_node_reads_what_its_pods_use() {
         ("/api/v1/nodes".to_owned(), 200),
     ];
     for (path, expected) in table {
-        let (code, answer) = as_user(&mut admin, &node, Method::GET, &path, Value::Null).await;
-        assert_eq!(code, expected, "{path}: {answer}");
+        let (code, response) = as_user(&mut admin, &node, Method::GET, &path, Value::Null).await;
+        assert_eq!(code, expected, "{path}: {response}");
     }
     let (_, refused) = as_user(&mut admin, &node, Method::GET, &format!("{secrets}/other"), Value::Null).await;
     assert_eq!(

@@ -43,7 +43,7 @@ fn an_authorizer_needs_one_function() {
 }
 
 #[test]
-fn the_first_rules_judge_without_a_cluster() {
+fn the_first_rules_authorize_without_a_cluster() {
     let may = |name: &str, group: &str, verb, resource, path| {
         let user = &User::new(name, &[group, User::AUTHENTICATED]);
         let asked = Attributes { user, verb, group: "", resource, subresource: "", namespace: "", name: "", path };

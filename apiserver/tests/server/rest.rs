@@ -1,4 +1,4 @@
-//! The REST door end to end: what a client of Kubernetes relies on, over a real store.
+//! The REST listener end to end: what a client of Kubernetes relies on, over a real store.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// Method, path, headers, body; code and reason.
-type Refusal<'a> = (Method, &'a str, &'a [(&'a str, &'a str)], &'a str, u16, &'a str);
+type Rejection<'a> = (Method, &'a str, &'a [(&'a str, &'a str)], &'a str, u16, &'a str);
 
 fn map(name: &str, value: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"v": value}}, "data": {"k": value}})
@@ -184,8 +184,8 @@ async fn many_who_patch_one_object_all_succeed() {
             let mut client = client.await;
             for round in 0..EACH {
                 let patch = json!({"metadata": {"annotations": {format!("writer-{writer}"): round.to_string()}}});
-                let (code, answer) = client.json(Method::PATCH, &format!("{MAPS}/shared"), patch).await;
-                assert_eq!(code, 200, "{answer}");
+                let (code, response) = client.json(Method::PATCH, &format!("{MAPS}/shared"), patch).await;
+                assert_eq!(code, 200, "{response}");
             }
         }
     });
@@ -231,8 +231,8 @@ async fn many_watchers_see_every_change_once_and_in_order() {
         async move {
             let mut client = cluster.rest(ADMIN).await;
             for index in (writer..WRITES).step_by(4) {
-                let (code, answer) = client.json(Method::POST, MAPS, map(&format!("w{index:04}"), "1")).await;
-                assert_eq!(code, 201, "{answer}");
+                let (code, response) = client.json(Method::POST, MAPS, map(&format!("w{index:04}"), "1")).await;
+                assert_eq!(code, 201, "{response}");
             }
         }
     });
@@ -325,7 +325,7 @@ async fn clients_that_are_silent_are_probed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_carry_upstreams_reasons() {
+async fn rejections_carry_upstreams_reasons() {
     let cluster = Cluster::start().await;
     let mut admin = cluster.rest(ADMIN).await;
     let mut nobody = cluster.rest(NOBODY).await;
@@ -347,7 +347,7 @@ async fn refusals_carry_upstreams_reasons() {
     let deep = format!("{{\"data\":{}1{}}}", "{\"a\":".repeat(10_000), "}".repeat(10_000));
     let large = format!("{{\"data\":{{\"a\":\"{}\"}}}}", "x".repeat(3_200_000));
     let merge = [("content-type", "application/merge-patch+json")];
-    let table: [Refusal<'_>; 13] = [
+    let table: [Rejection<'_>; 13] = [
         (Method::POST, MAPS, &json_body, &deep, 400, "BadRequest"),
         (Method::POST, MAPS, &json_body, &large, 413, "RequestEntityTooLarge"),
         (Method::POST, MAPS, &json_body, "{", 400, "BadRequest"),
@@ -365,8 +365,8 @@ async fn refusals_carry_upstreams_reasons() {
     ];
     for (method, path, headers, body, code, reason) in table {
         let (status, _, bytes) = admin.send(method.clone(), path, headers, body).await;
-        let answer: Value = serde_json::from_slice(&bytes).expect("a Status");
-        assert_eq!((status.as_u16(), answer["reason"].as_str()), (code, Some(reason)), "{method} {path}: {answer}");
+        let response: Value = serde_json::from_slice(&bytes).expect("a Status");
+        assert_eq!((status.as_u16(), response["reason"].as_str()), (code, Some(reason)), "{method} {path}: {response}");
     }
     let masters = [("impersonate-user", "admin"), ("impersonate-group", "system:masters")];
     assert_eq!(admin.send(Method::GET, MAPS, &masters, "").await.0, 200);

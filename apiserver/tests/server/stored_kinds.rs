@@ -1,4 +1,4 @@
-//! Kinds that nothing acts on are still defaulted and judged.
+//! Kinds that nothing acts on are still defaulted and validated.
 
 use http::Method;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::harness::{ADMIN, Cluster};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flow_control_and_devices_are_defaulted_and_judged() {
+async fn flow_control_and_devices_are_defaulted_and_validated() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
     let claim = json!({"devices": {"requests": [{"name": "gpu", "exactly": {"deviceClassName": "gpus"}}]}});
@@ -60,7 +60,7 @@ async fn flow_control_and_devices_are_defaulted_and_judged() {
         let (_, made) =
             client.json(Method::POST, &format!("/apis/{path}"), json!({"metadata": {"name": "a"}, "spec": spec})).await;
         assert_eq!(made.pointer(pointer), Some(&json!(number)), "{made}");
-        let (_, refusal) = client.json(Method::PATCH, &format!("/apis/{path}/a"), json!({"spec": change})).await;
-        assert_eq!(refusal["details"]["causes"][0]["field"], field, "{refusal}");
+        let (_, rejection) = client.json(Method::PATCH, &format!("/apis/{path}/a"), json!({"spec": change})).await;
+        assert_eq!(rejection["details"]["causes"][0]["field"], field, "{rejection}");
     }
 }

@@ -9,7 +9,7 @@ use crate::meaning::workload;
 const CORE: &str = "/api/v1/namespaces/default";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pod_templates_are_judged_as_upstream_judges_them() {
+async fn pod_templates_are_validated_as_upstream_does() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
     let volume = |mut source: Value| {
@@ -54,7 +54,7 @@ async fn pod_templates_are_judged_as_upstream_judges_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_objects_are_defaulted_and_judged_as_upstream_does() {
+async fn new_objects_are_defaulted_and_validated_as_upstream_does() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
     client.json(Method::POST, &format!("{CORE}/serviceaccounts"), json!({"metadata": {"name": "default"}})).await;

@@ -28,7 +28,7 @@ fn patch(operations: Value) -> Value {
 async fn webhooks(cluster: &Cluster) -> (SocketAddr, Seen) {
     let seen = Seen::default();
     let log = seen.clone();
-    let answer = move |head: &Parts, review: Value| {
+    let reply = move |head: &Parts, review: Value| {
         let (path, request) = (head.uri.path(), &review["request"]);
         if request["userInfo"]["username"] != "system:apiserver" {
             log.lock().expect("a log").push((path.to_owned(), request.clone()));
@@ -54,7 +54,7 @@ async fn webhooks(cluster: &Cluster) -> (SocketAddr, Seen) {
         let review = json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response });
         Some(Response::new(review.to_string()))
     };
-    (listen(cluster, answer).await, seen)
+    (listen(cluster, reply).await, seen)
 }
 
 fn hook(cluster: &Cluster, address: SocketAddr, path: &str, change: Value) -> Value {
@@ -211,21 +211,21 @@ async fn a_webhook_that_fails_is_told_of_or_passed_by() {
             hook["failurePolicy"] = policy.into();
             let name = hook["name"].as_str().unwrap_or_default().to_owned();
             configure(&mut client, kind, vec![hook]).await;
-            let (code, answer) = client.json(Method::POST, MAPS, map("a")).await;
+            let (code, response) = client.json(Method::POST, MAPS, map("a")).await;
             if policy == "Fail" {
-                let message = answer["message"].as_str().unwrap_or_default();
+                let message = response["message"].as_str().unwrap_or_default();
                 let expected = format!("Internal error occurred: failed calling webhook \"{name}\": {expected}");
                 assert!(code == 500 && message.starts_with(&expected), "{expected}\n{message}");
             } else {
-                assert_eq!(code, 201, "{answer}");
+                assert_eq!(code, 201, "{response}");
                 client.json(Method::DELETE, &format!("{MAPS}/a"), Value::Null).await;
             }
         }
         configure(&mut client, kind, vec![]).await;
     }
     configure(&mut client, "Mutating", vec![hook(&cluster, address, "/nowhere", json!({}))]).await;
-    let (code, answer) = client.json(Method::POST, MAPS, map("a")).await;
-    assert_eq!(code, 500, "a patch that does not fit: {answer}");
+    let (code, response) = client.json(Method::POST, MAPS, map("a")).await;
+    assert_eq!(code, 500, "a patch that does not fit: {response}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

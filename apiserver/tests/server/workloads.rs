@@ -1,4 +1,4 @@
-//! Workload kinds end to end: defaults, subresources and refusals.
+//! Workload kinds end to end: defaults, subresources and rejections.
 
 use crate::harness::{ADMIN, Cluster};
 use http::Method;
@@ -13,14 +13,14 @@ fn template(labels: &Value, more: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workloads_are_completed_and_judged() {
+async fn workloads_are_completed_and_validated() {
     let cluster = Cluster::start().await;
     let mut client = cluster.rest(ADMIN).await;
     let labels = json!({"app": "db"});
     let selector = json!({"matchLabels": labels});
-    let place = |group: &str, resource: &str| format!("/apis/{group}/v1/namespaces/default/{resource}");
+    let at = |group: &str, resource: &str| format!("/apis/{group}/v1/namespaces/default/{resource}");
 
-    let path = place("apps", "statefulsets");
+    let path = at("apps", "statefulsets");
     let set = json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db", "selector": selector,
         "template": template(&labels, &Value::Null)}});
     let (code, made) = client.json(Method::POST, &path, set).await;
@@ -43,11 +43,11 @@ async fn workloads_are_completed_and_judged() {
 
     let daemons = json!({"metadata": {"name": "log"}, "spec": {"selector": selector,
         "template": template(&labels, &Value::Null)}});
-    let (code, made) = client.json(Method::POST, &place("apps", "daemonsets"), daemons).await;
+    let (code, made) = client.json(Method::POST, &at("apps", "daemonsets"), daemons).await;
     assert_eq!(code, 201, "{made}");
     assert_eq!(made["spec"]["updateStrategy"]["rollingUpdate"], json!({"maxSurge": 0, "maxUnavailable": 1}));
 
-    let path = place("batch", "jobs");
+    let path = at("batch", "jobs");
     let job = |name: &str, policy: &str| {
         let template = template(&json!({}), &json!({"restartPolicy": policy}));
         json!({"metadata": {"name": name}, "spec": {"template": template}})
@@ -66,9 +66,9 @@ async fn workloads_are_completed_and_judged() {
         json!({"metadata": {"name": "nightly"}, "spec": {"schedule": schedule,
             "jobTemplate": {"spec": job("", "OnFailure")["spec"]}}})
     };
-    let (code, refused) = client.json(Method::POST, &place("batch", "cronjobs"), cron("61 * * * *")).await;
+    let (code, refused) = client.json(Method::POST, &at("batch", "cronjobs"), cron("61 * * * *")).await;
     assert_eq!(code, 422, "{refused}");
-    let (code, made) = client.json(Method::POST, &place("batch", "cronjobs"), cron("@daily")).await;
+    let (code, made) = client.json(Method::POST, &at("batch", "cronjobs"), cron("@daily")).await;
     assert_eq!(code, 201, "{made}");
     assert_eq!((&made["spec"]["concurrencyPolicy"], &made["spec"]["suspend"]), (&json!("Allow"), &json!(false)));
 }
@@ -117,7 +117,7 @@ async fn what_was_stored_under_laxer_rules_can_still_be_changed() {
         ("", json!({"spec": {"minReadySeconds": -1}}), 422),
     ];
     for (part, patch, expected) in table {
-        let (code, answer) = client.json(Method::PATCH, &format!("{path}{part}"), patch).await;
-        assert_eq!(code, expected, "{answer}");
+        let (code, response) = client.json(Method::PATCH, &format!("{path}{part}"), patch).await;
+        assert_eq!(code, expected, "{response}");
     }
 }

@@ -31,11 +31,11 @@ pub fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     if source.is_null() || reference.is_null() {
         return;
     }
-    let place = path.child("dataSource").to_string();
+    let at = path.child("dataSource").to_string();
     if !reference.text("namespace").is_empty() {
-        errors.invalid(path, place, "may not be specified when dataSourceRef.namespace is specified");
+        errors.invalid(path, at, "may not be specified when dataSourceRef.namespace is specified");
     } else if ["apiGroup", "kind", "name"].into_iter().any(|field| source.sub(field) != reference.sub(field)) {
-        errors.invalid(path, place, "must match dataSourceRef");
+        errors.invalid(path, at, "must match dataSourceRef");
     }
 }
 

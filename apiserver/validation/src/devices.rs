@@ -87,12 +87,12 @@ fn request(request: &Value, path: &Path, errors: &mut Errors) {
     label(request, "name", path, errors);
     match (request.get("exactly"), request.items("firstAvailable")) {
         (None, []) => errors.required(path, ONE),
-        (Some(exactly), []) => wish(exactly, &path.child("exactly"), errors),
+        (Some(exactly), []) => selection(exactly, &path.child("exactly"), errors),
         (Some(_), _) => errors.invalid(path, Value::Null, format!("{ONE}, but multiple fields are set")),
         (None, _) => {
             lists::each(request, "firstAvailable", MOST_ALTERNATIVES, path, errors, &|alternative, path, errors| {
                 label(alternative, "name", path, errors);
-                wish(alternative, path, errors);
+                selection(alternative, path, errors);
             });
             lists::keyed(request, "firstAvailable", "name", path, errors);
         }
@@ -100,13 +100,13 @@ fn request(request: &Value, path: &Path, errors: &mut Errors) {
 }
 
 /// Which devices, and how many.
-fn wish(wish: &Value, path: &Path, errors: &mut Errors) {
-    match wish.text("deviceClassName") {
+fn selection(selection: &Value, path: &Path, errors: &mut Errors) {
+    match selection.text("deviceClassName") {
         "" => errors.required(&path.child("deviceClassName"), ""),
         class => errors.messages(&path.child("deviceClassName"), class, names::dns1123_subdomain(class)),
     }
-    lists::each(wish, "selectors", MOST, path, errors, &selector);
-    match (wish.text("allocationMode"), wish.int("count").unwrap_or(0)) {
+    lists::each(selection, "selectors", MOST, path, errors, &selector);
+    match (selection.text("allocationMode"), selection.int("count").unwrap_or(0)) {
         ("All", 0) | ("ExactCount", 1..) => {}
         ("All", count) => {
             errors.invalid(&path.child("count"), count, "must not be specified when allocationMode is 'All'")

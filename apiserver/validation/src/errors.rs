@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Path, same};
 
-/// The mistakes found so far. Bounded: an object cannot make its own refusal arbitrarily large.
+/// The mistakes found so far. They are bounded, so that an object cannot cause an error of any size.
 #[derive(Default)]
 pub struct Errors {
     found: Vec<FieldError>,

@@ -138,9 +138,9 @@ pub fn cidr_warning(text: &str, path: &Path) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn said(judge: impl Fn(&Path, &mut Errors)) -> Option<String> {
+    fn said(validate: impl Fn(&Path, &mut Errors)) -> Option<String> {
         let mut errors = Errors::new();
-        judge(&Path::root("x"), &mut errors);
+        validate(&Path::root("x"), &mut errors);
         errors.into_vec().first().map(|error| error.detail.clone())
     }
 

@@ -1,4 +1,4 @@
-//! The ground that all kinds' rules stand on: where (paths), what (errors), and the rules that several kinds share.
+//! What the rules of all kinds build on: field paths, errors, and the rules that several kinds share.
 
 pub mod amounts;
 pub mod claims;

@@ -10,7 +10,7 @@ use crate::fields::Fields;
 /// A list without a limit of its own.
 pub const ANY: usize = usize::MAX;
 
-/// Judges each item, unless there are more than `most`.
+/// Validates each item, unless there are more than `most`.
 pub fn each(
     owner: &Value,
     field: &str,

@@ -13,14 +13,14 @@ use super::{Errors, Path};
 use crate::fields::Fields;
 
 pub fn subdomain(name: &str, prefix: bool) -> Vec<String> {
-    judge(dns1123_subdomain, name, prefix)
+    validate(dns1123_subdomain, name, prefix)
 }
 
 pub fn label(name: &str, prefix: bool) -> Vec<String> {
-    judge(dns1123_label, name, prefix)
+    validate(dns1123_label, name, prefix)
 }
 
-fn judge(rule: fn(&str) -> Vec<String>, name: &str, prefix: bool) -> Vec<String> {
+fn validate(rule: fn(&str) -> Vec<String>, name: &str, prefix: bool) -> Vec<String> {
     if prefix { keelson_objects::names::generated(rule, name) } else { rule(name) }
 }
 

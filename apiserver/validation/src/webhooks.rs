@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_judged() {
+    fn client_configs_are_validated() {
         let told = |config: Value| {
             let mut errors = Errors::new();
             client_config(&config, &Path::root("c"), &mut errors);

@@ -151,8 +151,8 @@ mod tests {
             ("fe80::1/64", "fd00::1/64", false),
             ("fd00::2/64", "fd00::1/64", true),
         ];
-        for (present, wanted, answer) in table {
-            assert_eq!(stands_in_the_way(&network(present), &network(wanted)), answer, "{present} {wanted}");
+        for (present, wanted, response) in table {
+            assert_eq!(stands_in_the_way(&network(present), &network(wanted)), response, "{present} {wanted}");
         }
     }
 }

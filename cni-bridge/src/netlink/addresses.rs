@@ -13,10 +13,10 @@ impl Netlink {
     pub fn addresses(&mut self, index: u32) -> Result<Vec<IpNet>, Failure> {
         let mut message = AddressMessage::default();
         message.header.index = index;
-        let answers = self.dump(RouteNetlinkMessage::GetAddress(message))?;
-        Ok(answers
+        let responses = self.dump(RouteNetlinkMessage::GetAddress(message))?;
+        Ok(responses
             .iter()
-            .filter_map(|answer| match answer {
+            .filter_map(|response| match response {
                 RouteNetlinkMessage::NewAddress(address) if address.header.index == index => network(address),
                 _ => None,
             })

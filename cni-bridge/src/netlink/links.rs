@@ -85,7 +85,7 @@ impl Netlink {
         let mut message = LinkMessage::default();
         message.attributes.push(LinkAttribute::IfName(name.to_string()));
         match self.get(RouteNetlinkMessage::GetLink(message)) {
-            Ok(answers) => Ok(answers.iter().find_map(|answer| match answer {
+            Ok(responses) => Ok(responses.iter().find_map(|response| match response {
                 RouteNetlinkMessage::NewLink(link) => Some(Link::from_message(link)),
                 _ => None,
             })),

@@ -46,10 +46,10 @@ impl Netlink {
     pub fn route_destinations(&mut self, index: u32, network: &IpNet) -> Result<Vec<(u8, Option<IpAddr>)>, Failure> {
         let mut message = RouteMessage::default();
         message.header.address_family = family(network);
-        let answers = self.dump(RouteNetlinkMessage::GetRoute(message))?;
+        let responses = self.dump(RouteNetlinkMessage::GetRoute(message))?;
         let mut found = Vec::new();
-        for answer in &answers {
-            let RouteNetlinkMessage::NewRoute(route) = answer else { continue };
+        for response in &responses {
+            let RouteNetlinkMessage::NewRoute(route) = response else { continue };
             if !route.attributes.contains(&RouteAttribute::Oif(index)) {
                 continue;
             }

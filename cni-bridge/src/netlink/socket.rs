@@ -1,4 +1,4 @@
-//! A blocking rtnetlink socket: one request, its answers, done.
+//! A blocking rtnetlink socket: one request, its responses, done.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
 
-/// The kernel's answer to a request that it refused, or a broken socket.
+/// The kernel's response to a request that it refused, or a broken socket.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Failure(#[from] pub io::Error);
@@ -66,12 +66,12 @@ impl Netlink {
         let mut buffer = vec![0; packet.buffer_len()];
         packet.serialize(&mut buffer);
         self.socket.send(&buffer, 0)?;
-        self.answers()
+        self.responses()
     }
 
     /// Every request asks for an acknowledgement or is a dump, so each has an end.
-    fn answers(&mut self) -> Result<Vec<RouteNetlinkMessage>, Failure> {
-        let mut answers = Vec::new();
+    fn responses(&mut self) -> Result<Vec<RouteNetlinkMessage>, Failure> {
+        let mut responses = Vec::new();
         loop {
             let (datagram, _) = self.socket.recv_from_full()?;
             let mut rest = datagram.as_slice();
@@ -86,10 +86,10 @@ impl Netlink {
                     continue;
                 }
                 match message.payload {
-                    NetlinkPayload::Done(_) => return Ok(answers),
-                    NetlinkPayload::Error(error) if error.code.is_none() => return Ok(answers),
+                    NetlinkPayload::Done(_) => return Ok(responses),
+                    NetlinkPayload::Error(error) if error.code.is_none() => return Ok(responses),
                     NetlinkPayload::Error(error) => return Err(Failure(error.to_io())),
-                    NetlinkPayload::InnerMessage(answer) => answers.push(answer),
+                    NetlinkPayload::InnerMessage(response) => responses.push(response),
                     _ => {}
                 }
             }

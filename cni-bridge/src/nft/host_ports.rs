@@ -23,7 +23,7 @@ const LOCAL: &str = "host-ports-output";
 const TO_PODS: &str = "host-ports-to-pods";
 const OUT: &str = "host-ports-postrouting";
 const GUARD: &str = "host-ports-loopback";
-/// By it connections are known whose answers would not come back through the node; the bit that upstream's plugin has for this.
+/// By it connections are known whose responses would not come back through the node; the bit that upstream's plugin has for this.
 const MARK: u32 = 0x2000;
 /// Others change nftables too; the last attempt does not ask whether they did.
 const ATTEMPTS: usize = 20;

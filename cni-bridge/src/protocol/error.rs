@@ -85,10 +85,10 @@ impl Error {
 
     /// In the version that the configuration asks for, as far as it can be read.
     pub fn to_json(&self, input: &[u8]) -> String {
-        let mut answer = json!({ "cniVersion": version::reported(input), "code": self.code, "msg": self.message });
+        let mut response = json!({ "cniVersion": version::reported(input), "code": self.code, "msg": self.message });
         if !self.details.is_empty() {
-            answer["details"] = self.details.clone().into();
+            response["details"] = self.details.clone().into();
         }
-        answer.to_string()
+        response.to_string()
     }
 }

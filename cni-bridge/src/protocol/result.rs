@@ -73,23 +73,23 @@ impl CniResult {
     pub fn to_json(&self, version: &str) -> String {
         let before_one = version.starts_with("0.");
         let ips: Vec<Value> = self.ips.iter().map(|ip| ip.to_value(before_one)).collect();
-        let mut answer = json!({ "cniVersion": version });
+        let mut response = json!({ "cniVersion": version });
         if !self.interfaces.is_empty() {
             let mut interfaces = self.interfaces.clone();
             // The MTU of an interface came with 1.1.0.
             if version != "1.1.0" {
                 interfaces.iter_mut().for_each(|interface| interface.mtu = None);
             }
-            answer["interfaces"] = json!(interfaces);
+            response["interfaces"] = json!(interfaces);
         }
         if !ips.is_empty() {
-            answer["ips"] = Value::Array(ips);
+            response["ips"] = Value::Array(ips);
         }
         if !self.routes.is_empty() {
-            answer["routes"] = json!(self.routes);
+            response["routes"] = json!(self.routes);
         }
-        answer["dns"] = json!(self.dns);
-        answer.to_string()
+        response["dns"] = json!(self.dns);
+        response.to_string()
     }
 }
 

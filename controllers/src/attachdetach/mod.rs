@@ -3,8 +3,8 @@
 //! The driver's attacher does the work. A volume for one node is never attached to two, and none is taken from a healthy node that
 //! says that it is in use.
 
+mod handlers;
 mod plan;
-mod pump;
 mod reconcile;
 
 use std::sync::Arc;
@@ -39,5 +39,5 @@ async fn start(context: &Context) {
     let queue = WorkQueue::new();
     let controller = Arc::new(Attachments::synced(context).await);
     context.start_workers(ENTRY.name, WORKERS, &queue, controller.clone());
-    context.spawn_vital(ENTRY.name, pump::follow(controller, queue));
+    context.spawn_vital(ENTRY.name, handlers::follow(controller, queue));
 }

@@ -10,7 +10,7 @@ use crate::{meta, nodes};
 
 const PLUGIN: &str = "kubernetes.io/csi/";
 /// How long a node that is not ready may keep a volume that no pod wants there.
-pub const PATIENCE: Duration = Duration::from_secs(6 * 60);
+pub const TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
 pub fn source(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
     volume.spec.as_ref()?.csi.as_ref()
@@ -46,7 +46,7 @@ pub fn may_detach(attachment: &str, node: Option<&Node>, unwanted: Duration) -> 
     let is_in_use = in_use
         .filter_map(|unique| unique.strip_prefix(PLUGIN)?.split_once('^'))
         .any(|(driver, handle)| name(driver, handle, meta::name(&node.metadata)) == attachment);
-    !is_in_use || nodes::is_out_of_service(node) || (!nodes::is_ready(node) && unwanted >= PATIENCE)
+    !is_in_use || nodes::is_out_of_service(node) || (!nodes::is_ready(node) && unwanted >= TIMEOUT)
 }
 
 #[cfg(test)]
@@ -59,9 +59,9 @@ mod tests {
     fn a_volume_in_use_is_taken_only_from_a_node_that_is_lost() {
         for (used, ready, taint, unwanted, may) in [
             ("other", "True", "none", Duration::ZERO, true),
-            ("a^b", "True", "none", PATIENCE, false),
-            ("a^b", "Unknown", "none", PATIENCE / 2, false),
-            ("a^b", "Unknown", "none", PATIENCE, true),
+            ("a^b", "True", "none", TIMEOUT, false),
+            ("a^b", "Unknown", "none", TIMEOUT / 2, false),
+            ("a^b", "Unknown", "none", TIMEOUT, true),
             ("a^b", "Unknown", nodes::OUT_OF_SERVICE, Duration::ZERO, true),
         ] {
             let node = json!({

@@ -2,7 +2,7 @@
 
 #[cfg(test)]
 pub mod fixtures;
-mod pump;
+mod handlers;
 mod triggers;
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use keelson_client::informer::Snapshot;
 use crate::slim::Pod;
 use crate::{meta, pods};
 
-pub use pump::follow_pods;
+pub use handlers::follow_pods;
 pub use triggers::{ANNOTATION as TRIGGER, Triggers, annotate};
 
 pub const HEADLESS: &str = "service.kubernetes.io/headless";

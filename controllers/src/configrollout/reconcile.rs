@@ -50,8 +50,8 @@ impl<O: Rolling> Rollouts<O> {
         let contents = self.contents.get_or_init(|| Contents::follow(&self.context)).await;
         let follow = || async {
             for informer in [&contents.config_maps, &contents.secrets] {
-                let pump = follow_contents(informer.clone(), self.workloads.clone(), self.queue.clone());
-                self.context.spawn_vital(CONTROLLER, pump);
+                let handler = follow_contents(informer.clone(), self.workloads.clone(), self.queue.clone());
+                self.context.spawn_vital(CONTROLLER, handler);
             }
         };
         self.followed.get_or_init(follow).await;

@@ -1,7 +1,7 @@
 //! The CronJob controller: Jobs by the clock.
 
+mod handlers;
 mod plan;
-mod pump;
 mod reconcile;
 mod schedule;
 
@@ -35,5 +35,5 @@ async fn start(context: &Context, workers: usize) {
     jobs.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
     context.spawn_vital(ENTRY.name, follow::objects(crons.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_jobs(jobs, crons, queue));
+    context.spawn_vital(ENTRY.name, handlers::follow_jobs(jobs, crons, queue));
 }

@@ -1,8 +1,8 @@
 //! The DaemonSet controller: a pod on every node that fits.
 
+mod handlers;
 pub mod node;
 pub mod plan;
-mod pump;
 mod reconcile;
 mod rollout;
 mod status;
@@ -56,6 +56,6 @@ async fn start(context: &Context, workers: usize) {
     context.informer::<ControllerRevision>().synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
     context.spawn_vital(ENTRY.name, workloads::follow_owners(sets.clone(), queue.clone(), expectations.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_nodes(nodes, sets.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_nodes(nodes, sets.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, workloads::follow_pods(pods, sets, queue, expectations));
 }

@@ -52,7 +52,7 @@ fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
     all
 }
 
-pub fn judge(template: &PodTemplateSpec, node: &Node) -> Verdict {
+pub fn evaluate(template: &PodTemplateSpec, node: &Node) -> Verdict {
     let Some(spec) = template.spec.as_ref() else {
         return Verdict::Refuses;
     };
@@ -119,7 +119,7 @@ pub fn pod(set: &DaemonSet, template: &PodTemplateSpec, hash: &str, node: &str) 
     };
     let term = NodeSelectorTerm { match_fields: Some(vec![name]), match_expressions: None };
     let affinity = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();
-    // What else was required of a node was judged when this one was chosen.
+    // What else was required of a node was evaluated when this one was chosen.
     affinity.required_during_scheduling_ignored_during_execution =
         Some(NodeSelector { node_selector_terms: vec![term] });
     Arc::new(pod)
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_judged() {
+    fn nodes_are_evaluated() {
         let selecting = |disk: &'static str| {
             template(move |spec| spec.node_selector = Some([("disk".to_owned(), disk.to_owned())].into()))
         };
@@ -171,7 +171,7 @@ mod tests {
             (on_host(), &[(offline, "NoSchedule")], Verdict::Runs),
         ];
         for (template, taints, expected) in table {
-            assert_eq!(judge(&template, &node(taints)), expected, "{taints:?} {:?}", template.spec);
+            assert_eq!(evaluate(&template, &node(taints)), expected, "{taints:?} {:?}", template.spec);
         }
     }
 

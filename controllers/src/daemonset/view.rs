@@ -47,8 +47,8 @@ impl<'a> View<'a> {
         for pods in by_node.values_mut() {
             pods.sort_by_key(|pod| (meta::created(&pod.metadata), meta::name(&pod.metadata)));
         }
-        let judged = |node: &'a Arc<Node>| (meta::name(&node.metadata), node::judge(&spec.template, node));
-        Self { spec, by_node, nodes: nodes.iter().map(judged).collect(), hash, now }
+        let evaluated = |node: &'a Arc<Node>| (meta::name(&node.metadata), node::evaluate(&spec.template, node));
+        Self { spec, by_node, nodes: nodes.iter().map(evaluated).collect(), hash, now }
     }
 
     pub fn pods_on(&self, node: &str) -> &[&'a Arc<Pod>] {

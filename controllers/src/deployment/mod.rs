@@ -3,8 +3,8 @@
 mod annotations;
 #[cfg(test)]
 mod fixtures;
+mod handlers;
 pub mod plan;
-mod pump;
 mod read;
 mod reconcile;
 pub mod rollout;
@@ -38,7 +38,7 @@ pub async fn start(context: &Context, workers: usize) {
     sets.synced().await;
     pods.synced().await;
     context.start_workers(CONTROLLER, workers, &queue, controller);
-    context.spawn_vital(CONTROLLER, pump::follow_deployments(deployments.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, pump::follow_sets(sets.clone(), deployments.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, pump::follow_pods(pods, sets, deployments, queue));
+    context.spawn_vital(CONTROLLER, handlers::follow_deployments(deployments.clone(), queue.clone()));
+    context.spawn_vital(CONTROLLER, handlers::follow_sets(sets.clone(), deployments.clone(), queue.clone()));
+    context.spawn_vital(CONTROLLER, handlers::follow_pods(pods, sets, deployments, queue));
 }

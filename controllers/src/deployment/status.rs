@@ -107,7 +107,7 @@ pub fn create_failed(deployment: &Deployment, message: String, now: Timestamp) -
     status
 }
 
-/// The status by the ReplicaSets as they are, conditions carried over from `before` and Available judged anew.
+/// The status by the ReplicaSets as they are, conditions carried over from `before` and Available evaluated anew.
 pub fn counts(rollout: &Rollout<'_>, before: &DeploymentStatus, now: Timestamp) -> DeploymentStatus {
     let deployment = rollout.deployment;
     let available = read::total(rollout.all(), read::set_available);
@@ -157,7 +157,7 @@ pub fn rollout(rollout: &Rollout<'_>, before: &DeploymentStatus, now: Timestamp)
     if read::progress_deadline(deployment).is_none() {
         remove(&mut status, PROGRESSING);
     } else if !rests {
-        judge_progress(rollout, before, current, &mut status, now);
+        evaluate_progress(rollout, before, current, &mut status, now);
     }
     remove(&mut status, REPLICA_FAILURE);
     if let Some(failure) = replica_failure(rollout) {
@@ -166,7 +166,7 @@ pub fn rollout(rollout: &Rollout<'_>, before: &DeploymentStatus, now: Timestamp)
     status
 }
 
-fn judge_progress(
+fn evaluate_progress(
     rollout: &Rollout<'_>,
     before: &DeploymentStatus,
     current: Option<DeploymentCondition>,

@@ -1,7 +1,7 @@
 //! The Endpoints controller: the older form of a Service's endpoints, for those who read it still.
 
+mod handlers;
 mod plan;
-mod pump;
 mod reconcile;
 mod subsets;
 
@@ -13,10 +13,10 @@ use keelson_client::informer::Informer;
 use crate::context::Context;
 use crate::entry::{self, Entry};
 use crate::{backends, follow};
-use reconcile::Keeper;
+use reconcile::EndpointsReconciler;
 
+pub use handlers::LEADER;
 pub use plan::is_generated;
-pub use pump::LEADER;
 
 pub const ENTRY: Entry = Entry {
     name: "endpoints-controller",
@@ -31,13 +31,13 @@ async fn start(context: &Context, workers: usize) {
     let queue = context.queue();
     let services: Informer<Service> = context.informer();
     let (endpoints, pods) = (context.informer::<Endpoints>(), context.informer());
-    let controller = Arc::new(Keeper::new(context));
+    let controller = Arc::new(EndpointsReconciler::new(context));
     services.synced().await;
     endpoints.synced().await;
     pods.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    pump::add_leftovers(&endpoints, &services, &queue);
+    handlers::add_leftovers(&endpoints, &services, &queue);
     context.spawn_vital(ENTRY.name, follow::objects(services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_endpoints(endpoints, services.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_endpoints(endpoints, services.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, backends::follow_pods(pods, services, queue));
 }

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::slim::Pod;
 use crate::workers::{Error, Reconciler};
 
-pub struct Keeper {
+pub struct EndpointsReconciler {
     client: Client,
     services: Informer<Service>,
     endpoints: Informer<Endpoints>,
@@ -22,7 +22,7 @@ pub struct Keeper {
     triggers: Triggers,
 }
 
-impl Keeper {
+impl EndpointsReconciler {
     pub fn new(context: &Context) -> Self {
         Self {
             client: context.client.clone(),
@@ -62,7 +62,7 @@ impl Keeper {
     }
 }
 
-impl Reconciler for Keeper {
+impl Reconciler for EndpointsReconciler {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {

@@ -68,7 +68,7 @@ pub fn fill(
     changed
 }
 
-/// The endpoint as it is wanted now, if it is. Hints are no part of what an endpoint is: they stay until they are judged.
+/// The endpoint as it is wanted now, if it is. Hints are no part of what an endpoint is: they stay until they are evaluated.
 fn keep(present: &Endpoint, wanted: &mut BTreeMap<String, Endpoint>) -> Option<Endpoint> {
     let mut endpoint = wanted.remove(present.target_ref.as_ref()?.uid.as_deref()?)?;
     endpoint.hints = present.hints.clone();

@@ -1,9 +1,9 @@
 //! The EndpointSlice controller: which pods a Service's traffic may go to.
 
 mod fill;
+mod handlers;
 mod hints;
 mod plan;
-mod pump;
 mod reconcile;
 mod topology;
 
@@ -41,6 +41,6 @@ async fn start(context: &Context, workers: usize, limit: usize) {
     context.start_workers(ENTRY.name, workers, &queue, controller);
     context.spawn_vital(ENTRY.name, follow::objects(services.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, slices::follow(slices, services.clone(), queue.clone(), writer, plan::MANAGER));
-    context.spawn_vital(ENTRY.name, pump::follow_nodes(nodes, services.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_nodes(nodes, services.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, backends::follow_pods(pods, services, queue));
 }

@@ -1,8 +1,8 @@
 //! The mirroring of Endpoints that people make for Services without a selector: who reads EndpointSlices only finds them
 //! there too.
 
+mod handlers;
 mod plan;
-mod pump;
 mod reconcile;
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ async fn start(context: &Context, workers: usize, limit: usize) {
     services.synced().await;
     slices.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    context.spawn_vital(ENTRY.name, pump::follow_endpoints(endpoints.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_services(services, endpoints.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_endpoints(endpoints.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_services(services, endpoints.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, slices::follow(slices, endpoints, queue, writer, plan::MANAGER));
 }

@@ -1,7 +1,7 @@
 //! Owners that the API server was asked for and does not have, so that each of their dependents need not ask again.
 //!
 //! What is absent is what a whole reference names in one namespace. The same uid under another kind or name is another
-//! question: a wrong reference says nothing about the right one. Uids are never used again, so an answer holds for good.
+//! question: a wrong reference says nothing about the right one. Uids are never used again, so a response holds for good.
 
 use std::collections::HashSet;
 

@@ -142,7 +142,7 @@ impl Collector {
             let Some(object) = known.graph.get(uid).cloned() else {
                 return Ok(None);
             };
-            // What leaves already is judged by its dependents alone.
+            // For an object that is being deleted, only its dependents count.
             let references = object.owners.iter().filter(|_| !object.leaving);
             let known_owners: Vec<Option<Owner>> = references.map(|one| known.owner(&object, one)).collect();
             (object, known_owners)
@@ -187,7 +187,7 @@ impl Collector {
         let live = self.api(&kind, namespace).find(&reference.name).await?;
         let owner = live.map(|live| Record::from(live.metadata)).filter(|live| *live.uid == *reference.uid);
         Ok(Some(match owner {
-            Some(owner) => decide::judge_owner(&owner),
+            Some(owner) => decide::evaluate_owner(&owner),
             None => {
                 self.known.lock().absent.remember(reference, namespace);
                 Owner::Absent
@@ -270,7 +270,7 @@ impl Collector {
         self.write(object, json!({ "finalizers": rest })).await
     }
 
-    /// Writes a part of the metadata, on the condition that the object still is what was judged.
+    /// Writes a part of the metadata, on the condition that the object still is what was evaluated.
     async fn write(&self, object: &Observed, mut metadata: Value) -> Result<(), Error> {
         metadata["uid"] = object.uid.as_ref().into();
         metadata["resourceVersion"] = object.resource_version.as_ref().into();

@@ -40,10 +40,10 @@ pub enum Decision {
 /// What the graph says about an owner; nothing when only a live read can tell.
 pub fn known_owner(graph: &Graph, dependent: &Observed, reference: &OwnerReference) -> Option<Owner> {
     let owner = graph.get(&reference.uid)?;
-    owner.is_named_by(reference, dependent).then(|| judge_owner(owner))
+    owner.is_named_by(reference, dependent).then(|| evaluate_owner(owner))
 }
 
-pub fn judge_owner(owner: &Record) -> Owner {
+pub fn evaluate_owner(owner: &Record) -> Owner {
     if owner.awaits_deletion_of_dependents() { Owner::AwaitsDependents } else { Owner::Present }
 }
 
@@ -89,7 +89,7 @@ pub fn decide(graph: &Graph, object: &Observed, owners: &[Owner]) -> Decision {
     Decision::Delete(Policy::Foreground)
 }
 
-/// The finalizers that it carries say what its owner wished for its dependents.
+/// Its finalizers say what the deletion asked for its dependents.
 fn policy_of(object: &Observed) -> Policy {
     if object.orphans_dependents() {
         Policy::Orphan

@@ -1,7 +1,7 @@
 //! The dependents of an owner as the API server has them now.
 //!
 //! The graph follows each kind by a watch of its own, so it can know that an owner is leaving before it knows of a dependent that is
-//! older. A dependent that is overlooked when its owner orphans it would be collected later, against the user's wish.
+//! older. A dependent that is overlooked when its owner orphans it would be collected later, against the user's request.
 
 use std::sync::Arc;
 

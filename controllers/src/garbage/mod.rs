@@ -2,7 +2,7 @@
 //!
 //! It watches the metadata of every kind that is served, keeps the graph of owners and dependents, and looks at what a
 //! change may concern. Whether an owner is absent is asked of the API server itself before anything is deleted, and
-//! nothing is deleted that is not, in uid and version, what was judged.
+//! nothing is deleted that is not, in uid and version, what was evaluated.
 
 mod absent;
 mod collect;
@@ -36,7 +36,7 @@ pub async fn start(context: &Context, workers: usize) {
     let queue = WorkQueue::new();
     let collector = Arc::new(Collector::new(context, queue.clone()));
     let mut monitors = Monitors::new(context, collector.clone());
-    // Judging on half a graph would take owners that were not seen yet for absent, and cost a live read each.
+    // With half a graph, owners that were not seen yet would count as absent, and cost a live read each.
     monitors.follow_served_kinds().await;
     collector.examine_everything();
     context.start_workers(CONTROLLER, workers, &queue, collector);

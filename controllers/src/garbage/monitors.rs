@@ -28,7 +28,7 @@ const DEFINING: [&str; 2] = ["customresourcedefinitions.apiextensions.k8s.io", "
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Upstream's: after so long, a kind that cannot be listed holds up the others no more.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// While discovery fails at the start, it is tried this often.
 const RETRY: Duration = Duration::from_secs(1);
@@ -115,7 +115,7 @@ impl Monitors {
     }
 
     async fn await_all(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for (kind, (informer, _)) in &self.followed {
             match tokio::time::timeout_at(deadline, informer.synced()).await {
                 // The subscription shows the complete state in its own time; the graph must have it now.
@@ -129,8 +129,8 @@ impl Monitors {
         let shutdown = self.shutdown.child();
         let api = self.client.resource(&kind.to_client(), "");
         let informer = Informer::<Record>::start_on(api, InformerOptions::default(), &shutdown);
-        let pump = pump(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
-        self.handlers.spawn(&shutdown, CONTROLLER, pump);
+        let handler = handle_events(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
+        self.handlers.spawn(&shutdown, CONTROLLER, handler);
         self.followed.insert(kind, (informer, shutdown));
     }
 }
@@ -140,7 +140,12 @@ fn is_followed(kind: &ResourceType) -> bool {
     needed.iter().all(|verb| kind.supports(verb)) && !IGNORED.contains(&kind.qualified_name().as_str())
 }
 
-async fn pump(informer: Informer<Record>, kind: Arc<ResourceType>, collector: Arc<Collector>, redefined: Arc<Notify>) {
+async fn handle_events(
+    informer: Informer<Record>,
+    kind: Arc<ResourceType>,
+    collector: Arc<Collector>,
+    redefined: Arc<Notify>,
+) {
     let is_defining = DEFINING.contains(&kind.qualified_name().as_str());
     let mut changes = informer.subscribe();
     while let Some(events) = changes.batch().await {

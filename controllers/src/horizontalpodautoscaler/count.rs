@@ -30,10 +30,10 @@ pub enum Aim {
     Average(i64),
 }
 
-/// When what a pod uses says nothing yet, and which difference is none.
+/// For how long a new pod's usage is ignored, and by how much the average may miss its target.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
-    /// So long a pod may use more processor time than it ever will again.
+pub struct Tolerances {
+    /// The start-up period, in which a pod may use more CPU than it ever will again.
     pub cpu_initialization: Duration,
     /// A pod that was not ready before this has passed has never been ready.
     pub initial_readiness: Duration,
@@ -89,7 +89,7 @@ struct Groups<'p> {
     missing: Vec<&'p str>,
 }
 
-fn group<'p>(pods: &'p [Arc<Pod>], samples: &Samples, is_cpu: bool, patience: Patience, now: Timestamp) -> Groups<'p> {
+fn group<'p>(pods: &'p [Arc<Pod>], samples: &Samples, is_cpu: bool, timeout: Tolerances, now: Timestamp) -> Groups<'p> {
     let mut groups = Groups::default();
     for pod in pods {
         let name = meta::name(&pod.metadata);
@@ -99,7 +99,7 @@ fn group<'p>(pods: &'p [Arc<Pod>], samples: &Samples, is_cpu: bool, patience: Pa
         let group = match samples.get(name) {
             _ if pods::phase(pod) == "Pending" => &mut groups.unready,
             None => &mut groups.missing,
-            Some(sample) if is_cpu && is_untypical(pod, sample, patience, now) => &mut groups.unready,
+            Some(sample) if is_cpu && is_untypical(pod, sample, timeout, now) => &mut groups.unready,
             Some(_) => &mut groups.ready,
         };
         group.push(name);
@@ -108,7 +108,7 @@ fn group<'p>(pods: &'p [Arc<Pod>], samples: &Samples, is_cpu: bool, patience: Pa
 }
 
 /// Whether the processor time is still that of a pod that starts.
-fn is_untypical(pod: &Pod, sample: &Sample, patience: Patience, now: Timestamp) -> bool {
+fn is_untypical(pod: &Pod, sample: &Sample, timeout: Tolerances, now: Timestamp) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     let (Some(started), Some(ready)) = (started, pods::condition(pod, "Ready")) else { return true };
     let changed = ready.last_transition_time.as_ref().map_or(Timestamp::MIN, |time| time.0);
@@ -116,10 +116,10 @@ fn is_untypical(pod: &Pod, sample: &Sample, patience: Patience, now: Timestamp) 
         time.saturating_add(SignedDuration::try_from(delay).unwrap_or(SignedDuration::MAX)).unwrap_or(Timestamp::MAX)
     };
     let is_unready = ready.status == "False";
-    if after(started.0, patience.cpu_initialization) > now {
+    if after(started.0, timeout.cpu_initialization) > now {
         is_unready || sample.at < after(changed, sample.window)
     } else {
-        is_unready && after(started.0, patience.initial_readiness) > changed
+        is_unready && after(started.0, timeout.initial_readiness) > changed
     }
 }
 
@@ -129,13 +129,13 @@ pub fn replicas(
     samples: &Samples,
     aim: &Aim,
     is_cpu: bool,
-    patience: Patience,
+    timeout: Tolerances,
     now: Timestamp,
 ) -> Result<Count, String> {
     if pods.is_empty() {
         return Err("no pods returned by selector while calculating replica count".to_owned());
     }
-    let Groups { ready, unready, missing } = group(pods, samples, is_cpu, patience, now);
+    let Groups { ready, unready, missing } = group(pods, samples, is_cpu, timeout, now);
     let mut values: BTreeMap<&str, i64> = ready.iter().map(|pod| (*pod, samples[*pod].value)).collect();
     if values.is_empty() {
         return Err("did not receive metrics for any ready pods".to_owned());
@@ -144,7 +144,7 @@ pub fn replicas(
     let counted = |replicas| Ok(Count { replicas, utilization, average });
     let has_beginners = !unready.is_empty() && ratio > 1.0;
     if !has_beginners && missing.is_empty() {
-        return counted(if patience.tolerance.covers(ratio) { current } else { times(ratio, ready.len()) });
+        return counted(if timeout.tolerance.covers(ratio) { current } else { times(ratio, ready.len()) });
     }
     for pod in missing {
         let assumed = match aim {
@@ -163,7 +163,7 @@ pub fn replicas(
     let replicas = times(careful, values.len());
     let turns = |from: f64, to: f64| (from < 1.0 && to > 1.0) || (from > 1.0 && to < 1.0);
     let is_contrary = (careful < 1.0 && replicas > current) || (careful > 1.0 && replicas < current);
-    let is_doubtful = patience.tolerance.covers(careful) || turns(ratio, careful) || is_contrary;
+    let is_doubtful = timeout.tolerance.covers(careful) || turns(ratio, careful) || is_contrary;
     counted(if is_doubtful { current } else { replicas })
 }
 
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
     use crate::slim::{PodCondition, PodStatus};
 
-    const PATIENCE: Patience = Patience {
+    const TIMEOUT: Tolerances = Tolerances {
         cpu_initialization: Duration::from_secs(300),
         initial_readiness: Duration::from_secs(30),
         tolerance: Tolerance { above: 0.1, below: 0.1 },
@@ -248,12 +248,11 @@ mod tests {
         // (used by a and b, replicas, utilization)
         for (a, b, replicas, utilization) in [(200, 200, 4, 100), (100, 110, 2, 52), (10, 10, 1, 5), (150, 150, 3, 75)]
         {
-            let count = super::replicas(2, &pods, &samples(&[("a", a), ("b", b)]), &half(), true, PATIENCE, at(1000));
+            let count = super::replicas(2, &pods, &samples(&[("a", a), ("b", b)]), &half(), true, TIMEOUT, at(1000));
             let expected = Count { replicas, utilization: Some(utilization), average: (a + b) / 2 };
             assert_eq!(count, Ok(expected), "{a} {b}");
         }
-        let count =
-            super::replicas(2, &pods, &samples(&[("a", 5), ("b", 7)]), &Aim::Average(3), false, PATIENCE, at(0));
+        let count = super::replicas(2, &pods, &samples(&[("a", 5), ("b", 7)]), &Aim::Average(3), false, TIMEOUT, at(0));
         assert_eq!(count, Ok(Count { replicas: 4, utilization: None, average: 6 }));
     }
 
@@ -261,7 +260,7 @@ mod tests {
     fn what_is_not_known_speaks_against_a_change() {
         let all = [old("a"), old("b"), old("c"), old("d")];
         let count = |pods: &[Arc<Pod>], values: &[(&str, i64)]| {
-            let count = super::replicas(4, pods, &samples(values), &half(), true, PATIENCE, at(1000));
+            let count = super::replicas(4, pods, &samples(values), &half(), true, TIMEOUT, at(1000));
             count.map(|count| count.replicas)
         };
         // Two that use much and two that are missing: twice as many would be asked for if these were like those.
@@ -288,7 +287,7 @@ mod tests {
             (pod("x", "Running", 0, ("False", 900)), false),
         ];
         for (pod, expected) in cases {
-            assert_eq!(is_untypical(&pod, &sample, PATIENCE, at(1000)), expected, "{pod:?}");
+            assert_eq!(is_untypical(&pod, &sample, TIMEOUT, at(1000)), expected, "{pod:?}");
         }
     }
 }

@@ -46,7 +46,7 @@ impl History {
 
 /// What the metrics ask for, and between which sizes.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish {
+pub struct Recommendation {
     pub current: i32,
     pub desired: i32,
     pub least: i32,
@@ -81,9 +81,9 @@ const DOWN_LIMIT: Words =
     ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate");
 
 /// `window` is how long lower recommendations wait where the autoscaler does not say.
-pub fn judge(
+pub fn evaluate(
     history: &mut History,
-    wish: Wish,
+    recommendation: Recommendation,
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
     window: Duration,
     now: Timestamp,
@@ -92,36 +92,40 @@ pub fn judge(
     let rules = behavior.and_then(|behavior| Some((behavior.scale_up.as_ref()?, behavior.scale_down.as_ref()?)));
     let recent = |seconds| within(&history.recommendations, seconds, now);
     let stabilized = match rules {
-        None => recent(window).chain([wish.desired]).max().unwrap_or(wish.desired),
+        None => recent(window).chain([recommendation.desired]).max().unwrap_or(recommendation.desired),
         Some((up, down)) => {
             let seconds = |rules: &HPAScalingRules, usual| rules.stabilization_window_seconds.map_or(usual, i64::from);
-            let highest = recent(seconds(down, window)).chain([wish.desired]).max().unwrap_or(wish.desired);
-            let lowest = recent(seconds(up, 0)).chain([wish.desired]).min().unwrap_or(wish.desired);
-            wish.current.max(lowest).min(highest)
+            let highest =
+                recent(seconds(down, window)).chain([recommendation.desired]).max().unwrap_or(recommendation.desired);
+            let lowest = recent(seconds(up, 0)).chain([recommendation.desired]).min().unwrap_or(recommendation.desired);
+            recommendation.current.max(lowest).min(highest)
         }
     };
-    let able = match stabilized == wish.desired {
+    let able = match stabilized == recommendation.desired {
         true => READY,
-        false if rules.is_some() && wish.desired >= wish.current => UP_STABILIZED,
+        false if rules.is_some() && recommendation.desired >= recommendation.current => UP_STABILIZED,
         false => DOWN_STABILIZED,
     };
-    let wanted = Wish { desired: stabilized, ..wish };
+    let wanted = Recommendation { desired: stabilized, ..recommendation };
     let (replicas, limited) = match rules {
-        None => between(wanted, wish.least, (wish.current.saturating_mul(FACTOR)).max(ALWAYS), TOO_FEW),
+        None => {
+            between(wanted, recommendation.least, (recommendation.current.saturating_mul(FACTOR)).max(ALWAYS), TOO_FEW)
+        }
         Some((up, down)) => {
             let (fastest_up, fastest_down) =
-                (highest(history, wish.current, up, now), lowest(history, wish.current, down, now));
-            let few = if fastest_down > wish.least { DOWN_LIMIT } else { TOO_FEW };
-            between(wanted, fastest_down.max(wish.least), fastest_up, few)
+                (highest(history, recommendation.current, up, now), lowest(history, recommendation.current, down, now));
+            let few = if fastest_down > recommendation.least { DOWN_LIMIT } else { TOO_FEW };
+            between(wanted, fastest_down.max(recommendation.least), fastest_up, few)
         }
     };
-    history.recommend(wish.desired, now);
+    history.recommend(recommendation.desired, now);
     Verdict { replicas, able, is_limited: replicas != stabilized, limited }
 }
 
-fn between(wish: Wish, least: i32, fastest: i32, few: Words) -> (i32, Words) {
-    let (most, many) = if wish.most > fastest { (fastest, UP_LIMIT) } else { (wish.most, TOO_MANY) };
-    match wish.desired {
+fn between(recommendation: Recommendation, least: i32, fastest: i32, few: Words) -> (i32, Words) {
+    let (most, many) =
+        if recommendation.most > fastest { (fastest, UP_LIMIT) } else { (recommendation.most, TOO_MANY) };
+    match recommendation.desired {
         desired if desired < least => (least, few),
         desired if desired > most => (most, many),
         desired => (desired, WITHIN),
@@ -181,8 +185,8 @@ mod tests {
         Timestamp::from_second(second).expect("a time")
     }
 
-    fn wish(current: i32, desired: i32) -> Wish {
-        Wish { current, desired, least: 1, most: 20 }
+    fn recommendation(current: i32, desired: i32) -> Recommendation {
+        Recommendation { current, desired, least: 1, most: 20 }
     }
 
     fn rules(up: Value, down: Value) -> HorizontalPodAutoscalerBehavior {
@@ -193,15 +197,15 @@ mod tests {
     fn without_rules_it_doubles_at_most_and_waits_before_it_shrinks() {
         let mut history = History::default();
         history.begin(3, at(0));
-        let mut judged = |second, wish| {
-            let verdict = judge(&mut history, wish, None, WINDOW, at(second));
+        let mut evaluated = |second, recommendation| {
+            let verdict = evaluate(&mut history, recommendation, None, WINDOW, at(second));
             (verdict.replicas, verdict.able.0, verdict.limited.0)
         };
-        assert_eq!(judged(10, wish(3, 15)), (6, "ReadyForNewScale", "ScaleUpLimit"));
-        assert_eq!(judged(20, wish(6, 2)), (12, "ScaleDownStabilized", "ScaleUpLimit"));
-        assert_eq!(judged(310, wish(12, 2)), (2, "ReadyForNewScale", "DesiredWithinRange"));
-        assert_eq!(judged(999, wish(2, 0)), (1, "ReadyForNewScale", "TooFewReplicas"));
-        assert_eq!(judged(1999, wish(19, 99)), (20, "ReadyForNewScale", "TooManyReplicas"));
+        assert_eq!(evaluated(10, recommendation(3, 15)), (6, "ReadyForNewScale", "ScaleUpLimit"));
+        assert_eq!(evaluated(20, recommendation(6, 2)), (12, "ScaleDownStabilized", "ScaleUpLimit"));
+        assert_eq!(evaluated(310, recommendation(12, 2)), (2, "ReadyForNewScale", "DesiredWithinRange"));
+        assert_eq!(evaluated(999, recommendation(2, 0)), (1, "ReadyForNewScale", "TooFewReplicas"));
+        assert_eq!(evaluated(1999, recommendation(19, 99)), (20, "ReadyForNewScale", "TooManyReplicas"));
     }
 
     #[test]
@@ -211,18 +215,18 @@ mod tests {
         let tenth = json!({"policies": [{"type": "Percent", "value": 10, "periodSeconds": 60}], "stabilizationWindowSeconds": 0});
         let behavior = rules(four, tenth);
         let mut history = History::default();
-        let mut step = |second, wish: Wish| {
-            let verdict = judge(&mut history, wish, Some(&behavior), WINDOW, at(second));
-            if verdict.replicas != wish.current {
-                history.scaled(wish.current, verdict.replicas, at(second));
+        let mut step = |second, recommendation: Recommendation| {
+            let verdict = evaluate(&mut history, recommendation, Some(&behavior), WINDOW, at(second));
+            if verdict.replicas != recommendation.current {
+                history.scaled(recommendation.current, verdict.replicas, at(second));
             }
             (verdict.replicas, verdict.limited.0)
         };
-        assert_eq!(step(0, wish(2, 15)), (6, "ScaleUpLimit"));
-        assert_eq!(step(30, wish(6, 15)), (6, "ScaleUpLimit"));
-        assert_eq!(step(60, wish(6, 15)), (10, "ScaleUpLimit"));
-        assert_eq!(step(200, wish(10, 1)), (9, "ScaleDownLimit"));
-        assert_eq!(step(210, wish(9, 1)), (9, "ScaleDownLimit"));
+        assert_eq!(step(0, recommendation(2, 15)), (6, "ScaleUpLimit"));
+        assert_eq!(step(30, recommendation(6, 15)), (6, "ScaleUpLimit"));
+        assert_eq!(step(60, recommendation(6, 15)), (10, "ScaleUpLimit"));
+        assert_eq!(step(200, recommendation(10, 1)), (9, "ScaleDownLimit"));
+        assert_eq!(step(210, recommendation(9, 1)), (9, "ScaleDownLimit"));
     }
 
     #[test]
@@ -232,16 +236,16 @@ mod tests {
         let behavior = rules(up, json!({"policies": [{"type": "Percent", "value": 100, "periodSeconds": 15}]}));
         let mut history = History::default();
         history.begin(4, at(0));
-        let mut judged = |second, wish| {
-            let verdict = judge(&mut history, wish, Some(&behavior), WINDOW, at(second));
+        let mut evaluated = |second, recommendation| {
+            let verdict = evaluate(&mut history, recommendation, Some(&behavior), WINDOW, at(second));
             (verdict.replicas, verdict.able.0)
         };
-        assert_eq!(judged(10, wish(4, 8)), (4, "ScaleUpStabilized"));
-        assert_eq!(judged(69, wish(4, 9)), (8, "ScaleUpStabilized"));
-        assert_eq!(judged(80, wish(8, 2)), (8, "ScaleDownStabilized"));
-        assert_eq!(judged(400, wish(8, 2)), (2, "ReadyForNewScale"));
+        assert_eq!(evaluated(10, recommendation(4, 8)), (4, "ScaleUpStabilized"));
+        assert_eq!(evaluated(69, recommendation(4, 9)), (8, "ScaleUpStabilized"));
+        assert_eq!(evaluated(80, recommendation(8, 2)), (8, "ScaleDownStabilized"));
+        assert_eq!(evaluated(400, recommendation(8, 2)), (2, "ReadyForNewScale"));
         let disabled = rules(json!({"selectPolicy": "Disabled"}), json!({"selectPolicy": "Disabled"}));
-        let verdict = judge(&mut History::default(), wish(5, 9), Some(&disabled), WINDOW, at(0));
+        let verdict = evaluate(&mut History::default(), recommendation(5, 9), Some(&disabled), WINDOW, at(0));
         assert_eq!((verdict.replicas, verdict.is_limited), (5, true));
     }
 }

@@ -12,7 +12,7 @@ use keelson_client::Client;
 use keelson_objects::quantity::Quantity;
 
 use super::adapters::Metric;
-use super::count::{self, Aim, Patience};
+use super::count::{self, Aim, Tolerances};
 use super::status;
 use super::usage::{self, Measured};
 use crate::slim::Pod;
@@ -27,7 +27,7 @@ pub struct Scaled<'a> {
     /// Those that there are, whatever is asked for.
     pub present: i32,
     pub pods: &'a [Arc<Pod>],
-    pub patience: Patience,
+    pub timeout: Tolerances,
     pub now: Timestamp,
 }
 
@@ -112,7 +112,7 @@ async fn of_resource(scaled: &Scaled<'_>, measured: Measured<'_>, target: &Metri
             }
         };
         let is_cpu = name == "cpu";
-        count::replicas(scaled.replicas, scaled.pods, &samples, &aim, is_cpu, scaled.patience, scaled.now)
+        count::replicas(scaled.replicas, scaled.pods, &samples, &aim, is_cpu, scaled.timeout, scaled.now)
     };
     let count = count.await.map_err(|error| format!("failed to get {name} {kind}: {error}"))?;
     Ok(Proposal { replicas: count.replicas, name: shown, status: status::metric(measured, &count) })
@@ -123,7 +123,7 @@ async fn of_pods(scaled: &Scaled<'_>, source: &PodsMetricSource) -> Result<Propo
     let samples = scaled.metric(&source.metric).of_pods(scaled.selector, scaled.now).await;
     let samples = samples.map_err(|why| format!("unable to get metric {name}: {why}"))?;
     let aim = Aim::Average(milli(source.target.average_value.as_ref()).ok_or("no average value target was set")?);
-    let count = count::replicas(scaled.replicas, scaled.pods, &samples, &aim, false, scaled.patience, scaled.now)?;
+    let count = count::replicas(scaled.replicas, scaled.pods, &samples, &aim, false, scaled.timeout, scaled.now)?;
     let current = MetricValueStatus { average_value: Some(quantity(count.average)), ..Default::default() };
     let pods = Some(PodsMetricStatus { metric: source.metric.clone(), current });
     let status = MetricStatus { type_: "Pods".to_owned(), pods, ..Default::default() };
@@ -161,7 +161,7 @@ impl Scaled<'_> {
 
     /// What one value for all pods asks for, and how the status shows it.
     fn by_total(&self, total: i64, target: &MetricTarget) -> Result<(i32, MetricValueStatus), String> {
-        let tolerance = self.patience.tolerance;
+        let tolerance = self.timeout.tolerance;
         if let Some(each) =
             milli(target.average_value.as_ref()).filter(|_| target.type_ != "Value" || target.value.is_none())
         {

@@ -15,8 +15,8 @@ use keelson_objects::selector::label::{self, Selector};
 use parking_lot::Mutex;
 
 use super::Settings;
-use super::count::{Patience, Tolerance};
-use super::limits::{self, History, Wish};
+use super::count::{Tolerance, Tolerances};
+use super::limits::{self, History, Recommendation};
 use super::metrics::{self, Proposal, Scaled};
 use super::status::{ABLE, ACTIVE, LIMITED, Report};
 use crate::context::Context;
@@ -145,11 +145,11 @@ impl Autoscalers {
         report.set(ACTIVE, true, "ValidMetricFound", message);
         let why =
             if desired > current { format!("{name} above target") } else { "All metrics below target".to_owned() };
-        let wish = Wish { current, desired, least, most };
+        let recommendation = Recommendation { current, desired, least, most };
         let window = self.settings.downscale_stabilization;
         let mut known = self.known.lock();
         let history = &mut known.entry(key.clone()).or_default().history;
-        let verdict = limits::judge(history, wish, spec.behavior.as_ref(), window, now);
+        let verdict = limits::evaluate(history, recommendation, spec.behavior.as_ref(), window, now);
         report.set(ABLE, true, verdict.able.0, verdict.able.1);
         report.set(LIMITED, verdict.is_limited, verdict.limited.0, verdict.limited.1);
         Some(Decision { replicas: verdict.replicas, why })
@@ -180,7 +180,7 @@ impl Autoscalers {
             replicas: scale.spec.replicas,
             present: scale.status.replicas,
             pods: &pods,
-            patience: self.patience(spec),
+            timeout: self.timeout(spec),
             now,
         };
         let (mut best, mut failures, mut statuses): (Option<Proposal>, Vec<_>, Vec<_>) = Default::default();
@@ -249,7 +249,7 @@ impl Autoscalers {
         Ok(pods)
     }
 
-    fn patience(&self, spec: &HorizontalPodAutoscalerSpec) -> Patience {
+    fn timeout(&self, spec: &HorizontalPodAutoscalerSpec) -> Tolerances {
         let behavior = spec.behavior.as_ref();
         let up = behavior.and_then(|behavior| behavior.scale_up.as_ref());
         let down = behavior.and_then(|behavior| behavior.scale_down.as_ref());
@@ -257,7 +257,7 @@ impl Autoscalers {
             let own = rules.and_then(|rules| rules.tolerance.as_ref()?.0.parse::<Quantity>().ok());
             own.map_or(self.settings.tolerance, |own| own.as_f64())
         };
-        Patience {
+        Tolerances {
             cpu_initialization: self.settings.cpu_initialization,
             initial_readiness: self.settings.initial_readiness,
             tolerance: Tolerance { above: tolerance(up), below: tolerance(down) },

@@ -39,7 +39,7 @@ pub fn settle(status: &mut JobStatus, is_held: impl Fn(&str) -> bool) {
     }
 }
 
-/// Writes the pods that ended into the status. The answer is the pods that can be let go when that is stored, and whether
+/// Writes the pods that ended into the status. Returns the pods that can be let go when that is stored, and whether
 /// these are all.
 pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut JobStatus) -> (Vec<Arc<Pod>>, bool) {
     let (known_succeeded, known_failed) = view.uncounted();
@@ -73,7 +73,7 @@ pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut Job
         } else if (has_failed || end.is_some_and(|end| !end.succeeded))
             && !known_failed.contains(uid)
             && view.is_valid(pod)
-            && view.judge(pod) != Failure::Ignored
+            && view.evaluate(pod) != Failure::Ignored
         {
             uncounted.failed.get_or_insert_default().push(uid.to_owned());
         }

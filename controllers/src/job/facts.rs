@@ -47,8 +47,8 @@ impl View<'_> {
         self.completions().is_none_or(|completions| pod::index(pod, completions).is_some())
     }
 
-    pub fn judge(&self, pod: &Pod) -> Failure {
-        policy::judge(self.spec.pod_failure_policy.as_ref().map_or(&[], |policy| &policy.rules), pod)
+    pub fn evaluate(&self, pod: &Pod) -> Failure {
+        policy::evaluate(self.spec.pod_failure_policy.as_ref().map_or(&[], |policy| &policy.rules), pod)
     }
 
     /// The uids of pods that were counted as ended, but may not have been let go.
@@ -93,10 +93,10 @@ pub fn gather(view: &View<'_>) -> Facts {
     let is_new = |pod: &Pod, known: &HashSet<&str>| {
         view.is_tracked(pod) && view.is_valid(pod) && !known.contains(meta::uid(&pod.metadata))
     };
-    let count = |judge: &dyn Fn(&Pod) -> bool| view.pods.iter().filter(|pod| judge(pod)).count();
+    let count = |evaluate: &dyn Fn(&Pod) -> bool| view.pods.iter().filter(|pod| evaluate(pod)).count();
     let new_succeeded = count(&|pod| pods::phase(pod) == "Succeeded" && is_new(pod, &succeeded));
     let new_failed =
-        count(&|pod| pod::is_failed(pod, view.spec) && is_new(pod, &failed) && view.judge(pod) != Failure::Ignored);
+        count(&|pod| pod::is_failed(pod, view.spec) && is_new(pod, &failed) && view.evaluate(pod) != Failure::Ignored);
     let active: Vec<_> = view.pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
     let by_index = view.completions().map(|completions| by_index(view, completions, &active));
     Facts {
@@ -125,7 +125,7 @@ fn by_index(view: &View<'_>, completions: u32, active: &[Arc<Pod>]) -> ByIndex {
         return by_index;
     };
     let failures: Vec<_> = tracked.into_iter().filter(|(_, pod)| pod::is_failed(pod, view.spec)).collect();
-    let is_final = |pod: &Pod| match view.judge(pod) {
+    let is_final = |pod: &Pod| match view.evaluate(pod) {
         Failure::FailsIndex => true,
         Failure::Ignored => false,
         Failure::Counts | Failure::FailsJob(_) => pod::failures(pod).0 >= limit,

@@ -50,7 +50,7 @@ pub fn end(view: &View<'_>, facts: &Facts) -> Option<End> {
         }
     }
     for pod in view.pods.iter().filter(|pod| pod::is_failed(pod, view.spec)) {
-        if let Failure::FailsJob(why) = view.judge(pod) {
+        if let Failure::FailsJob(why) = view.evaluate(pod) {
             return End::failed("PodFailurePolicy", why);
         }
     }
@@ -206,7 +206,7 @@ fn new_indexes(view: &View<'_>, facts: &Facts, by_index: &ByIndex, count: usize)
 /// The failures of an index after this pod failed too.
 fn carried_on(view: &View<'_>, pod: &Pod) -> (u32, u32) {
     let (counted, ignored) = pod::failures(pod);
-    if view.judge(pod) == Failure::Ignored { (counted, ignored + 1) } else { (counted + 1, ignored) }
+    if view.evaluate(pod) == Failure::Ignored { (counted, ignored + 1) } else { (counted + 1, ignored) }
 }
 
 #[cfg(test)]

@@ -19,8 +19,8 @@ pub enum Failure {
     FailsJob(String),
 }
 
-/// Judges a failed pod by the first rule that matches it.
-pub fn judge(rules: &[PodFailurePolicyRule], pod: &Pod) -> Failure {
+/// Evaluates a failed pod by the first rule that matches it.
+pub fn evaluate(rules: &[PodFailurePolicyRule], pod: &Pod) -> Failure {
     for (index, rule) in rules.iter().enumerate() {
         let Some(what) = matched(rule, pod) else { continue };
         return match rule.action.as_str() {
@@ -130,7 +130,7 @@ mod tests {
             (0, Failure::Counts),
         ];
         for (code, expected) in cases {
-            assert_eq!(judge(&rules, &failed(code)), expected, "{code}");
+            assert_eq!(evaluate(&rules, &failed(code)), expected, "{code}");
         }
     }
 

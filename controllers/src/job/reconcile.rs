@@ -83,7 +83,7 @@ impl Jobs {
         }
     }
 
-    /// Lets pods go. The answer is the uids of those that are not held any more, and the first failure.
+    /// Lets pods go. Returns the uids of those that are not held any more, and the first failure.
     async fn release_all(
         &self,
         memory: &mut Memory,
@@ -144,7 +144,7 @@ impl Jobs {
         }
     }
 
-    /// Stores a status, and answers with the Job as it is then.
+    /// Stores a status, and responds with the Job as it is then.
     async fn store(&self, job: Arc<Job>, status: &JobStatus) -> Result<Arc<Job>, keelson_client::Error> {
         if Some(status) == job.status.as_ref() {
             return Ok(job);

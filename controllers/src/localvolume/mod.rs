@@ -25,7 +25,7 @@ use crate::entry::{self, Entry};
 use crate::meta;
 use crate::storage::Item;
 use crate::workers::{Error, Reconciler};
-use plan::{Refusal, Step};
+use plan::{Rejection, Step};
 
 const WORKERS: usize = 4;
 
@@ -105,11 +105,11 @@ impl Provisioner {
         let about = reference(claim);
         let volume = match plan::volume(claim, &class, |node| self.nodes.get("", node)) {
             Ok(volume) => volume,
-            Err(refusal) => {
+            Err(rejection) => {
                 let class = meta::name(&class.metadata);
-                let message = format!("failed to provision volume with StorageClass {class:?}: {refusal}");
+                let message = format!("failed to provision volume with StorageClass {class:?}: {rejection}");
                 self.events.warning(&about, "ProvisioningFailed", message);
-                if matches!(refusal, Refusal::Node(_)) {
+                if matches!(rejection, Rejection::Node(_)) {
                     // The scheduler chooses anew.
                     let metadata = json!({"resourceVersion": claim.metadata.resource_version, "annotations": {SELECTED_NODE: null}});
                     let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));

@@ -16,7 +16,7 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Why there is no volume for a claim.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// Another node may do.
     #[error("node {0:?} keeps no volumes: it is not there, or its agent has not said where")]
     Node(String),
@@ -34,28 +34,28 @@ pub fn volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
     node: impl FnOnce(&str) -> Option<std::sync::Arc<Node>>,
-) -> Result<PersistentVolume, Refusal> {
-    let wish = claim.spec.clone().unwrap_or_default();
-    if wish.volume_mode.as_deref() == Some("Block") {
-        return Err(Refusal::Never("a directory is no block device: volumeMode has to be Filesystem"));
+) -> Result<PersistentVolume, Rejection> {
+    let request = claim.spec.clone().unwrap_or_default();
+    if request.volume_mode.as_deref() == Some("Block") {
+        return Err(Rejection::Never("a directory is no block device: volumeMode has to be Filesystem"));
     }
-    if wish.data_source.is_some() || wish.data_source_ref.is_some() {
-        return Err(Refusal::Never("directories are made empty: there can be no dataSource"));
+    if request.data_source.is_some() || request.data_source_ref.is_some() {
+        return Err(Rejection::Never("directories are made empty: there can be no dataSource"));
     }
     let Some(chosen) = meta::annotation(&claim.metadata, SELECTED_NODE) else {
         let why =
             "a directory is made where its first pod runs: the class needs volumeBindingMode WaitForFirstConsumer";
-        return Err(Refusal::Never(why));
+        return Err(Rejection::Never(why));
     };
-    let node = node(chosen).ok_or_else(|| Refusal::Node(chosen.to_owned()))?;
-    let folder = meta::annotation(&node.metadata, FOLDER).ok_or_else(|| Refusal::Node(chosen.to_owned()))?;
+    let node = node(chosen).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
+    let folder = meta::annotation(&node.metadata, FOLDER).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
     let hostname = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
-    let place = NodeSelectorRequirement {
+    let requirement = NodeSelectorRequirement {
         key: HOSTNAME.to_owned(),
         operator: "In".to_owned(),
         values: Some(vec![hostname.cloned().unwrap_or_else(|| chosen.to_owned())]),
     };
-    let terms = vec![NodeSelectorTerm { match_expressions: Some(vec![place]), match_fields: None }];
+    let terms = vec![NodeSelectorTerm { match_expressions: Some(vec![requirement]), match_fields: None }];
     let policy = class.reclaim_policy.clone().unwrap_or_else(|| "Delete".to_owned());
     let name = name(claim);
     // An agent of an earlier release would leave it at `true`, and its successor would then replace lost data by nothing.
@@ -71,14 +71,14 @@ pub fn volume(
             ..Default::default()
         },
         spec: Some(PersistentVolumeSpec {
-            access_modes: wish.access_modes,
-            capacity: wish.resources.and_then(|resources| resources.requests),
+            access_modes: request.access_modes,
+            capacity: request.resources.and_then(|resources| resources.requests),
             claim_ref: Some(reference(claim)),
             local: Some(LocalVolumeSource { fs_type: None, path: format!("{folder}/{name}") }),
             node_affinity: Some(VolumeNodeAffinity { required: Some(NodeSelector { node_selector_terms: terms }) }),
             persistent_volume_reclaim_policy: Some(policy),
             storage_class_name: class.metadata.name.clone(),
-            volume_attributes_class_name: wish.volume_attributes_class_name,
+            volume_attributes_class_name: request.volume_attributes_class_name,
             volume_mode: Some("Filesystem".to_owned()),
             ..Default::default()
         }),
@@ -106,8 +106,8 @@ pub fn upkeep(volume: &PersistentVolume) -> Step {
     let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
     let held = finalizers.iter().position(|finalizer| finalizer == FINALIZER);
     match held {
-        Some(place) if !is_deleted_with_claim => {
-            finalizers.remove(place);
+        Some(requirement) if !is_deleted_with_claim => {
+            finalizers.remove(requirement);
             return Step::Finalizers(finalizers);
         }
         None if is_deleted_with_claim && !is_leaving => {
@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    fn provisioned(spec: Value, chosen: Option<&str>) -> Result<PersistentVolume, Refusal> {
+    fn provisioned(spec: Value, chosen: Option<&str>) -> Result<PersistentVolume, Rejection> {
         let claim = json!({"metadata": {"name": "data", "namespace": "default", "uid": "7",
             "annotations": chosen.map(|node| json!({SELECTED_NODE: node}))}, "spec": spec});
         let claim = serde_json::from_value(claim).expect("a claim");
@@ -149,12 +149,12 @@ mod tests {
         assert_eq!(made["spec"]["local"]["path"], "/data/pvc-7");
         assert_eq!(made["metadata"]["labels"][NODE], "a");
         assert_eq!(made["metadata"]["finalizers"], json!([FINALIZER]));
-        let place = &made["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
-        assert_eq!(place["values"], json!(["host-a"]));
+        let requirement = &made["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
+        assert_eq!(requirement["values"], json!(["host-a"]));
 
-        assert_eq!(provisioned(json!({}), Some("b")), Err(Refusal::Node("b".to_owned())));
+        assert_eq!(provisioned(json!({}), Some("b")), Err(Rejection::Node("b".to_owned())));
         for (spec, chosen) in [(json!({}), None), (json!({"volumeMode": "Block"}), Some("a"))] {
-            assert!(matches!(provisioned(spec, chosen), Err(Refusal::Never(_))));
+            assert!(matches!(provisioned(spec, chosen), Err(Rejection::Never(_))));
         }
     }
 

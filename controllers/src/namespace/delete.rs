@@ -55,7 +55,7 @@ pub async fn content(client: &Client, namespace: &Namespace) -> Pass {
         }
     }
     pass.content_failures.sort();
-    // Such a server may have content: the namespace waits until it answers, or until its APIService is deleted.
+    // Such a server may have content: the namespace waits until it responds, or until its APIService is deleted.
     if !stale.is_empty() {
         let each: Vec<String> =
             stale.iter().map(|name| format!("{name}: stale GroupVersion discovery: {name}")).collect();
@@ -106,7 +106,7 @@ async fn delete_object(api: &Api<PartialObject>, object: PartialObject) -> Resul
 }
 
 async fn note_pods(client: &Client, namespace: &str, pass: &mut Pass) {
-    // Only an estimate rests on this: without an answer the default interval serves.
+    // Only an estimate rests on this: without a response the default interval serves.
     if let Ok(pods) = client.namespaced::<Pod>(namespace).list(&ListOptions::default()).await {
         pass.note_pods(&pods.items);
     }

@@ -84,7 +84,7 @@ impl Reconciler for Namespaces {
         }
         if pass.waits() {
             // Halfway through the longest grace period: pods seldom need all of it.
-            return Ok(Some(SOON.max(pass.patience / 2).min(Duration::from_secs(15))));
+            return Ok(Some(SOON.max(pass.timeout / 2).min(Duration::from_secs(15))));
         }
         tracing::warn!(name, problem = pass.problem(), "a namespace cannot be emptied yet");
         Ok(Some(AFTER_FAILURE))

@@ -59,7 +59,7 @@ pub struct Pass {
     /// On how many of them each finalizer is.
     pub finalizers: BTreeMap<String, usize>,
     /// The longest that a leaving pod may take.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 impl Pass {
@@ -86,7 +86,7 @@ impl Pass {
             let of_spec = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
             let grace = pod.metadata.deletion_grace_period_seconds.or(of_spec).unwrap_or(DEFAULT_GRACE_SECONDS);
             let grace = Duration::from_secs(u64::try_from(grace).unwrap_or(0));
-            self.patience = self.patience.max(grace);
+            self.timeout = self.timeout.max(grace);
         }
     }
 
@@ -123,7 +123,7 @@ impl Pass {
         });
         let remaining = (!self.remaining.is_empty()).then(|| ("SomeResourcesRemain", self.describe_remaining()));
         let finalizers = (!self.finalizers.is_empty()).then(|| ("SomeFinalizersRemain", self.describe_finalizers()));
-        let judged = [
+        let evaluated = [
             (DISCOVERY_FAILURE, discovery, "ResourcesDiscovered", "All resources successfully discovered"),
             (PARSING_FAILURE, None, "ParsedGroupVersions", "All legacy kube types successfully parsed"),
             (
@@ -135,7 +135,7 @@ impl Pass {
             (CONTENT_REMAINING, remaining, "ContentRemoved", "All content successfully removed"),
             (FINALIZERS_REMAINING, finalizers, "ContentHasNoFinalizers", "All content-preserving finalizers finished"),
         ];
-        for (kind, problem, well_reason, well_message) in judged {
+        for (kind, problem, well_reason, well_message) in evaluated {
             let (status, reason, message) = match problem {
                 Some((reason, message)) => ("True", reason, message),
                 None => ("False", well_reason, well_message.to_owned()),
@@ -286,16 +286,16 @@ mod tests {
     }
 
     #[test]
-    fn patience_is_the_longest_grace() {
+    fn the_timeout_is_the_longest_grace() {
         let pod = |grace: Option<i64>| Pod {
             spec: Some(PodSpec { termination_grace_period_seconds: grace, ..Default::default() }),
             ..Default::default()
         };
         let mut pass = Pass::default();
         pass.note_pods([&pod(Some(5)), &pod(Some(60))]);
-        assert_eq!(pass.patience, Duration::from_secs(60));
+        assert_eq!(pass.timeout, Duration::from_secs(60));
         let mut pass = Pass::default();
         pass.note_pods([&pod(None)]);
-        assert_eq!(pass.patience, Duration::from_secs(30));
+        assert_eq!(pass.timeout, Duration::from_secs(30));
     }
 }

@@ -126,7 +126,7 @@ impl Reconciler for NodeIpam {
             }
         };
         // The API lets nobody change a pod CIDR that is set, so only the identity of the node needs to be certain. If
-        // the write fails, or its answer is lost, the part stays held for this node and the next try offers it again.
+        // the write fails, or its response is lost, the part stays held for this node and the next try offers it again.
         let patch = Patch::Merge(json!({
             "metadata": {"uid": node.metadata.uid},
             "spec": {"podCIDR": all[0], "podCIDRs": all},

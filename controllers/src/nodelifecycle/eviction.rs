@@ -19,7 +19,7 @@ pub enum Stay {
 }
 
 /// How long the pod may stay under these taints.
-pub fn judge(pod: &Pod, taints: &[Taint]) -> Stay {
+pub fn evaluate(pod: &Pod, taints: &[Taint]) -> Stay {
     let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
     let mut shortest: Option<i64> = None;
     for taint in taints.iter().filter(|taint| taint.effect == NO_EXECUTE) {
@@ -82,7 +82,7 @@ mod tests {
                 .collect();
             let spec = PodSpec { tolerations: Some(tolerations.clone().into()), ..Default::default() };
             let pod = Pod { spec: Some(spec), ..Default::default() };
-            assert_eq!(judge(&pod, &taints), expected, "{tolerations:?} {taints:?}");
+            assert_eq!(evaluate(&pod, &taints), expected, "{tolerations:?} {taints:?}");
         }
     }
 
@@ -94,13 +94,16 @@ mod tests {
         for (limit, expected) in [("5", Stay::ForEver), ("9", Stay::Not)] {
             let toleration = Toleration { value: value(limit), ..toleration("level", "Gt", None) };
             let spec = PodSpec { tolerations: Some([toleration].into()), ..Default::default() };
-            assert_eq!(judge(&Pod { spec: Some(spec), ..Default::default() }, std::slice::from_ref(&taint)), expected);
+            assert_eq!(
+                evaluate(&Pod { spec: Some(spec), ..Default::default() }, std::slice::from_ref(&taint)),
+                expected
+            );
         }
     }
 
     #[test]
     fn other_effects_drive_nobody_away() {
         let taint = Taint { key: "a".into(), effect: "NoSchedule".into(), ..Default::default() };
-        assert_eq!(judge(&Pod::default(), &[taint]), Stay::ForEver);
+        assert_eq!(evaluate(&Pod::default(), &[taint]), Stay::ForEver);
     }
 }

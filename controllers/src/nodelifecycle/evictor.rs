@@ -50,7 +50,7 @@ impl Evictor {
     /// How long the pod may still stay; nothing when nothing drives it away.
     fn time_left(&self, pod: &Pod, taints: &[k8s_openapi::api::core::v1::Taint]) -> Option<Duration> {
         let uid = meta::uid(&pod.metadata);
-        match eviction::judge(pod, taints) {
+        match eviction::evaluate(pod, taints) {
             Stay::Not => Some(Duration::ZERO),
             Stay::For(time) => {
                 let begun = *self.running.lock().entry(uid.to_owned()).or_insert_with(Instant::now);

@@ -1,4 +1,4 @@
-//! Is a node alive? Judged by when its heartbeat was last *seen to change*, on this process' clock: the node's own
+//! Is a node alive? That depends on when its heartbeat was last *seen to change*, on this process' clock: the node's own
 //! clock may be anything.
 
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Heartbeat {
     }
 }
 
-/// The judgement on one node.
+/// The health of one node.
 #[derive(Debug)]
 pub struct Verdict {
     pub heartbeat: Heartbeat,
@@ -55,8 +55,14 @@ pub fn ready(node: &Node) -> Option<&str> {
     condition(node, "Ready").map(|condition| condition.status.as_str())
 }
 
-/// Judges a node by its conditions and its lease, and by what was remembered from the judgement before.
-pub fn judge(node: &Node, lease: Option<&Lease>, before: Option<&Heartbeat>, grace: Grace, now: Timestamp) -> Verdict {
+/// Decides a node's health from its conditions, its Lease, and what the last round has remembered.
+pub fn evaluate(
+    node: &Node,
+    lease: Option<&Lease>,
+    before: Option<&Heartbeat>,
+    grace: Grace,
+    now: Timestamp,
+) -> Verdict {
     let ready = condition(node, "Ready");
     let reported = ready.and_then(|condition| condition.last_heartbeat_time.clone());
     let renewed = lease.and_then(|lease| lease.spec.as_ref()?.renew_time.clone());
@@ -67,10 +73,10 @@ pub fn judge(node: &Node, lease: Option<&Lease>, before: Option<&Heartbeat>, gra
         _ => now,
     };
     let heartbeat = Heartbeat { reported, renewed, seen };
-    let patience = if never_reported { grace.startup } else { grace.monitor };
+    let timeout = if never_reported { grace.startup } else { grace.monitor };
     let silent = Duration::try_from(now.duration_since(seen)).unwrap_or(Duration::ZERO);
-    if silent <= patience {
-        let look_again = Some(patience - silent + Duration::from_millis(100));
+    if silent <= timeout {
+        let look_again = Some(timeout - silent + Duration::from_millis(100));
         return Verdict { heartbeat, conditions: None, look_again };
     }
     Verdict { heartbeat, conditions: silence(node, now), look_again: None }
@@ -140,13 +146,13 @@ mod tests {
     #[test]
     fn silence_is_measured_from_the_last_change_seen() {
         let node = node(Some(("True", 0)));
-        let first = judge(&node, Some(&lease(0)), None, GRACE, at(1000));
+        let first = evaluate(&node, Some(&lease(0)), None, GRACE, at(1000));
         assert!(first.conditions.is_none());
-        let kept = judge(&node, Some(&lease(0)), Some(&first.heartbeat), GRACE, at(1050));
+        let kept = evaluate(&node, Some(&lease(0)), Some(&first.heartbeat), GRACE, at(1050));
         assert!(kept.conditions.is_none());
-        let renewed = judge(&node, Some(&lease(10)), Some(&kept.heartbeat), GRACE, at(1051));
+        let renewed = evaluate(&node, Some(&lease(10)), Some(&kept.heartbeat), GRACE, at(1051));
         assert!(renewed.conditions.is_none());
-        let silent = judge(&node, Some(&lease(10)), Some(&renewed.heartbeat), GRACE, at(1102));
+        let silent = evaluate(&node, Some(&lease(10)), Some(&renewed.heartbeat), GRACE, at(1102));
         let conditions = silent.conditions.expect("changed conditions");
         assert_eq!(conditions.len(), 4);
         assert_eq!(conditions[0].status, "Unknown");
@@ -157,10 +163,10 @@ mod tests {
 
     #[test]
     fn a_node_that_never_reported_has_the_startup_grace() {
-        let early = judge(&node(None), None, None, GRACE, at(59));
+        let early = evaluate(&node(None), None, None, GRACE, at(59));
         assert!(early.conditions.is_none());
         assert_eq!(early.look_again, Some(Duration::from_millis(1100)));
-        let late = judge(&node(None), None, Some(&early.heartbeat), GRACE, at(61));
+        let late = evaluate(&node(None), None, Some(&early.heartbeat), GRACE, at(61));
         let conditions = late.conditions.expect("changed conditions");
         assert!(conditions.iter().all(|one| one.reason.as_deref() == Some("NodeStatusNeverUpdated")));
     }
@@ -168,10 +174,10 @@ mod tests {
     #[test]
     fn silence_is_written_once() {
         let mut silent = node(Some(("True", 0)));
-        let first = judge(&silent, None, None, GRACE, at(0));
-        let verdict = judge(&silent, None, Some(&first.heartbeat), GRACE, at(100));
+        let first = evaluate(&silent, None, None, GRACE, at(0));
+        let verdict = evaluate(&silent, None, Some(&first.heartbeat), GRACE, at(100));
         silent.status.as_mut().expect("a status").conditions = verdict.conditions;
-        let again = judge(&silent, None, Some(&verdict.heartbeat), GRACE, at(200));
+        let again = evaluate(&silent, None, Some(&verdict.heartbeat), GRACE, at(200));
         assert!(again.conditions.is_none());
     }
 }

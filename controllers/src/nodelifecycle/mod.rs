@@ -4,7 +4,7 @@ mod doubt;
 pub mod eviction;
 mod evictor;
 mod health;
-mod keeper;
+mod reconcile_node;
 mod taints;
 mod zones;
 
@@ -23,7 +23,7 @@ use crate::options::Nodes;
 use crate::slim::Pod;
 use crate::{follow, meta};
 use evictor::Evictor;
-use keeper::Keeper;
+use reconcile_node::NodeReconciler;
 
 use health::Grace;
 use zones::Pace;
@@ -36,7 +36,7 @@ pub const LEASE_NAMESPACE: &str = "kube-node-lease";
 
 const WORKERS: usize = 4;
 
-/// How nodes are judged and emptied.
+/// When a node counts as unhealthy, and how its pods are evicted.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub grace: Grace,
@@ -78,13 +78,13 @@ pub async fn start(context: &Context, settings: Settings) {
     let queue = context.queue();
     let (nodes, pods) = (context.informer::<Node>(), context.informer::<Pod>());
     let leases = context.own_informer(InformerOptions::default().namespace(LEASE_NAMESPACE));
-    let keeper = Arc::new(Keeper::new(context, leases.clone(), settings));
+    let reconciler = Arc::new(NodeReconciler::new(context, leases.clone(), settings));
     nodes.synced().await;
     leases.synced().await;
     pods.synced().await;
-    context.start_workers(CONTROLLER, WORKERS, &queue, keeper.clone());
+    context.start_workers(CONTROLLER, WORKERS, &queue, reconciler.clone());
     context.spawn_vital(CONTROLLER, follow::objects(nodes, queue.clone()));
-    context.spawn_vital(CONTROLLER, follow_leases(leases, queue, keeper));
+    context.spawn_vital(CONTROLLER, follow_leases(leases, queue, reconciler));
 }
 
 /// Starts the eviction of pods from tainted nodes.
@@ -99,11 +99,11 @@ pub async fn start_eviction(context: &Context) {
     context.spawn_vital(EVICTION_CONTROLLER, evictor::follow_pods(pods, queue, evictor));
 }
 
-async fn follow_leases(leases: Informer<Lease>, queue: WorkQueue<ObjectKey>, keeper: Arc<Keeper>) {
+async fn follow_leases(leases: Informer<Lease>, queue: WorkQueue<ObjectKey>, reconciler: Arc<NodeReconciler>) {
     let mut changes = leases.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { new, .. } if keeper.note_renewal(&new) => {}
+            Event::Applied { new, .. } if reconciler.note_renewal(&new) => {}
             Event::Applied { new: lease, .. } | Event::Deleted(lease) => {
                 queue.add(ObjectKey::cluster(meta::name(&lease.metadata)));
             }

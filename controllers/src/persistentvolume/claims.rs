@@ -26,7 +26,7 @@ pub enum Step {
 }
 
 /// A claim without a volume, and what there is for it.
-pub struct Wish<'a> {
+pub struct Search<'a> {
     pub claim: &'a PersistentVolumeClaim,
     /// The class that it names, if there is one of the name.
     pub class: Option<&'a StorageClass>,
@@ -39,24 +39,24 @@ pub struct Wish<'a> {
 }
 
 /// The user did not say which volume.
-pub fn seek(wish: &Wish<'_>) -> Step {
-    if let Some(volume) = &wish.found {
+pub fn seek(search: &Search<'_>) -> Step {
+    if let Some(volume) = &search.found {
         return Step::Bind(volume.clone());
     }
-    let class = class_of_claim(wish.claim);
-    if let (None, Some(default)) = (class, wish.default_class) {
+    let class = class_of_claim(search.claim);
+    if let (None, Some(default)) = (class, search.default_class) {
         return Step::Classify(default.to_owned());
     }
-    let is_placed = meta::annotation(&wish.claim.metadata, SELECTED_NODE).is_some();
-    if wish.class.is_some_and(waits_for_consumer) && !is_placed {
-        return Step::Wait(Some(waits_for_a_pod(wish.waiting_pods)));
+    let is_placed = meta::annotation(&search.claim.metadata, SELECTED_NODE).is_some();
+    if search.class.is_some_and(waits_for_consumer) && !is_placed {
+        return Step::Wait(Some(waits_for_a_pod(search.waiting_pods)));
     }
     let Some(class) = class.filter(|class| !class.is_empty()) else {
         let message = "no persistent volumes available for this claim and no storage class is set";
         return Step::Wait(Some(Notice::normal("FailedBinding", message)));
     };
     let failed = |why| Step::Wait(Some(Notice::warning("ProvisioningFailed", why)));
-    match wish.class.map(|class| class.provisioner.as_str()) {
+    match search.class.map(|class| class.provisioner.as_str()) {
         None => failed(format!("storageclass.storage.k8s.io {class:?} not found")),
         // What upstream had built in once.
         Some(provisioner) if provisioner.starts_with("kubernetes.io/") => {

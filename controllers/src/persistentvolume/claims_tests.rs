@@ -35,7 +35,7 @@ fn a_claim_is_given_what_there_is() {
     let seeks = |metadata: &Value, spec: &Value, class: Option<&StorageClass>, default, pods: &[&str]| {
         let claim = claim(metadata.clone(), spec.clone());
         let pods: Vec<String> = pods.iter().map(|pod| (*pod).to_owned()).collect();
-        outcome(&seek(&Wish { claim: &claim, class, default_class: default, found: None, waiting_pods: &pods }))
+        outcome(&seek(&Search { claim: &claim, class, default_class: default, found: None, waiting_pods: &pods }))
     };
     let none = json!({});
     assert_eq!(seeks(&none, &none, None, None, &[]), "FailedBinding");

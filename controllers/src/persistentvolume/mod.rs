@@ -4,7 +4,7 @@
 //! after the other, as upstream does it: two at once would only find that the other had taken the same volume.
 
 mod claims;
-mod pump;
+mod handlers;
 mod reconcile;
 mod volumes;
 mod writes;
@@ -31,7 +31,7 @@ async fn start(context: &Context) {
     classes.synced().await;
     context.informer::<crate::slim::Pod>().synced().await;
     context.start_workers(ENTRY.name, 1, &queue, binder);
-    context.spawn_vital(ENTRY.name, pump::follow_claims(claims.clone(), volumes.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_volumes(volumes, claims.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_classes(classes, claims, queue));
+    context.spawn_vital(ENTRY.name, handlers::follow_claims(claims.clone(), volumes.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_volumes(volumes, claims.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_classes(classes, claims, queue));
 }

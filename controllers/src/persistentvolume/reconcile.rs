@@ -12,7 +12,7 @@ use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, Object, reference};
 use keelson_objects::storage::BIND_COMPLETED;
 
-use super::claims::{self, Wish};
+use super::claims::{self, Search};
 use super::{volumes, writes};
 use crate::context::Context;
 use crate::slim::Pod;
@@ -111,7 +111,7 @@ impl Binder {
             .collect();
         waiting_pods.sort();
         let class = class.as_deref();
-        claims::seek(&Wish { claim, class, default_class: default, found, waiting_pods: &waiting_pods })
+        claims::seek(&Search { claim, class, default_class: default, found, waiting_pods: &waiting_pods })
     }
 
     /// Each write depends on the state that the decision saw, so two claims never get one volume.
@@ -164,7 +164,7 @@ impl Binder {
     }
 
     /// The claim that the volume names. The caches follow the API server at their own pace, and what is not there is
-    /// perhaps not there yet: the volume's content depends on the answer.
+    /// perhaps not there yet: the volume's content depends on the response.
     async fn claim_of(&self, volume: &PersistentVolume) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
         let Some(named) = claim_of(volume) else { return Ok(None) };
         let namespace = named.namespace.as_deref().unwrap_or_default();

@@ -21,7 +21,7 @@ pub enum Why {
     TooManyEnded,
 }
 
-/// The pods to collect. `is_gone` judges a node by name; `threshold` is how many ended pods are kept, zero for all.
+/// The pods to collect. `is_gone` takes a node's name; `threshold` is how many ended pods are kept, zero for all.
 pub fn plan(pods: &[Arc<Pod>], is_gone: impl Fn(&str) -> bool, threshold: usize) -> Vec<(Arc<Pod>, Why)> {
     let mut collected = Vec::new();
     let mut ended = Vec::new();

@@ -71,7 +71,7 @@ pub fn status(set: &ReplicaSet, pods: &[Arc<Pod>], failure: Option<&str>, now: T
     let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
     let template_labels = template.and_then(|template| template.metadata.as_ref()?.labels.as_ref());
     let active: Vec<&Arc<Pod>> = pods.iter().filter(|pod| pods::is_active(pod)).collect();
-    let count = |judge: &dyn Fn(&Pod) -> bool| active.iter().filter(|pod| judge(pod)).count();
+    let count = |evaluate: &dyn Fn(&Pod) -> bool| active.iter().filter(|pod| evaluate(pod)).count();
     let mut status = ReplicaSetStatus {
         replicas: number(active.len()),
         fully_labeled_replicas: present(count(&|pod| carries(pod, template_labels))),
@@ -86,7 +86,7 @@ pub fn status(set: &ReplicaSet, pods: &[Arc<Pod>], failure: Option<&str>, now: T
 }
 
 /// The status while orders are outstanding: counts anew, conditions as they were.
-pub fn status_unjudged(set: &ReplicaSet, pods: &[Arc<Pod>], now: Timestamp) -> ReplicaSetStatus {
+pub fn status_unchecked(set: &ReplicaSet, pods: &[Arc<Pod>], now: Timestamp) -> ReplicaSetStatus {
     let conditions = set.status.as_ref().and_then(|status| status.conditions.clone());
     ReplicaSetStatus { conditions, ..status(set, pods, None, now) }
 }

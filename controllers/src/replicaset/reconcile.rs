@@ -58,7 +58,7 @@ impl<O: Replicated> ReplicaSets<O> {
         }
     }
 
-    /// Carries out a change. The answer is the first failure, if there was one that is worth telling.
+    /// Carries out a change. Returns the first failure, if there was one that is worth telling.
     async fn carry_out(&self, key: &str, owner: &O, set: &ReplicaSet, change: Change) -> Option<keelson_client::Error> {
         let about = reference(owner);
         let outcome = match change {
@@ -103,7 +103,7 @@ impl<O: Replicated> Reconciler for ReplicaSets<O> {
         let mut status = match (ready_to_plan, &words) {
             (true, words) => plan::status(&set, &pods, words.as_deref(), now),
             // Without a try there is nothing new to say of failures.
-            (false, _) => plan::status_unjudged(&set, &pods, now),
+            (false, _) => plan::status_unchecked(&set, &pods, now),
         };
         O::trim(&mut status);
         if Some(&status) != set.status.as_ref() {

@@ -3,9 +3,9 @@
 //!
 //! A Service of any type gets a condition while another has an address and port that it asks for.
 
+mod handlers;
 mod plan;
 mod pools;
-mod pump;
 mod reconcile;
 mod requests;
 mod rivals;
@@ -37,8 +37,8 @@ async fn start(context: &Context, workers: usize) {
     nodes.synced().await;
     slices.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    context.spawn_vital(ENTRY.name, pump::follow_services(services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_pools(pool_config, services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_nodes(nodes, services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, pump::follow_slices(slices, services, queue));
+    context.spawn_vital(ENTRY.name, handlers::follow_services(services.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_pools(pool_config, services.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_nodes(nodes, services.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, handlers::follow_slices(slices, services, queue));
 }

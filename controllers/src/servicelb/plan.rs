@@ -15,7 +15,7 @@ use crate::{backends, meta, nodes};
 
 /// Why a Service has no addresses.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error("port {0}/TCP is in use by the cluster itself: choose another port")]
     ClusterPort(i32),
 }
@@ -76,7 +76,7 @@ pub fn plan<'a>(
     service: &Service,
     all_nodes: impl IntoIterator<Item = &'a Node>,
     has_pods: impl Fn(&str) -> bool,
-) -> Result<Vec<String>, Refusal> {
+) -> Result<Vec<String>, Rejection> {
     let all_nodes: Vec<&Node> = all_nodes.into_iter().collect();
     // The proxy of each node refuses the ports of the node's other processes.
     let agents =
@@ -84,7 +84,7 @@ pub fn plan<'a>(
     let agents: BTreeSet<i32> = agents.map(|agent| agent.port).collect();
     let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     if let Some(port) = ports.find(|port| agents.contains(&port.port) && backends::protocol(port) == "TCP") {
-        return Err(Refusal::ClusterPort(port.port));
+        return Err(Rejection::ClusterPort(port.port));
     }
     let families = Family::of_service(service);
     let serves = |node: &&Node| offer(node).is_some() && (!is_local(service) || has_pods(meta::name(&node.metadata)));

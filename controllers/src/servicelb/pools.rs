@@ -14,7 +14,7 @@ use crate::backends::Family;
 
 /// Why a Service has no address. None names a Service of another namespace.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error("there is no address pool {0:?} in the ConfigMap kube-system/load-balancer-pools")]
     NoPool(String),
     #[error(
@@ -31,7 +31,7 @@ pub enum Refusal {
     Exhausted,
 }
 
-pub type Assignments = BTreeMap<ObjectKey, Result<Vec<IpAddr>, Refusal>>;
+pub type Assignments = BTreeMap<ObjectKey, Result<Vec<IpAddr>, Rejection>>;
 
 fn may_share(one: &Service, other: &Service) -> bool {
     let (Some(own), Some(others)) = (&one.spec, &other.spec) else { return false };
@@ -83,25 +83,25 @@ impl Allocator<'_> {
         request.address(ipv6).is_none_or(|wanted| wanted == address).then_some(address)
     }
 
-    fn new_address(&self, service: &Service, ipv6: bool) -> Result<IpAddr, Refusal> {
+    fn new_address(&self, service: &Service, ipv6: bool) -> Result<IpAddr, Rejection> {
         let request = Request::of(service);
         if let Some(pool) = request.pool.filter(|pool| !self.pools.has_pool(pool)) {
-            return Err(Refusal::NoPool(pool.to_owned()));
+            return Err(Rejection::NoPool(pool.to_owned()));
         }
         let is_allowed = |text: &str| text.parse().is_ok_and(|address| self.is_allowed(&request, address));
         if let Some(text) = request.addresses.iter().find(|text| !is_allowed(text)) {
-            return Err(Refusal::NotInPool(text.chars().take(64).collect()));
+            return Err(Rejection::NotInPool(text.chars().take(64).collect()));
         }
         let families = Family::of_service(service).into_iter();
         if request.addresses.len() > families.filter_map(|family| request.address(family == Family::IPv6)).count() {
-            return Err(Refusal::Families);
+            return Err(Rejection::Families);
         }
         if let Some(address) = request.address(ipv6) {
-            return self.is_available(service, &request, address).then_some(address).ok_or(Refusal::Taken(address));
+            return self.is_available(service, &request, address).then_some(address).ok_or(Rejection::Taken(address));
         }
         let in_use = self.users.keys().copied().filter(|address| address.is_ipv6() == ipv6);
         let mut candidates = in_use.chain(self.pools.addresses(request.pool, ipv6));
-        candidates.find(|address| self.is_available(service, &request, *address)).ok_or(Refusal::Exhausted)
+        candidates.find(|address| self.is_available(service, &request, *address)).ok_or(Rejection::Exhausted)
     }
 }
 
@@ -119,11 +119,11 @@ pub fn assign<'a>(
     });
     let mut allocator = Allocator { pools, reserved, users: BTreeMap::new() };
     let (mut assignments, mut pending) = (Assignments::new(), Vec::new());
-    let mut record = |service: &Service, outcome: Result<IpAddr, Refusal>| {
+    let mut record = |service: &Service, outcome: Result<IpAddr, Rejection>| {
         let entry = assignments.entry(key_of(&service.metadata)).or_insert(Ok(Vec::new()));
         match (entry.as_mut(), outcome) {
             (Ok(addresses), Ok(address)) => addresses.insert(addresses.partition_point(|it| *it < address), address),
-            (Ok(_), Err(refusal)) => *entry = Err(refusal),
+            (Ok(_), Err(rejection)) => *entry = Err(rejection),
             (Err(_), _) => {}
         }
     };
@@ -150,12 +150,12 @@ pub fn assign<'a>(
         }
         let policy = service.spec.as_ref().and_then(|spec| spec.ip_family_policy.as_deref());
         match outcome {
-            Err(Refusal::Exhausted) if policy == Some("PreferDualStack") => content_with_one.push(service),
+            Err(Rejection::Exhausted) if policy == Some("PreferDualStack") => content_with_one.push(service),
             outcome => record(service, outcome),
         }
     }
     for service in content_with_one {
-        assignments.entry(key_of(&service.metadata)).or_insert(Err(Refusal::Exhausted));
+        assignments.entry(key_of(&service.metadata)).or_insert(Err(Rejection::Exhausted));
     }
     assignments
 }
@@ -185,7 +185,7 @@ mod tests {
         let assignments = assign(&pools, &[[192, 0, 2, 1].into()].into(), services.iter());
         let text = |service: &Service| match &assignments[&key_of(&service.metadata)] {
             Ok(addresses) => addresses[0].to_string(),
-            Err(refusal) => format!("{refusal:?}"),
+            Err(rejection) => format!("{rejection:?}"),
         };
         services.iter().map(text).collect()
     }

@@ -106,7 +106,7 @@ impl Balancers {
         let with_pods = if plan::is_local(service) { self.nodes_with_pods(key) } else { HashSet::new() };
         let nodes = self.nodes.store();
         let planned = plan::plan(service, nodes.values().map(Arc::as_ref), |node| with_pods.contains(node));
-        Ok(planned.map_err(|refusal| refusal.to_string())?.iter().filter_map(|text| text.parse().ok()).collect())
+        Ok(planned.map_err(|rejection| rejection.to_string())?.iter().filter_map(|text| text.parse().ok()).collect())
     }
 
     /// The addresses that it is to have, and the first of its claims that another Service has.
@@ -118,7 +118,7 @@ impl Balancers {
         }
         if !pools.is_empty() && plan::is_for_pools(service) {
             let assigned = assignments.get(key).cloned().unwrap_or(Ok(Vec::new()));
-            return (assigned.map_err(|refusal| refusal.to_string()), rivals.any(key, &[]));
+            return (assigned.map_err(|rejection| rejection.to_string()), rivals.any(key, &[]));
         }
         let offered = self.node_addresses(key, service);
         let conflict = rivals.any(key, offered.as_deref().unwrap_or_default());
@@ -169,7 +169,7 @@ impl Reconciler for Balancers {
             }
         };
         let has_failed = planned.is_err();
-        let planned = planned.inspect_err(|refusal| fail(refusal)).unwrap_or_default();
+        let planned = planned.inspect_err(|rejection| fail(rejection)).unwrap_or_default();
         let wanted: Vec<String> = planned.iter().map(ToString::to_string).collect();
         let (present, conflict) = (plan::present(&service), conflict.map(|taken| taken.to_string()));
         let (moves, mut status) = (is_served && wanted != present, Map::new());

@@ -1,6 +1,6 @@
 //! EndpointSlices, whoever keeps them: whose a slice is, and how a plan for the slices of one Service is carried out.
 
-mod pump;
+mod handlers;
 mod write;
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
 
 use crate::meta;
 
-pub use pump::follow;
+pub use handlers::follow;
 pub use write::{Changes, Writer};
 
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";

@@ -75,7 +75,7 @@ impl Writer {
     }
 }
 
-/// Runs them all; the answer is the first failure.
+/// Runs them all, and returns the first failure.
 async fn all(writes: Vec<impl Future<Output = Result<(), Error>>>) -> Result<(), Error> {
     let outcomes: Vec<_> = futures::stream::iter(writes).buffer_unordered(CONCURRENCY).collect().await;
     outcomes.into_iter().collect()

@@ -142,13 +142,13 @@ pub fn plan(view: &View<'_>) -> Plan {
 }
 
 /// The pods by their place: one place for each ordinal that the set is to have, and those that have none.
-struct Places<'a> {
+struct Ordinals<'a> {
     replicas: Vec<(i32, Option<&'a Arc<Pod>>)>,
     /// The highest ordinal first.
     condemned: Vec<&'a Arc<Pod>>,
 }
 
-fn places<'a>(view: &View<'a>) -> Places<'a> {
+fn ordinals<'a>(view: &View<'a>) -> Ordinals<'a> {
     let ordinals = view.ordinals();
     // The work follows the pods that there are: `replicas` may be two billion.
     let mut replicas: Vec<_> = ordinals.clone().take(view.pods.len() + BURST).map(|ordinal| (ordinal, None)).collect();
@@ -156,21 +156,21 @@ fn places<'a>(view: &View<'a>) -> Places<'a> {
     for pod in view.pods {
         let Some(ordinal) = identity::ordinal(view.set, pod) else { continue };
         match usize::try_from(ordinal - ordinals.start).ok().and_then(|index| replicas.get_mut(index)) {
-            Some((_, place)) => *place = Some(pod),
+            Some((_, slot)) => *slot = Some(pod),
             None if ordinals.contains(&ordinal) => {}
             None => condemned.push((ordinal, pod)),
         }
     }
     condemned.sort_by_key(|(ordinal, _)| Reverse(*ordinal));
-    Places { replicas, condemned: condemned.into_iter().map(|(_, pod)| pod).collect() }
+    Ordinals { replicas, condemned: condemned.into_iter().map(|(_, pod)| pod).collect() }
 }
 
 fn steps(view: &View<'_>) -> Vec<Step> {
     let in_order = view.spec.pod_management_policy.as_deref() != Some("Parallel");
-    let Places { replicas, condemned } = places(view);
+    let Ordinals { replicas, condemned } = ordinals(view);
     let (mut steps, mut created, mut burst) = (Vec::new(), 0, None);
-    for (ordinal, place) in &replicas {
-        let Some(pod) = place else {
+    for (ordinal, slot) in &replicas {
+        let Some(pod) = slot else {
             let step = burst.is_none_or(|burst| created < burst).then(|| view.missing(*ordinal)).flatten();
             if let Some(Step::Create { pod, .. }) = &step {
                 burst.get_or_insert_with(|| burst_of(pod));
@@ -232,13 +232,13 @@ fn steps(view: &View<'_>) -> Vec<Step> {
 fn outdated(view: &View<'_>, replicas: &[(i32, Option<&Arc<Pod>>)]) -> Vec<Step> {
     let max_unavailable = view.rolling().and_then(|rolling| rolling.max_unavailable.as_ref());
     let most = max_unavailable.map_or(1, |max| scaled::down(max, replicas.len())).max(1);
-    let is_available = |place: Option<&Arc<Pod>>| place.is_some_and(|pod| view.is_available(pod));
+    let is_available = |slot: Option<&Arc<Pod>>| slot.is_some_and(|pod| view.is_available(pod));
     // Without a limit only the pods above matter; a limit holds for the whole set.
-    let unavailable = replicas.iter().filter(|(_, place)| !is_available(*place)).count();
+    let unavailable = replicas.iter().filter(|(_, slot)| !is_available(*slot)).count();
     let mut spare = if max_unavailable.is_some() { most.saturating_sub(unavailable) } else { most };
     let lowest = view.partition();
-    let touched = replicas.iter().rev().take_while(|(ordinal, _)| *ordinal >= lowest).map(|(_, place)| *place);
-    let open = touched.filter(|place| !place.is_some_and(|pod| view.is_updated(pod) && view.is_available(pod)));
+    let touched = replicas.iter().rev().take_while(|(ordinal, _)| *ordinal >= lowest).map(|(_, slot)| *slot);
+    let open = touched.filter(|slot| !slot.is_some_and(|pod| view.is_updated(pod) && view.is_available(pod)));
     let considered = if max_unavailable.is_some() { replicas.len() } else { 1 };
     let mut steps = Vec::new();
     for pod in open.take(considered).flatten().filter(|pod| !view.is_updated(pod) && pods::is_active(pod)) {
@@ -254,8 +254,8 @@ fn outdated(view: &View<'_>, replicas: &[(i32, Option<&Arc<Pod>>)]) -> Vec<Step>
 }
 
 fn status(view: &View<'_>) -> StatefulSetStatus {
-    let count = |judge: &dyn Fn(&Pod) -> bool| {
-        i32::try_from(view.pods.iter().filter(|pod| judge(pod)).count()).unwrap_or(i32::MAX)
+    let count = |evaluate: &dyn Fn(&Pod) -> bool| {
+        i32::try_from(view.pods.iter().filter(|pod| evaluate(pod)).count()).unwrap_or(i32::MAX)
     };
     let (current, update) = (meta::name(&view.current.metadata), meta::name(&view.update.metadata));
     let of_revision =

@@ -97,7 +97,7 @@ impl Reconciler for Claims {
         let is_held = match plan(&claim.metadata, CLAIM_PROTECTION) {
             Step::Nothing => return Ok(None),
             Step::Protect => true,
-            Step::Judge => false,
+            Step::Evaluator => false,
         };
         if !is_held && self.is_used(&claim).await? {
             return Ok(None);

@@ -17,14 +17,14 @@ enum Step {
     /// It is missing.
     Protect,
     /// Whoever deleted the object waits for it: is it still used?
-    Judge,
+    Evaluator,
     Nothing,
 }
 
 fn plan(metadata: &ObjectMeta, finalizer: &str) -> Step {
     let is_held = metadata.finalizers.iter().flatten().any(|present| present == finalizer);
     match (metadata.deletion_timestamp.is_some(), is_held) {
-        (true, true) => Step::Judge,
+        (true, true) => Step::Evaluator,
         (false, false) => Step::Protect,
         _ => Step::Nothing,
     }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_held_and_who_is_judged() {
+    fn who_is_held_and_who_is_evaluated() {
         let metadata = |is_leaving: bool, finalizers: &[&str]| ObjectMeta {
             deletion_timestamp: is_leaving.then(|| crate::meta::time(jiff::Timestamp::UNIX_EPOCH)),
             finalizers: Some(finalizers.iter().map(|one| (*one).to_owned()).collect()),
@@ -52,7 +52,7 @@ mod tests {
         let table = [
             (false, &[][..], Step::Protect),
             (false, &["x"], Step::Nothing),
-            (true, &["x"], Step::Judge),
+            (true, &["x"], Step::Evaluator),
             (true, &["y"], Step::Nothing),
         ];
         for (is_leaving, finalizers, expected) in table {

@@ -41,7 +41,7 @@ impl Reconciler for Volumes {
         let is_bound = volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
         let is_held = match plan(&volume.metadata, VOLUME_PROTECTION) {
             Step::Protect => true,
-            Step::Judge if !is_bound => false,
+            Step::Evaluator if !is_bound => false,
             _ => return Ok(None),
         };
         let patch = patch(&volume.metadata, VOLUME_PROTECTION, is_held);

@@ -13,8 +13,8 @@ use crate::supervisor::Record;
 use crate::{kubeconfig, plan, servers};
 
 pub const USER_AGENT: &str = concat!("keelson/", env!("CARGO_PKG_VERSION"));
-const ANSWER: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_millis(100);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_millis(100);
 
 /// As the operator, or on a worker as its node, which may see all nodes.
 pub fn client(layout: &Layout) -> Result<Client> {
@@ -34,24 +34,25 @@ fn client_as(layout: &Layout, identity: &str) -> Result<Client> {
 
 /// What each API server says the nodes are. All are asked at once.
 pub async fn nodes_by_server(layout: &Layout, cluster: &Cluster) -> Vec<(String, Result<Vec<Node>>)> {
-    let ask = async |door: &String| {
+    let ask = async |address: &String| {
         let failed = |error: &dyn std::fmt::Display| Error::tried("use the node's kubeconfig", error);
         let mut own = Kubeconfig::read(layout.kubeconfig(&cluster.node_names()[0])).map_err(|error| failed(&error))?;
-        own.servers = vec![door.clone()];
+        own.servers = vec![address.clone()];
         nodes(&Client::new(own.into_options(USER_AGENT)).map_err(|error| failed(&error))?).await
     };
-    let doors = kubeconfig::grpc_doors(cluster, &servers::known(layout));
-    let answers = futures::future::join_all(doors.iter().map(&ask)).await;
-    doors.into_iter().zip(answers).collect()
+    let addresses = kubeconfig::grpc_addresses(cluster, &servers::known(layout));
+    let responses = futures::future::join_all(addresses.iter().map(&ask)).await;
+    addresses.into_iter().zip(responses).collect()
 }
 
 /// The nodes, or why they cannot be listed.
 pub async fn nodes(client: &Client) -> Result<Vec<Node>> {
-    let listed = in_time("list the nodes", ANSWER, client.all::<Node>().list(&ListOptions::default())).await?;
+    let listed =
+        in_time("list the nodes", RESPONSE_TIMEOUT, client.all::<Node>().list(&ListOptions::default())).await?;
     Ok(listed.items)
 }
 
-/// Waits until the API server answers.
+/// Waits until the API server responds.
 pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> Result<()> {
     let mut last = String::from("no response");
     let answered = async {
@@ -61,7 +62,7 @@ pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> 
                 Ok(Err(error)) => last = error.to_string(),
                 Err(_) => last = "no response".to_owned(),
             }
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(TIMEOUT).await;
         }
     };
     let in_time = tokio::time::timeout(limit, answered).await.is_ok();
@@ -103,7 +104,7 @@ pub async fn wait_until_ready(
                     return;
                 }
             }
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(TIMEOUT).await;
         }
     };
     let in_time = tokio::time::timeout(limit, ready).await.is_ok();

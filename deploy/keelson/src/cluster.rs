@@ -148,7 +148,7 @@ pub struct LastGood {
 pub struct Joined {
     /// This machine's name as a node.
     pub node: String,
-    /// The gRPC door of the API server by which it joined.
+    /// The gRPC listener of the API server by which it joined.
     pub api: String,
     /// If it is a server: the members of the store that were there before its own. A worker runs nothing but the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -477,7 +477,7 @@ pub fn is_founders_name(name: &str) -> bool {
     name.strip_prefix("member-").is_some_and(|number| number.parse::<u8>().is_ok())
 }
 
-/// Of a door at an address, which may be an IPv6 one.
+/// Of a listener at an address, which may be an IPv6 one.
 pub fn url(address: IpAddr, port: u16) -> String {
     format!("https://{}", SocketAddr::new(address, port))
 }

@@ -40,7 +40,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         if purge && Mark::Joining.is_set(layout) {
             mounts::unmount(|table| in_the_way(layout, table))?;
             for directory in [layout.pki(), layout.state(), layout.runtime(), layout.logs(), layout.configuration()] {
-                files::remove_with_place(&directory, layout.root())?;
+                files::remove_with_parents(&directory, layout.root())?;
             }
         }
         say!("There is no cluster below {}.", layout.root().display());
@@ -171,25 +171,25 @@ fn remove_files(layout: &Layout, cluster: &Cluster) -> Result<()> {
     person::take_back(layout, cluster)?;
     remove_pod_logs(layout)?;
     for directory in [layout.state(), layout.runtime(), layout.logs()] {
-        files::remove_with_place(&directory, layout.root())?;
+        files::remove_with_parents(&directory, layout.root())?;
     }
     slot::release(cluster.slot)?;
     // The configuration last: while it is there, a purge that was cut short can be run again.
-    files::remove_with_place(&layout.configuration(), layout.root())
+    files::remove_with_parents(&layout.configuration(), layout.root())
 }
 
 /// Those of this cluster's pods: others may keep theirs in the same place.
 fn remove_pod_logs(layout: &Layout) -> Result<()> {
     let is_ours = is_of_our_pods(layout);
     for name in files::names(&layout.pod_logs()).iter().filter(|name| is_ours(name)) {
-        files::remove_with_place(&layout.pod_logs().join(name), layout.root())?;
+        files::remove_with_parents(&layout.pod_logs().join(name), layout.root())?;
     }
     for link in files::entries(&layout.container_logs()) {
         let log = std::fs::read_link(&link).unwrap_or_default();
         let pod =
             log.strip_prefix(layout.pod_logs()).ok().and_then(|log| log.iter().next()?.to_str().map(str::to_owned));
         if pod.is_some_and(|pod| is_ours(&pod)) {
-            files::remove_with_place(&link, layout.root())?;
+            files::remove_with_parents(&link, layout.root())?;
         }
     }
     // Of pods that went before the purge.

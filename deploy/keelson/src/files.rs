@@ -127,16 +127,16 @@ fn remove_around_mounts(path: &Path) -> io::Result<()> {
 }
 
 /// Removes a tree, and the directories between it and `root` that are empty then.
-pub fn remove_with_place(path: &Path, root: &Path) -> Result<()> {
+pub fn remove_with_parents(path: &Path, root: &Path) -> Result<()> {
     remove(path)?;
-    path.parent().into_iter().for_each(|place| remove_if_empty(place, root));
+    path.parent().into_iter().for_each(|directory| remove_if_empty(directory, root));
     Ok(())
 }
 
 /// Removes a directory and those between it and `root`, as far as they are empty.
 pub fn remove_if_empty(directory: &Path, root: &Path) {
-    for place in directory.ancestors().take_while(|place| *place != root) {
-        if std::fs::remove_dir(place).is_err() {
+    for path in directory.ancestors().take_while(|path| *path != root) {
+        if std::fs::remove_dir(path).is_err() {
             break;
         }
     }

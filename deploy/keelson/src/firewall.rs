@@ -55,10 +55,10 @@ fn open_firewalls(cluster: &Cluster) -> Result<()> {
     }
     // Nodes find the API server at the machine's address on their bridge.
     let (address, from) = (cluster.api_on_bridge(), cluster.gateway(cluster.ranges.primary()).trunc());
-    let door = |port| Passage::Door(Door { from, address, protocol: nix::libc::IPPROTO_TCP as u8, port });
+    let opening = |port| Passage::Door(Door { from, address, protocol: nix::libc::IPPROTO_TCP as u8, port });
     let ports = cluster.ports();
-    let doors = [ports.api, ports.api_grpc].map(door);
-    let passages: Vec<Passage> = networks(cluster).into_iter().map(Passage::Network).chain(doors).collect();
+    let openings = [ports.api, ports.api_grpc].map(opening);
+    let passages: Vec<Passage> = networks(cluster).into_iter().map(Passage::Network).chain(openings).collect();
     let opened = barriers::let_through(&rules_name(cluster), &passages);
     opened.map_err(|error| Error::tried("open this machine's firewall for the nodes", error))
 }
@@ -166,9 +166,9 @@ mod tests {
                 "ip route add default dev eth0",
                 "ip address add 2001:db8::2/64 dev eth0 nodad",
                 "ip -6 route add default dev eth0",
-                "nft add table ip judge",
-                "nft add chain ip judge leaving { type filter hook postrouting priority 300 ; }",
-                "nft add rule ip judge leaving udp dport 9 counter",
+                "nft add table ip counting",
+                "nft add chain ip counting leaving { type filter hook postrouting priority 300 ; }",
+                "nft add rule ip counting leaving udp dport 9 counter",
             ] {
                 run(line);
             }
@@ -178,9 +178,9 @@ mod tests {
             ensure(&cluster).expect("written");
             let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
             socket.send_to(b"x", "10.97.0.1:9").expect("sent");
-            assert!(run("nft list table ip judge").contains("packets 1 "));
+            assert!(run("nft list table ip counting").contains("packets 1 "));
             socket.send_to(b"x", "10.96.77.77:9").expect_err("dropped");
-            assert!(run("nft list table ip judge").contains("packets 1 "));
+            assert!(run("nft list table ip counting").contains("packets 1 "));
             let socket = UdpSocket::bind("[::]:0").expect("a socket");
             socket.send_to(b"x", "[fd00:3::7]:9").expect("sent");
             socket.send_to(b"x", "[fd00:2::7]:9").expect_err("dropped");

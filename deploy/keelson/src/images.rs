@@ -252,8 +252,8 @@ fn write_tar(archive: &Path, output: &mut dyn Write) -> io::Result<()> {
             _ => return io::copy(&mut input, output).map(drop),
         };
         // Empties the buffer, so that the next frame's beginning is seen whole.
-        let place = io::Seek::stream_position(&mut input)?;
-        io::Seek::seek(&mut input, io::SeekFrom::Start(place))?;
+        let offset = io::Seek::stream_position(&mut input)?;
+        io::Seek::seek(&mut input, io::SeekFrom::Start(offset))?;
     }
 }
 

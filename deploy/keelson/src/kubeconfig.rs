@@ -101,32 +101,32 @@ pub fn write(layout: &Layout, name: &str, server: &str, embedded: bool) -> Resul
 
 /// Writes the kubeconfigs of this machine's components, which follow their changes.
 pub fn write_for_components(layout: &Layout, cluster: &Cluster, others: &[Server]) -> Result<()> {
-    let doors = grpc_doors(cluster, others).join(",");
+    let addresses = grpc_addresses(cluster, others).join(",");
     let bridge = url(cluster.api_on_bridge(), cluster.ports().api_grpc);
     for node in cluster.node_names() {
         write(
             layout,
             &node,
-            if cluster.network == Network::Host || cluster.is_trial { &doors } else { &bridge },
+            if cluster.network == Network::Host || cluster.is_trial { &addresses } else { &bridge },
             false,
         )?;
     }
     let mut control = ["controllers", "scheduler"].into_iter().filter(|_| cluster.is_server());
-    control.try_for_each(|component| write(layout, component, &doors, false))
+    control.try_for_each(|component| write(layout, component, &addresses, false))
 }
 
 /// Of all API servers, the one that this machine prefers first.
-pub fn grpc_doors(cluster: &Cluster, others: &[Server]) -> Vec<String> {
-    let mut doors: Vec<String> = others.iter().map(|server| url(server.address, server.ports().api_grpc)).collect();
+pub fn grpc_addresses(cluster: &Cluster, others: &[Server]) -> Vec<String> {
+    let mut addresses: Vec<String> = others.iter().map(|server| url(server.address, server.ports().api_grpc)).collect();
     if cluster.is_server() {
-        doors.insert(0, url(Ipv4Addr::LOCALHOST.into(), cluster.ports().api_grpc));
-    } else if doors.is_empty() {
-        doors.extend(cluster.joined.iter().map(|joined| joined.api.clone()));
+        addresses.insert(0, url(Ipv4Addr::LOCALHOST.into(), cluster.ports().api_grpc));
+    } else if addresses.is_empty() {
+        addresses.extend(cluster.joined.iter().map(|joined| joined.api.clone()));
     } else {
         // Workers spread over the servers, by their names.
-        doors.rotate_left(cluster.node_names().concat().bytes().map(usize::from).sum::<usize>() % others.len());
+        addresses.rotate_left(cluster.node_names().concat().bytes().map(usize::from).sum::<usize>() % others.len());
     }
-    doors
+    addresses
 }
 
 /// Prints a kubeconfig for another machine, or for somebody else.

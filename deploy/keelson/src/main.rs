@@ -34,7 +34,6 @@ mod kubeconfig;
 mod layout;
 mod loaded_images;
 mod logs;
-mod lookout;
 mod loopback;
 mod machine;
 mod manifests;
@@ -66,6 +65,7 @@ mod status;
 mod store;
 mod superseded;
 mod supervisor;
+mod surveillance;
 mod trace;
 mod trial;
 mod ui;
@@ -88,7 +88,7 @@ struct Command {
 }
 
 #[derive(Args)]
-struct Place {
+struct Root {
     /// Root directory of all of the cluster's files. Each cluster on a machine has its own
     #[arg(long, value_name = "DIR", default_value = "/", env = "KEELSON_ROOT", global = true)]
     root: PathBuf,
@@ -99,49 +99,49 @@ enum Action {
     /// Create or start the cluster, and apply changes of its configuration. Safe to run at any time
     Up {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: up::Options,
     },
     /// Stop the cluster's processes and containers, and keep its data
     Down {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: down::Options,
     },
     /// Print a kubeconfig for another machine or user
     Kubeconfig {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: kubeconfig::Options,
     },
     /// Create, list and revoke the tokens with which machines join as workers or servers
     Token {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(subcommand)]
         action: join::TokenAction,
     },
     /// Join this machine to an existing cluster as a worker or a server; one that has been in it keeps its volumes
     Join {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: join::Options,
     },
     /// Drain a node, or remove it from the cluster
     Node {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(subcommand)]
         action: node::Action,
     },
     /// Show processes, store members, API servers and nodes. Exits with an error if something is wrong
     Status {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Format,
@@ -149,31 +149,31 @@ enum Action {
     /// Print the logs of this machine's components
     Logs {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: logs::Options,
     },
     /// Restart a component and wait until it is ready. Pods keep running
     Restart {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         /// A process as `keelson status` names it, or all of a kind, such as nodeagent
         component: String,
     },
     /// Show the settings that are in force, and where each comes from
     Config {
         #[command(flatten)]
-        place: Place,
+        location: Root,
     },
     /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock and address ranges
     Doctor {
         #[command(flatten)]
-        place: Place,
+        location: Root,
     },
     /// Evaluate this machine and its cluster against the CIS Kubernetes Benchmark
     Check {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: check::Options,
     },
@@ -220,42 +220,42 @@ enum Action {
     /// Show when certificates expire, renew or revoke them, or rotate the CA
     Certs {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(subcommand)]
         action: Option<certs::Action>,
     },
     /// Show, turn on and rotate the keys that encrypt Secrets at rest and that sign service account tokens
     Keys {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(subcommand)]
         action: Option<keys::Action>,
     },
     /// Back up the store, the CA, keys and configuration to one file, once or on a schedule
     Backup {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: backup::Options,
     },
     /// Restore a cluster from a backup on this machine, and start it
     Restore {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         options: backup::RestoreOptions,
     },
     /// Load images from files, for nodes that reach no registry
     Images {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(subcommand)]
         action: images::Action,
     },
     /// Restart this machine's components with the installed binaries, one at a time. Pods keep running
     Upgrade {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         /// Roll back to the binaries from before the last upgrade, until the next `keelson upgrade`
         #[arg(long)]
         back: bool,
@@ -267,12 +267,12 @@ enum Action {
     #[command(hide = true)]
     Boot {
         #[command(flatten)]
-        place: Place,
+        location: Root,
     },
     /// Manage the Raft store: members, snapshots, maintenance and recovery
     Store {
         #[command(flatten)]
-        place: Place,
+        location: Root,
         #[command(flatten)]
         endpoints: store::Endpoints,
         #[command(subcommand)]
@@ -285,7 +285,7 @@ enum Action {
     #[command(hide = true)]
     Supervise {
         #[command(flatten)]
-        place: Place,
+        location: Root,
     },
 }
 
@@ -316,31 +316,31 @@ fn main() -> ExitCode {
 }
 
 async fn act(action: Action) -> error::Result<()> {
-    let layout = |place: Place| match std::path::absolute(&place.root) {
+    let layout = |location: Root| match std::path::absolute(&location.root) {
         Ok(root) => Ok(Layout::new(root)),
-        Err(error) => Err(error::Error::file("use", &place.root, error)),
+        Err(error) => Err(error::Error::file("use", &location.root, error)),
     };
     match action {
-        Action::Up { place, options } => {
-            let layout = layout(place)?;
+        Action::Up { location, options } => {
+            let layout = layout(location)?;
             upgrade::hand_over(&layout, std::env::args_os().skip(1))?;
             up::up(&layout, options).await
         }
-        Action::Down { place, options } => down::down(&layout(place)?, &options).await,
-        Action::Node { place, action } => node::act(&layout(place)?, action).await,
-        Action::Kubeconfig { place, options } => kubeconfig::print(&layout(place)?, &options),
-        Action::Token { place, action } => join::act(&layout(place)?, action).await,
-        Action::Join { place, options } => {
-            let layout = layout(place)?;
+        Action::Down { location, options } => down::down(&layout(location)?, &options).await,
+        Action::Node { location, action } => node::act(&layout(location)?, action).await,
+        Action::Kubeconfig { location, options } => kubeconfig::print(&layout(location)?, &options),
+        Action::Token { location, action } => join::act(&layout(location)?, action).await,
+        Action::Join { location, options } => {
+            let layout = layout(location)?;
             doctor::preflight(&layout)?;
             join::join(&layout, options).await
         }
-        Action::Status { place, output } => status::status(&layout(place)?, output).await,
-        Action::Logs { place, options } => logs::logs(&layout(place)?, &options).await,
-        Action::Restart { place, component } => restart::restart(&layout(place)?, &component).await,
-        Action::Config { place } => config::show(&layout(place)?),
-        Action::Doctor { place } => doctor::doctor(&layout(place)?, &up::binaries(None)?),
-        Action::Check { place, options } => check::check(&layout(place)?, &options).await,
+        Action::Status { location, output } => status::status(&layout(location)?, output).await,
+        Action::Logs { location, options } => logs::logs(&layout(location)?, &options).await,
+        Action::Restart { location, component } => restart::restart(&layout(location)?, &component).await,
+        Action::Config { location } => config::show(&layout(location)?),
+        Action::Doctor { location } => doctor::doctor(&layout(location)?, &up::binaries(None)?),
+        Action::Check { location, options } => check::check(&layout(location)?, &options).await,
         Action::Why { remote, options } => standing::explain(&remote, explain::why::why(&remote, &options).await),
         Action::Plan { remote, action } => explain::plan::plan(&remote, action).await,
         Action::Support { remote, file } => explain::support::support(&remote, file).await,
@@ -350,23 +350,23 @@ async fn act(action: Action) -> error::Result<()> {
         Action::Undelete(options) => history::undelete(&options).await,
         Action::Revert(options) => history::revert(&options).await,
         Action::Ui(options) => ui::ui(&options).await,
-        Action::Store { place, endpoints, action } => store::act(&layout(place)?, endpoints, action).await,
-        Action::Certs { place, action } => certs::act(&layout(place)?, action).await,
-        Action::Keys { place, action } => keys::act(&layout(place)?, action).await,
-        Action::Backup { place, options } => backup::backup(&layout(place)?, options).await,
-        Action::Restore { place, options } => {
-            let layout = layout(place)?;
+        Action::Store { location, endpoints, action } => store::act(&layout(location)?, endpoints, action).await,
+        Action::Certs { location, action } => certs::act(&layout(location)?, action).await,
+        Action::Keys { location, action } => keys::act(&layout(location)?, action).await,
+        Action::Backup { location, options } => backup::backup(&layout(location)?, options).await,
+        Action::Restore { location, options } => {
+            let layout = layout(location)?;
             backup::restore(&layout, &options).await?;
             up::up(&layout, up::Options::of_programs(None)).await
         }
-        Action::Images { place, action } => images::act(&layout(place)?, &action).await,
-        Action::Upgrade { place, back, binaries } => {
-            let layout = layout(place)?;
+        Action::Images { location, action } => images::act(&layout(location)?, &action).await,
+        Action::Upgrade { location, back, binaries } => {
+            let layout = layout(location)?;
             upgrade::turn(&layout, back).await?;
             up::up(&layout, up::Options::of_programs(binaries)).await
         }
-        Action::Boot { place } => {
-            let layout = layout(place)?;
+        Action::Boot { location } => {
+            let layout = layout(location)?;
             supervisor::boot(&layout, upgrade::returned_to(&layout))
         }
         Action::Completions { shell } => {
@@ -374,11 +374,11 @@ async fn act(action: Action) -> error::Result<()> {
             clap_complete::generate(shell, &mut command, "keelson", &mut text);
             output::show(&String::from_utf8_lossy(&text))
         }
-        Action::Supervise { place } => {
+        Action::Supervise { location } => {
             let telemetry = keelson_process::TelemetryOptions::default();
             let _telemetry = keelson_process::telemetry::start("supervisor", &telemetry)
                 .map_err(|error| error::Error::tried("start logging", error))?;
-            let layout = layout(place)?;
+            let layout = layout(location)?;
             duplicate::refuse(&layout)?;
             supervisor::run(layout, machine::facts(), join::serve, superseded::stay_stopped).await
         }

@@ -1,6 +1,8 @@
 //! What is mounted in Keelson's directories. A mount is either an administrator's disk, or was made for a pod.
 //!
 //! `mv` and `rm -r` go through mounts, so none that was made for a pod outlives `keelson down`.
+//!
+//! Where a mount lies tells which it is, because `down` must find them after a crash, also those that drivers and pods have made.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

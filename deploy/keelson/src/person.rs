@@ -25,7 +25,9 @@ pub fn give(layout: &Layout, cluster: &Cluster) -> Result<Option<Given>> {
     let Some(person) = behind_sudo() else { return Ok(None) };
     let own = layout.kubeconfig("admin");
     let text = std::fs::read(&own).map_err(|error| Error::file("read", &own, error))?;
-    let Some(file) = places(layout, cluster, &person).into_iter().find(|file| is_free(file)) else { return Ok(None) };
+    let Some(file) = kubeconfig_paths(layout, cluster, &person).into_iter().find(|file| is_free(file)) else {
+        return Ok(None);
+    };
     let directory = file.parent().unwrap_or(&person.dir).to_owned();
     let is_new = !directory.exists();
     crate::files::write(&file, &text, 0o600)?;
@@ -41,16 +43,16 @@ pub fn take_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let Some(person) = behind_sudo() else { return Ok(()) };
     let authority = |file: &Path| single_authority(&std::fs::read_to_string(file).ok()?);
     let Some(own) = authority(&layout.kubeconfig("admin")) else { return Ok(()) };
-    let given = places(layout, cluster, &person);
+    let given = kubeconfig_paths(layout, cluster, &person);
     given.iter().filter(|file| authority(file).as_ref() == Some(&own)).try_for_each(|file| crate::files::remove(file))
 }
 
 /// The machine's own cluster has the default place, unless that is taken; each other one has a place by its slot.
-fn places(layout: &Layout, cluster: &Cluster, person: &User) -> Vec<PathBuf> {
+fn kubeconfig_paths(layout: &Layout, cluster: &Cluster, person: &User) -> Vec<PathBuf> {
     let own = format!(".kube/keelson{}", cluster.slot);
     let is_main = layout.root() == Path::new("/");
-    let places = [Some(DEFAULT.to_owned()).filter(|_| is_main), Some(own)];
-    places.into_iter().flatten().map(|place| person.dir.join(place)).collect()
+    let indices = [Some(DEFAULT.to_owned()).filter(|_| is_main), Some(own)];
+    indices.into_iter().flatten().map(|path| person.dir.join(path)).collect()
 }
 
 fn behind_sudo() -> Option<User> {

@@ -17,8 +17,8 @@ use crate::store::{Access, Endpoints};
 pub const ENOUGH: u64 = 128 << 20;
 const LOOK: Duration = Duration::from_secs(5);
 
-fn is_short(place: &Path) -> bool {
-    nix::sys::statvfs::statvfs(place)
+fn is_short(directory: &Path) -> bool {
+    nix::sys::statvfs::statvfs(directory)
         .is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < ENOUGH)
 }
 

@@ -87,11 +87,11 @@ mod tests {
             assert!(opened == plain, "{length}");
             assert!(open(&sealed[..], io::sink(), "wrong").is_err());
             let between_chunks = (HEADER..sealed.len()).step_by(CHUNK + TAG);
-            for place in between_chunks.chain((0..20).map(|_| chance.random_range(0..sealed.len()))) {
-                assert!(open(&sealed[..place], io::sink(), "right").is_err(), "{length} cut at {place}");
+            for offset in between_chunks.chain((0..20).map(|_| chance.random_range(0..sealed.len()))) {
+                assert!(open(&sealed[..offset], io::sink(), "right").is_err(), "{length} cut at {offset}");
                 let mut changed = sealed.clone();
-                changed[place] ^= 1;
-                assert!(open(&changed[..], io::sink(), "right").is_err(), "{length} changed at {place}");
+                changed[offset] ^= 1;
+                assert!(open(&changed[..], io::sink(), "right").is_err(), "{length} changed at {offset}");
             }
         }
     }

@@ -17,9 +17,11 @@ pub struct Server {
 }
 
 impl Server {
-    /// By the REST door of its API server. None: `keelson` gives no server that port.
-    pub fn at(door: SocketAddr) -> Option<Server> {
-        (0..=u8::MAX).map(|slot| Server { address: door.ip(), slot }).find(|server| server.ports().api == door.port())
+    /// By the REST listener of its API server. None: `keelson` gives no server that port.
+    pub fn at(socket: SocketAddr) -> Option<Server> {
+        (0..=u8::MAX)
+            .map(|slot| Server { address: socket.ip(), slot })
+            .find(|server| server.ports().api == socket.port())
     }
 
     /// This machine, if it is a server.

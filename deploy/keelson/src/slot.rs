@@ -1,4 +1,6 @@
 //! Slots: small numbers that keep clusters on one machine apart. A slot is reserved by a file that names its cluster.
+//!
+//! A cluster's ports, links, subnets and cgroups all follow from its slot.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -73,7 +75,7 @@ fn choose(root: &Path, wanted: Option<u8>, spared: &[u8]) -> Result<u8> {
 /// Gives the slot back.
 pub fn release(slot: u8) -> Result<()> {
     let _lock = crate::files::lock(Path::new(DIRECTORY))?;
-    crate::files::remove_with_place(&reservation(slot), Path::new("/run"))
+    crate::files::remove_with_parents(&reservation(slot), Path::new("/run"))
 }
 
 fn ports_are_free(slot: u8) -> bool {

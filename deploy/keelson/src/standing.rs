@@ -42,10 +42,10 @@ impl Mark {
     }
 
     pub fn refuse(self, layout: &Layout) -> Result<()> {
-        if self.is_set(layout) { Err(self.refusal()) } else { Ok(()) }
+        if self.is_set(layout) { Err(self.rejection()) } else { Ok(()) }
     }
 
-    pub fn refusal(self) -> Error {
+    pub fn rejection(self) -> Error {
         match self {
             Mark::Joining => Error::new("a `keelson join` on this machine was cut short")
                 .hint("type that command again; or give it up: keelson down --purge"),

@@ -5,8 +5,8 @@
 
 mod context;
 mod dns;
-mod doors;
 mod families;
+mod firewall;
 mod listeners;
 mod options;
 mod parts;

@@ -8,7 +8,7 @@ use keelson_process::{BoxError, Process, supervised};
 use crate::context::Context;
 use crate::families::Families;
 use crate::parts::Part;
-use crate::{Options, dns, doors, policies, scraping, services};
+use crate::{Options, dns, firewall, policies, scraping, services};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -85,7 +85,7 @@ async fn serve(command_line: CommandLine, process: Process) -> Result<(), Error>
         },
         async { dns::run(context.clone()).await.map_err(part("the cluster DNS")) },
         async {
-            supervised!("firewall", doors::keep_open(context.clone())).await.map_err(part("the way past firewalls"))
+            supervised!("firewall", firewall::keep_open(context.clone())).await.map_err(part("the way past firewalls"))
         },
         async {
             if disable.contains(&Part::NetworkPolicy) {

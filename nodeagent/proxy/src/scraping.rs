@@ -12,7 +12,7 @@ use k8s_openapi::api::authorization::v1::{NonResourceAttributes, SubjectAccessRe
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::Patch;
 use keelson_client::informer::{Informer, InformerOptions};
-use keelson_process::scraping::{self, Refusal, Target};
+use keelson_process::scraping::{self, Rejection, Target};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -90,7 +90,7 @@ struct Page<'a> {
 }
 
 impl Target for Page<'_> {
-    async fn page(&self, path: &'static str, token: &str) -> Result<String, Refusal> {
+    async fn page(&self, path: &'static str, token: &str) -> Result<String, Rejection> {
         let key = (token.to_owned(), path);
         if self.permitted.lock().get(&key).is_none_or(|since| since.elapsed() >= PERMITTED_FOR) {
             self.authorize(path, token).await?;
@@ -110,7 +110,7 @@ impl Target for Page<'_> {
 }
 
 impl Page<'_> {
-    async fn authorize(&self, path: &str, token: &str) -> Result<(), Refusal> {
+    async fn authorize(&self, path: &str, token: &str) -> Result<(), Rejection> {
         let client = &self.context.client;
         let unknown =
             |error: keelson_client::Error| (StatusCode::SERVICE_UNAVAILABLE, format!("cannot authorize: {error}"));

@@ -37,7 +37,7 @@ impl Twins for IpVersion {
 /// The address as the test has written it.
 pub fn written(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
-        IpAddr::V6(six) => [1, 2, 3, 7].map(|place| six.segments()[place] as u8).into(),
+        IpAddr::V6(six) => [1, 2, 3, 7].map(|index| six.segments()[index] as u8).into(),
         four => four,
     }
 }

@@ -1,4 +1,4 @@
-//! What the agent says to drivers and reads of their answers: the Node service of `csi.v1`.
+//! What the agent says to drivers and reads of their responses: the Node service of `csi.v1`.
 
 use std::collections::BTreeMap;
 

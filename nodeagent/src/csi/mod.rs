@@ -34,7 +34,7 @@ use record::Record;
 pub use wanted::Wanted;
 
 /// Drivers register within this after the agent's start, so until then it is no news that one is missing.
-const DRIVER_PATIENCE: Duration = Duration::from_secs(5);
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Csi {
     client: Client,
@@ -105,7 +105,7 @@ impl Csi {
 
     async fn driver(&self, name: &str) -> Result<Arc<Driver>, BoxError> {
         let mut drivers = self.drivers.subscribe();
-        match tokio::time::timeout(DRIVER_PATIENCE, drivers.wait_for(|drivers| drivers.contains_key(name))).await {
+        match tokio::time::timeout(DRIVER_TIMEOUT, drivers.wait_for(|drivers| drivers.contains_key(name))).await {
             Ok(Ok(drivers)) => Ok(drivers[name].clone()),
             _ => Err(format!("driver name {name} not found in the list of registered CSI drivers").into()),
         }

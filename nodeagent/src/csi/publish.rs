@@ -16,7 +16,7 @@ use crate::volumes::payload::TokenRequest;
 use crate::volumes::{self, Error, ownership};
 
 /// After this long without an attachment the pod gets an event.
-const ATTACH_PATIENCE: Duration = Duration::from_secs(120);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(120);
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 #[derive(Clone, Copy)]
@@ -77,7 +77,7 @@ impl Csi {
         }
         self.report_uses().await?;
         let begun = Instant::now();
-        while begun.elapsed() < ATTACH_PATIENCE {
+        while begun.elapsed() < ATTACH_TIMEOUT {
             let found = self.client.all::<VolumeAttachment>().find(&record.attachment).await?;
             let status =
                 found.filter(|found| found.metadata.deletion_timestamp.is_none()).and_then(|found| found.status);
@@ -156,8 +156,8 @@ impl Csi {
         };
         if let Some(tokens) = self.tokens_for(wanted).await? {
             let are_secret = wanted.rules.service_account_token_in_secrets == Some(true);
-            let place = if are_secret { &mut request.secrets } else { &mut request.volume_context };
-            place.insert(TOKENS.to_owned(), tokens);
+            let map = if are_secret { &mut request.secrets } else { &mut request.volume_context };
+            map.insert(TOKENS.to_owned(), tokens);
         }
         self.on_record(driver, record, "NodePublishVolume", &request, &request.secrets).await?;
         let mounted = target.clone();

@@ -19,7 +19,7 @@ use crate::watch_file::DirectoryWatch;
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// A plugin that hangs keeps the others waiting for no longer.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 struct Known {
@@ -74,7 +74,7 @@ impl Csi {
         let is_stale = known.plugins.len() < before || known.announced.as_ref() != Some(&node_uid);
         let new: Vec<Socket> =
             sockets.difference(&known.others).filter(|socket| !known.plugins.contains_key(socket)).cloned().collect();
-        let met = futures::future::join_all(new.iter().map(|(_, path)| timeout(PATIENCE, self.meet(path)))).await;
+        let met = futures::future::join_all(new.iter().map(|(_, path)| timeout(TIMEOUT, self.meet(path)))).await;
         let mut is_settled = true;
         for (socket, driver) in new.iter().zip(met) {
             let outcome = match driver {

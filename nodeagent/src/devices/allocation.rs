@@ -29,7 +29,7 @@ pub enum AllocationError {
 }
 
 /// How upstream refuses a pod for its devices.
-pub fn refusal(cause: &str) -> Reason {
+pub fn rejection(cause: &str) -> Reason {
     Reason::new("UnexpectedAdmissionError", format!("Allocate failed due to {cause}, which is unexpected"))
 }
 

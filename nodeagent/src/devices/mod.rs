@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
 use crate::plugins::{registry, server};
-pub use allocation::{AllocationError, refusal, shortage};
+pub use allocation::{AllocationError, rejection, shortage};
 pub use given::Given;
 use inventory::Inventory;
 use record::Record;

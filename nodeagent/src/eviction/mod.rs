@@ -31,7 +31,7 @@ pub use soft::Soft;
 
 const PERIOD: Duration = Duration::from_secs(10);
 /// For this long nobody else has to go while one is on its way out.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Seconds between the stop signal and the kill.
 const GRACE: i64 = 1;
 
@@ -80,7 +80,7 @@ impl Evictor {
         let readings = Readings::read(&self.context.node.root_dir)?;
         let mut all = readings.shortages(&self.thresholds);
         let mut urgent: Vec<_> = all.iter().map(|shortage| (*shortage, GRACE)).collect();
-        for (shortage, is_due) in self.soft.iter_mut().filter_map(|soft| soft.judge(&readings, Instant::now())) {
+        for (shortage, is_due) in self.soft.iter_mut().filter_map(|soft| soft.evaluate(&readings, Instant::now())) {
             all.push(shortage);
             urgent.extend(is_due.then_some((shortage, self.soft_grace.max(GRACE))));
         }
@@ -89,7 +89,7 @@ impl Evictor {
 
     async fn look(&mut self) -> Result<(), BoxError> {
         let (pressure, shortages) = self.shortages()?;
-        let now = self.lasting.judge(pressure, Instant::now());
+        let now = self.lasting.evaluate(pressure, Instant::now());
         if self.pressure.send_if_modified(|known| std::mem::replace(known, now) != now) {
             self.changed.notify_one();
         }
@@ -114,7 +114,7 @@ impl Evictor {
     async fn is_one_leaving(&mut self) -> Result<bool, BoxError> {
         let Some((uid, since)) = &self.leaving else { return Ok(false) };
         let has_files = volumes::empty_dirs(&state_file::directory(&self.context.node.root_dir, uid)).exists();
-        let is_there = since.elapsed() < PATIENCE && (has_files || !self.running(uid).await?.is_empty());
+        let is_there = since.elapsed() < TIMEOUT && (has_files || !self.running(uid).await?.is_empty());
         if !is_there {
             self.leaving = None;
         }

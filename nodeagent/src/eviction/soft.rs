@@ -9,7 +9,7 @@ use crate::node::thresholds::Thresholds;
 
 pub struct Soft {
     threshold: Thresholds,
-    patience: Duration,
+    timeout: Duration,
     since: Option<Instant>,
 }
 
@@ -21,16 +21,16 @@ impl Soft {
             let period = periods.iter().find_map(|period| period.strip_prefix(signal)?.strip_prefix('='));
             let period = period.ok_or_else(|| format!("--eviction-soft-grace-period has no time for {signal}"))?;
             let threshold = Thresholds::parse(std::slice::from_ref(text))?;
-            Ok(Soft { threshold, patience: durations::parse(period)?, since: None })
+            Ok(Soft { threshold, timeout: durations::parse(period)?, since: None })
         };
         thresholds.iter().filter(|text| !text.is_empty()).map(one).collect()
     }
 
     /// What is short, and whether it has been for long enough.
-    pub fn judge(&mut self, readings: &Readings, now: Instant) -> Option<(Shortage, bool)> {
+    pub fn evaluate(&mut self, readings: &Readings, now: Instant) -> Option<(Shortage, bool)> {
         let shortage = readings.shortages(&self.threshold).pop();
         self.since = shortage.and(self.since.or(Some(now)));
-        Some((shortage?, now.duration_since(self.since?) >= self.patience))
+        Some((shortage?, now.duration_since(self.since?) >= self.timeout))
     }
 }
 
@@ -45,7 +45,7 @@ mod tests {
         let begun = Instant::now();
         for (second, free, due) in [(0, 1, Some(false)), (30, 9, None), (70, 1, Some(false)), (130, 1, Some(true))] {
             let readings = Readings { memory: Level { free, whole: 10 }, ..Readings::default() };
-            assert_eq!(all[0].judge(&readings, begun + Duration::from_secs(second)).map(|(_, due)| due), due);
+            assert_eq!(all[0].evaluate(&readings, begun + Duration::from_secs(second)).map(|(_, due)| due), due);
         }
     }
 }

@@ -36,48 +36,56 @@ struct Record {
 }
 
 /// Answered when all images are gone that nobody uses.
-type Wish = oneshot::Sender<()>;
+type CollectRequest = oneshot::Sender<()>;
 
 /// For who cannot wait until the disk is as full as the policy has it.
 #[derive(Clone)]
 pub struct Collector {
-    wishes: mpsc::Sender<Wish>,
+    requests: mpsc::Sender<CollectRequest>,
 }
 
 impl Collector {
-    pub fn new() -> (Collector, mpsc::Receiver<Wish>) {
-        let (wishes, heard) = mpsc::channel(1);
-        (Collector { wishes }, heard)
+    pub fn new() -> (Collector, mpsc::Receiver<CollectRequest>) {
+        let (requests, heard) = mpsc::channel(1);
+        (Collector { requests }, heard)
     }
 
     /// Returns when it is done, or nobody is left to do it.
     pub async fn remove_unused(&self) {
-        let (done, answer) = oneshot::channel();
-        if self.wishes.send(done).await.is_ok() {
-            let _ = answer.await;
+        let (done, response) = oneshot::channel();
+        if self.requests.send(done).await.is_ok() {
+            let _ = response.await;
         }
     }
 }
 
 /// Runs until the process stops.
-pub async fn run(context: Context, policy: Policy, mut wishes: mpsc::Receiver<Wish>) -> Result<(), BoxError> {
-    keep(context, policy, &mut wishes).await
+pub async fn run(
+    context: Context,
+    policy: Policy,
+    mut requests: mpsc::Receiver<CollectRequest>,
+) -> Result<(), BoxError> {
+    keep(context, policy, &mut requests).await
 }
 
 /// The same, and can be called again after a panic.
-pub(crate) async fn keep(context: Context, policy: Policy, wishes: &mut mpsc::Receiver<Wish>) -> Result<(), BoxError> {
+pub(crate) async fn keep(
+    context: Context,
+    policy: Policy,
+    requests: &mut mpsc::Receiver<CollectRequest>,
+) -> Result<(), BoxError> {
     let mut known = HashMap::new();
-    let mut wish = None;
+    let mut request = None;
     loop {
-        if let Err(error) = look(&context, policy, &mut known, wish.is_some()).await {
+        if let Err(error) = look(&context, policy, &mut known, request.is_some()).await {
             tracing::warn!(%error, "cannot remove unused images");
             warn(&context, "ImageGCFailed", &error.to_string());
         }
-        // Who wished for it may have gone.
-        let _ = wish.take().map(|wish: Wish| wish.send(()));
+        // The caller may have gone.
+        let _ = request.take().map(|request: CollectRequest| request.send(()));
         tokio::select! {
             () = tokio::time::sleep(PERIOD) => {}
-            Some(heard) = wishes.recv() => wish = Some(heard),
+            Some(heard) = requests.recv() => request = Some(heard),
             () = context.process.shutdown.begun() => return Ok(()),
         }
     }

@@ -64,7 +64,7 @@ impl Network {
         }
     }
 
-    /// Can an ADD work now? Asks the plugins (STATUS) where they know how to answer.
+    /// Can an ADD work now? Asks the plugins (STATUS) where they know how to respond.
     pub async fn ready(&self) -> Result<(), Error> {
         let list = NetworkList::first(&self.options.conf_dir)?;
         for plugin in &list.plugins {

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Appends `<command> <stdin>` to `calls` and answers with `answer` (a shell command).
-fn plugin(directory: &Path, name: &str, answer: &str) {
+/// Appends `<command> <stdin>` to `calls` and responds with `response` (a shell command).
+fn plugin(directory: &Path, name: &str, response: &str) {
     let calls = directory.join("calls");
     let script = format!(
-        "#!/bin/sh\nread -r input\necho \"{name} $CNI_COMMAND $CNI_CONTAINERID $input\" >> {}\n{answer}\n",
+        "#!/bin/sh\nread -r input\necho \"{name} $CNI_COMMAND $CNI_CONTAINERID $input\" >> {}\n{response}\n",
         calls.display()
     );
     let path = directory.join("bin").join(name);

@@ -65,7 +65,7 @@ pub fn busy() -> io::Result<Duration> {
     // in user and nice, too.
     let ticks =
         text.lines().next().and_then(|line| line.strip_prefix("cpu ")).into_iter().flat_map(str::split_whitespace);
-    let busy = ticks.take(7).enumerate().filter(|(place, _)| !matches!(place, 3 | 4));
+    let busy = ticks.take(7).enumerate().filter(|(index, _)| !matches!(index, 3 | 4));
     let hundredths: u64 = busy.filter_map(|(_, ticks)| ticks.parse::<u64>().ok()).sum();
     Ok(Duration::from_millis(hundredths * 10))
 }

@@ -27,7 +27,7 @@ pub struct Description {
     pub capacity: Resources,
     pub allocatable: Resources,
     pub info: NodeSystemInfo,
-    /// Of the streaming door.
+    /// Of the streaming listener.
     pub port: u16,
 }
 

@@ -128,12 +128,12 @@ impl Lasting {
         Lasting { period, seen: [None; 3] }
     }
 
-    pub fn judge(&mut self, short: Pressure, now: Instant) -> Pressure {
-        let [memory, disk, pids] = [(0, short.memory), (1, short.disk), (2, short.pids)].map(|(place, is_short)| {
+    pub fn evaluate(&mut self, short: Pressure, now: Instant) -> Pressure {
+        let [memory, disk, pids] = [(0, short.memory), (1, short.disk), (2, short.pids)].map(|(index, is_short)| {
             if is_short {
-                self.seen[place] = Some(now);
+                self.seen[index] = Some(now);
             }
-            is_short || self.seen[place].is_some_and(|seen| now.duration_since(seen) < self.period)
+            is_short || self.seen[index].is_some_and(|seen| now.duration_since(seen) < self.period)
         });
         Pressure { memory, disk, pids }
     }
@@ -171,9 +171,9 @@ mod tests {
         let mut lasting = Lasting::new(Duration::from_secs(300));
         let (begin, short) = (Instant::now(), Pressure { memory: true, ..Pressure::default() });
         let after = |seconds| begin + Duration::from_secs(seconds);
-        assert_eq!(lasting.judge(Pressure::default(), begin), Pressure::default());
-        assert_eq!(lasting.judge(short, after(10)), short);
-        assert_eq!(lasting.judge(Pressure::default(), after(309)), short);
-        assert_eq!(lasting.judge(Pressure::default(), after(310)), Pressure::default());
+        assert_eq!(lasting.evaluate(Pressure::default(), begin), Pressure::default());
+        assert_eq!(lasting.evaluate(short, after(10)), short);
+        assert_eq!(lasting.evaluate(Pressure::default(), after(309)), short);
+        assert_eq!(lasting.evaluate(Pressure::default(), after(310)), Pressure::default());
     }
 }

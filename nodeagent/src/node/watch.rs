@@ -47,7 +47,7 @@ pub(crate) async fn run_for(
         tracing::warn!(%error, "cannot switch IPv6 forwarding on: by IPv6, pods reach their own node only");
     }
     let mut notices = Notices::open()?;
-    let mut keeper = Keeper {
+    let mut follower = Follower {
         kernel: Kernel::start()?,
         uplinks: Vec::new(),
         pods: pods.to_vec(),
@@ -61,7 +61,7 @@ pub(crate) async fn run_for(
     let mut disturbed = true;
     loop {
         // Before the first full state, routes of an earlier agent are left alone.
-        let outcome = if nodes.has_synced() { keeper.look(disturbed).await } else { Ok(()) };
+        let outcome = if nodes.has_synced() { follower.look(disturbed).await } else { Ok(()) };
         let retry = outcome.is_err();
         disturbed = retry || !nodes.has_synced();
         if let Err(error) = outcome {
@@ -70,7 +70,7 @@ pub(crate) async fn run_for(
         tokio::select! {
             batch = changes.batch() => if batch.is_none() { return Ok(()) },
             synced = nodes.synced(), if !nodes.has_synced() => if !synced { return Ok(()) },
-            heard = notices.disturbed_on(&keeper.uplinks) => {
+            heard = notices.disturbed_on(&follower.uplinks) => {
                 tokio::time::sleep(SETTLE).await;
                 if !heard {
                     notices = Notices::open()?;
@@ -83,7 +83,7 @@ pub(crate) async fn run_for(
     }
 }
 
-struct Keeper {
+struct Follower {
     context: Context,
     nodes: Informer<Node>,
     network: Network,
@@ -97,7 +97,7 @@ struct Keeper {
     uid: Option<String>,
 }
 
-impl Keeper {
+impl Follower {
     /// `disturbed`: somebody has changed links, addresses or routes.
     async fn look(&mut self, disturbed: bool) -> Result<(), routes::Error> {
         let facts = &self.context.node;

@@ -142,8 +142,8 @@ impl Role for PodRole {
         if self.known {
             self.recover().await?;
         }
-        if let Some(refusal) = &self.factory.refusal {
-            self.memory.durable.verdict = Some(refusal.clone());
+        if let Some(rejection) = &self.factory.refusal {
+            self.memory.durable.verdict = Some(rejection.clone());
         }
         self.memory.durable.start_time.get_or_insert_with(|| {
             let known = self.pod.status.as_ref().and_then(|status| status.start_time.clone());

@@ -1,6 +1,6 @@
 //! Whether a pod that is new to this node may run here: the kubelet's own look at what was decided elsewhere.
 //!
-//! A pod with a `spec.nodeName` of its own never met the scheduler. A refusal is for good: the pod fails, and who owns
+//! A pod with a `spec.nodeName` of its own never met the scheduler. A rejection is for good: the pod fails, and who owns
 //! it makes another. So what cannot be told counts as fine. Reasons, messages and their order are upstream's
 //! (`pkg/kubelet/lifecycle/predicate.go` and the admit handlers beside it).
 
@@ -23,7 +23,7 @@ use super::memory::PodVerdict;
 use crate::events::Reason;
 use crate::spec;
 pub use preemption::victims;
-pub use pressure::refusal as under_pressure;
+pub use pressure::rejection as under_pressure;
 pub use resources::{requested, requests, unallocatable};
 
 const OS_LABEL: &str = "kubernetes.io/os";
@@ -43,7 +43,7 @@ pub struct Host<'a> {
 }
 
 /// Why `pod` may not run beside `others`, the pods that were let in before and have not ended.
-pub fn refusal(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reason> {
+pub fn rejection(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reason> {
     sysctls::forbidden(pod, host.sysctls)
         .or_else(|| other_system(pod))
         .or_else(|| strict_groups(pod, host.node))
@@ -55,10 +55,10 @@ pub fn refusal(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reason>
 }
 
 /// The verdict on a pod that was refused.
-pub fn verdict(refusal: &Reason) -> PodVerdict {
+pub fn verdict(rejection: &Reason) -> PodVerdict {
     PodVerdict {
-        reason: refusal.reason.clone(),
-        message: format!("Pod was rejected: {}", refusal.message),
+        reason: rejection.reason.clone(),
+        message: format!("Pod was rejected: {}", rejection.message),
         grace: None,
         refused: true,
     }
@@ -115,3 +115,7 @@ fn unenforceable_apparmor(pod: &Pod, host: Host<'_>) -> Option<Reason> {
     (confined && !host.apparmor)
         .then(|| Reason::new("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"))
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use rejection as refusal;

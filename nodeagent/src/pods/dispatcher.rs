@@ -24,7 +24,7 @@ use super::link::Link;
 use super::mail::Mail;
 use super::memory::{NODE_SHUTDOWN, PREEMPTING, PodVerdict};
 use super::static_pods::Files;
-use super::{cgroups, mirrors, refusals, state_file};
+use super::{cgroups, mirrors, rejections, state_file};
 use crate::context::Context;
 use crate::events::{PodEvents, Reason};
 use crate::runtime;
@@ -34,7 +34,7 @@ use crate::spec;
 const MAILBOX: usize = 256;
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// How long all pods wait for the API server to show the Node of one that may have to be refused.
-const NODE_PATIENCE: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the agent knows to be on this node; for those that the dispatcher does not know.
 #[derive(Clone, Default)]
@@ -89,7 +89,7 @@ pub async fn run(
         nodes,
         apparmor: admission::has_apparmor(),
         entries: HashMap::new(),
-        refusals: refusals::Refusals::default(),
+        rejections: rejections::Rejections::default(),
         directory,
         finished,
         files: Files::new(context.node.static_pods.clone(), &context.node.name),
@@ -111,7 +111,7 @@ struct Dispatcher {
     nodes: Informer<Node>,
     apparmor: bool,
     entries: HashMap<String, Entry>,
-    refusals: refusals::Refusals,
+    rejections: rejections::Rejections,
     directory: Directory,
     finished: mpsc::UnboundedSender<String>,
     files: Files,
@@ -270,15 +270,15 @@ impl Dispatcher {
                 link.send(Mail::Pod(pod)).await;
             }
             None => {
-                let refusal = self.judge(&pod).await;
-                self.admit(pod, false, false, refusal);
+                let rejection = self.evaluate(&pod).await;
+                self.admit(pod, false, false, rejection);
             }
         }
     }
 
     /// Whether a pod that is new to this node has to be refused. One after the other: the next one sees what became of
     /// this one.
-    async fn judge(&self, pod: &Pod) -> Option<PodVerdict> {
+    async fn evaluate(&self, pod: &Pod) -> Option<PodVerdict> {
         if let Some(ended) = admission::ended_elsewhere(pod) {
             return Some(ended);
         }
@@ -290,12 +290,12 @@ impl Dispatcher {
                 self.refuse(pod, &Reason::new(NODE_SHUTDOWN, "Pod was rejected as the node is shutting down.")),
             );
         }
-        if let Some(refusal) = admission::under_pressure(pod, *self.context.pressure.borrow()) {
-            return Some(self.refuse(pod, &refusal));
+        if let Some(rejection) = admission::under_pressure(pod, *self.context.pressure.borrow()) {
+            return Some(self.refuse(pod, &rejection));
         }
         let others = self.let_in();
-        if let Some(refusal) = self.lacking_devices(pod, &others) {
-            return Some(self.refuse(pod, &refusal));
+        if let Some(rejection) = self.lacking_devices(pod, &others) {
+            return Some(self.refuse(pod, &rejection));
         }
         let facts = &self.context.node;
         let host = |node| Host {
@@ -305,17 +305,17 @@ impl Dispatcher {
             sysctls: &facts.unsafe_sysctls,
         };
         let known = self.nodes.get("", &facts.name).map(|node| self.without_devices(node));
-        let mut refusal = admission::refusal(pod, host(known.as_deref()), &others)?;
+        let mut rejection = admission::rejection(pod, host(known.as_deref()), &others)?;
         let newest;
-        if admission::refusal(pod, host(None), &others).is_none() {
+        if admission::rejection(pod, host(None), &others).is_none() {
             // The Node alone speaks against the pod, and the scheduler may have seen a newer one.
             let nodes = self.context.client.all::<Node>();
-            let fetched = tokio::time::timeout(NODE_PATIENCE, nodes.get(&facts.name)).await.ok().and_then(Result::ok);
+            let fetched = tokio::time::timeout(NODE_TIMEOUT, nodes.get(&facts.name)).await.ok().and_then(Result::ok);
             newest = fetched.map(|node| self.without_devices(Arc::new(node)));
-            refusal = admission::refusal(pod, host(newest.as_deref()), &others)?;
+            rejection = admission::rejection(pod, host(newest.as_deref()), &others)?;
         }
         let Some(victims) = admission::victims(pod, host(known.as_deref()), &others) else {
-            return Some(self.refuse(pod, &refusal));
+            return Some(self.refuse(pod, &rejection));
         };
         for victim in victims {
             self.preempt(&victim).await;
@@ -330,10 +330,10 @@ impl Dispatcher {
         self.send(spec::uid(pod), Mail::Condemned(verdict)).await;
     }
 
-    fn refuse(&self, pod: &Pod, refusal: &Reason) -> PodVerdict {
-        tracing::info!(pod = spec::long_name(pod), reason = refusal.reason, message = refusal.message, "refused");
-        PodEvents::new(&self.context.recorder, pod).pod_warning(&refusal.reason, &refusal.message);
-        admission::verdict(refusal)
+    fn refuse(&self, pod: &Pod, rejection: &Reason) -> PodVerdict {
+        tracing::info!(pod = spec::long_name(pod), reason = rejection.reason, message = rejection.message, "refused");
+        PodEvents::new(&self.context.recorder, pod).pod_warning(&rejection.reason, &rejection.message);
+        admission::verdict(rejection)
     }
 
     /// The pods that take something of the node: as the scheduler counts them, those that the API has and does not show
@@ -347,7 +347,7 @@ impl Dispatcher {
         store.values().chain(&own).filter(|pod| !spec::has_ended(pod)).filter_map(given).collect()
     }
 
-    fn admit(&mut self, pod: Arc<Pod>, known: bool, gone: bool, refusal: Option<PodVerdict>) {
+    fn admit(&mut self, pod: Arc<Pod>, known: bool, gone: bool, rejection: Option<PodVerdict>) {
         let uid = spec::uid(&pod).to_owned();
         if self.entries.contains_key(&uid) {
             return;
@@ -357,11 +357,11 @@ impl Dispatcher {
         let pod = allocation::applied(&pod, &allocation);
         let pending = Pending::default();
         let newest = Arc::new(Mutex::new(pod.clone()));
-        let refused = refusal.is_some();
+        let refused = rejection.is_some();
         let owner = pod.metadata.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
         let owner = owner.filter(|_| refused && !spec::has_ended(&pod));
         let factory = Factory {
-            silent_until: owner.map(|owner| self.refusals.add(&owner.uid, jiff::Timestamp::now())),
+            silent_until: owner.map(|owner| self.rejections.add(&owner.uid, jiff::Timestamp::now())),
             context: self.context.clone(),
             link: link.clone(),
             newest: newest.clone(),
@@ -369,7 +369,7 @@ impl Dispatcher {
             turns: Turns::default(),
             gone,
             pending: pending.clone(),
-            refusal,
+            refusal: rejection,
             finished: self.finished.clone(),
         };
         let terms = Spec::new(format!("pod {}/{}", spec::namespace(&pod), spec::name(&pod)))

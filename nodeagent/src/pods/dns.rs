@@ -11,7 +11,7 @@ const MAX_SERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_CHARACTERS: usize = 2048;
 const MAX_HOSTNAME: usize = 63;
-/// Where systemd-resolved answers: only on the machine, not in the namespaces of pods and nodes.
+/// Where systemd-resolved responds: only on the machine, not in the namespaces of pods and nodes.
 const RESOLVED_STUBS: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 /// Where it names the servers that it asks itself.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
@@ -39,7 +39,7 @@ pub fn host_config(resolv_conf: &Path) -> DnsConfig {
     if real.servers.is_empty() { config } else { real }
 }
 
-/// The resolver configuration of a pod, and what of its wishes had to be left out. `host` is the node's own.
+/// The resolver configuration of a pod, and which of its settings had to be left out. `host` is the node's own.
 pub fn config_and_warnings(pod: &Pod, cluster: &ClusterDns, host: &DnsConfig) -> (DnsConfig, Vec<Warning>) {
     let policy = spec::spec(pod).dns_policy.as_deref().unwrap_or("ClusterFirst");
     let on_host = spec::is_host_network(pod);

@@ -18,7 +18,7 @@ use super::{hooks, state_file};
 use crate::runtime::{self, ContainerFilter, Runtime};
 use crate::spec::{self, Role};
 
-const API_PATIENCE: Duration = Duration::from_secs(2);
+const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// A container has this long after its signal, even if a hook took all of the grace period.
 const LAST_MOMENT: Duration = Duration::from_secs(1);
 
@@ -32,7 +32,7 @@ pub async fn end_all(runtime: &Runtime, client: &Client, root: &Path, at_most: u
     let (critical, others): (Vec<Pod>, Vec<Pod>) = pods.into_iter().partition(spec::is_critical);
     for pods in [others, critical] {
         // Without an API server they end all the same.
-        let _ = timeout(API_PATIENCE, join_all(pods.iter().map(|pod| leave_services(client, pod)))).await;
+        let _ = timeout(API_TIMEOUT, join_all(pods.iter().map(|pod| leave_services(client, pod)))).await;
         join_all(pods.iter().map(|pod| node.end_pod(pod, at_most))).await;
     }
     Ok(())

@@ -27,7 +27,7 @@ pub mod observation;
 pub mod plan;
 pub mod qos;
 pub mod references;
-pub(crate) mod refusals;
+pub(crate) mod rejections;
 mod resizing;
 mod restart_all;
 pub mod security;

@@ -52,7 +52,7 @@ pub enum Action {
         container: String,
         /// restartCount of the new instance.
         attempt: u32,
-        /// The back-off that counts from the exit which this start answers.
+        /// The back-off that counts from the exit which this start follows.
         crash: Option<Backoff>,
     },
     /// Run the postStart hook of an instance that has just started.
@@ -82,7 +82,7 @@ pub enum Action {
     Delete,
 }
 
-/// The planner's answer.
+/// The planner's response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
     pub actions: Vec<Action>,

@@ -142,11 +142,11 @@ fn check(pod: &Pod) -> Result<(), String> {
     let containers: Vec<&str> = spec::all_containers(pod).map(|(container, _)| container.name.as_str()).collect();
     let volumes: Vec<&str> = spec.volumes.iter().flatten().map(|volume| volume.name.as_str()).collect();
     for names in [vec![spec::namespace(pod)], containers, volumes] {
-        for (place, name) in names.iter().enumerate() {
+        for (index, name) in names.iter().enumerate() {
             if let Some(why) = names::dns1123_label(name).first() {
                 return Err(format!("Invalid value: {name:?}: {why}"));
             }
-            if names[..place].contains(name) {
+            if names[..index].contains(name) {
                 return Err(format!("Duplicate value: {name:?}"));
             }
         }
@@ -227,8 +227,8 @@ mod tests {
             ("image: b", "envFrom: [{secretRef: {name: s}}]", "static pods may not"),
         ];
         for (from, to, complaint) in table {
-            let refusal = pod_of(&WEB.replace(from, to), "n1").expect_err(to);
-            assert!(refusal.starts_with(complaint), "{refusal}");
+            let rejection = pod_of(&WEB.replace(from, to), "n1").expect_err(to);
+            assert!(rejection.starts_with(complaint), "{rejection}");
         }
     }
 }

@@ -58,9 +58,9 @@ async fn call(address: &str, service: &str) -> Outcome {
     let request = Request::new(HealthCheckRequest { service: service.to_owned() });
     let codec = ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
     match client.unary(request, PathAndQuery::from_static(CHECK), codec).await {
-        Ok(answer) if answer.get_ref().status == SERVING => Outcome::Success,
-        Ok(answer) => {
-            let status = match answer.get_ref().status {
+        Ok(response) if response.get_ref().status == SERVING => Outcome::Success,
+        Ok(response) => {
+            let status = match response.get_ref().status {
                 0 => "UNKNOWN",
                 2 => "NOT_SERVING",
                 3 => "SERVICE_UNKNOWN",

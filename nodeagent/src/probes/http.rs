@@ -1,4 +1,4 @@
-//! An HTTP GET: any answer from 200 to 399 is a success. Redirects on the same host are followed; one that leads
+//! An HTTP GET: any response from 200 to 399 is a success. Redirects on the same host are followed; one that leads
 //! elsewhere is a success with a warning. Certificates are not verified. All as upstream has it.
 
 use std::net::IpAddr;
@@ -20,11 +20,11 @@ use super::execution::Outcome;
 use super::redirect;
 use super::tcp::{connect, join};
 
-/// What is read of an answer's body, at most.
+/// What is read of a response's body, at most.
 const BODY_LIMIT: usize = 10 * 1024;
 
-/// An answer's status code and the beginning of its body.
-pub struct Answer {
+/// A response's status code and the beginning of its body.
+pub struct Reply {
     pub status: u16,
     pub body: Bytes,
     location: Option<String>,
@@ -48,12 +48,12 @@ impl Target {
 
 pub async fn check(action: &HTTPGetAction, pod_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Outcome {
     match get(action, pod_ip, port, timeout, "kube-probe/1.36").await {
-        Ok(answer) if (300..400).contains(&answer.status) => {
-            let body = String::from_utf8_lossy(&answer.body);
+        Ok(response) if (300..400).contains(&response.status) => {
+            let body = String::from_utf8_lossy(&response.body);
             Outcome::Warning(format!("Probe terminated redirects, Response body: {body}"))
         }
-        Ok(answer) if (200..300).contains(&answer.status) => Outcome::Success,
-        Ok(answer) => Outcome::Failure(format!("HTTP probe failed with statuscode: {}", answer.status)),
+        Ok(response) if (200..300).contains(&response.status) => Outcome::Success,
+        Ok(response) => Outcome::Failure(format!("HTTP probe failed with statuscode: {}", response.status)),
         Err(reason) => Outcome::Failure(reason),
     }
 }
@@ -65,7 +65,7 @@ pub async fn get(
     port: u16,
     timeout: Duration,
     user_agent: &str,
-) -> Result<Answer, String> {
+) -> Result<Reply, String> {
     let host = action.host.clone().filter(|host| !host.is_empty()).or(pod_ip.map(|ip| ip.to_string()));
     let host = host.ok_or_else(|| "the pod has no address".to_owned())?;
     let scheme = action.scheme.as_deref().unwrap_or("HTTP").to_ascii_lowercase();
@@ -76,7 +76,7 @@ pub async fn get(
     let target = Target { scheme, host, port, path: format!("{slash}{path}"), named_host };
     let mut url = target.url();
     match tokio::time::timeout(timeout, follow(action, target, &mut url, timeout, user_agent)).await {
-        Ok(Ok(answer)) => Ok(answer),
+        Ok(Ok(response)) => Ok(response),
         Ok(Err(reason)) => Err(format!("Get \"{url}\": {reason}")),
         Err(_) => {
             Err(format!("Get \"{url}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)"))
@@ -84,22 +84,22 @@ pub async fn get(
     }
 }
 
-/// Asks until an answer sends no further; `url` is where it stands.
+/// Asks until a response sends no further; `url` is where it stands.
 async fn follow(
     action: &HTTPGetAction,
     mut target: Target,
     url: &mut String,
     timeout: Duration,
     user_agent: &str,
-) -> Result<Answer, String> {
+) -> Result<Reply, String> {
     let mut asked = 0;
     loop {
-        let answer = talk(action, &target, timeout, user_agent).await?;
+        let response = talk(action, &target, timeout, user_agent).await?;
         asked += 1;
-        let location = answer.location.as_deref();
-        let next = match redirect::next(url, asked, answer.status, location) {
+        let location = response.location.as_deref();
+        let next = match redirect::next(url, asked, response.status, location) {
             Ok(Some(next)) => next,
-            Ok(None) => return Ok(answer),
+            Ok(None) => return Ok(response),
             Err(dead_end) => {
                 *url = dead_end.location;
                 return Err(dead_end.reason);
@@ -119,7 +119,7 @@ async fn follow(
     }
 }
 
-async fn talk(action: &HTTPGetAction, target: &Target, timeout: Duration, user_agent: &str) -> Result<Answer, String> {
+async fn talk(action: &HTTPGetAction, target: &Target, timeout: Duration, user_agent: &str) -> Result<Reply, String> {
     let Target { scheme, host, port, path, named_host } = target;
     let stream = connect(host, *port, timeout).await?;
     let mut request = Request::builder().method(Method::GET).uri(path);
@@ -159,25 +159,25 @@ async fn talk(action: &HTTPGetAction, target: &Target, timeout: Duration, user_a
     }
 }
 
-async fn exchange<S>(stream: S, request: Request<Empty<Bytes>>) -> Result<Answer, String>
+async fn exchange<S>(stream: S, request: Request<Empty<Bytes>>) -> Result<Reply, String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let text = |error: hyper::Error| if error.is_incomplete_message() { "EOF".to_owned() } else { error.to_string() };
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
     let driver = tokio::spawn(connection);
-    let answer = async {
+    let reply = async {
         let response = sender.send_request(request).await.map_err(text)?;
         let status = response.status().as_u16();
         let location = response.headers().get(http::header::LOCATION);
         let location = location.and_then(|location| location.to_str().ok()).map(str::to_owned);
         // A body that is longer than we read does not change the verdict.
         let body = Limited::new(response.into_body(), BODY_LIMIT).collect().await;
-        Ok(Answer { status, location, body: body.map(|body| body.to_bytes()).unwrap_or_default() })
+        Ok(Reply { status, location, body: body.map(|body| body.to_bytes()).unwrap_or_default() })
     }
     .await;
     driver.abort();
-    answer
+    reply
 }
 
 fn unverified() -> Arc<ClientConfig> {
@@ -191,7 +191,7 @@ fn unverified() -> Arc<ClientConfig> {
     CONFIG.clone()
 }
 
-/// A probe asks whether the container answers, not who it is.
+/// A probe asks whether the container responds, not who it is.
 #[derive(Debug)]
 struct AnyCertificate;
 
@@ -230,6 +230,10 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Reply as Answer;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -237,14 +241,14 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
-    async fn probe(answer: &'static str) -> (Outcome, String) {
+    async fn probe(response: &'static str) -> (Outcome, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let server = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.expect("a connection");
             let mut request = vec![0; 4096];
             let length = stream.read(&mut request).await.expect("a request");
-            stream.write_all(answer.as_bytes()).await.expect("an answer");
+            stream.write_all(response.as_bytes()).await.expect("an answer");
             String::from_utf8_lossy(&request[..length]).into_owned()
         });
         let action = HTTPGetAction {
@@ -276,11 +280,11 @@ mod tests {
         let port = listener.local_addr().expect("an address").port();
         let server = tokio::spawn(async move {
             let mut lines = Vec::new();
-            for answer in ["HTTP/1.1 302 Found\r\nLocation: /b?c\r\n", "HTTP/1.1 503 Busy\r\n"] {
+            for response in ["HTTP/1.1 302 Found\r\nLocation: /b?c\r\n", "HTTP/1.1 503 Busy\r\n"] {
                 let (mut stream, _) = listener.accept().await.expect("a connection");
                 let mut request = vec![0; 4096];
                 let length = stream.read(&mut request).await.expect("a request");
-                stream.write_all(format!("{answer}Content-Length: 0\r\n\r\n").as_bytes()).await.expect("an answer");
+                stream.write_all(format!("{response}Content-Length: 0\r\n\r\n").as_bytes()).await.expect("an answer");
                 lines.push(String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned());
             }
             lines

@@ -1,4 +1,4 @@
-//! Liveness, readiness and startup probes: run by a task for each, judged by thresholds, reported to the pod's actor.
+//! Liveness, readiness and startup probes. A task runs each, counts against its thresholds, and reports to the pod's actor.
 
 mod check;
 mod exec;

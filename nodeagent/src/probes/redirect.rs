@@ -1,4 +1,4 @@
-//! Where an answer sends the one who asked: on, while it stays with the same host; a redirect elsewhere is an answer.
+//! Where a response sends the one who asked: on, while it stays with the same host; a redirect elsewhere is a response.
 //!
 //! The rules are those of upstream's probes, and with them of Go's HTTP client.
 
@@ -14,7 +14,7 @@ pub struct DeadEnd {
     pub reason: String,
 }
 
-/// The URL to ask next, or None if the answer is the last. `asked` counts the requests so far.
+/// The URL to ask next, or None if the response is the last. `asked` counts the requests so far.
 pub fn next(url: &str, asked: usize, status: u16, location: Option<&str>) -> Result<Option<Url>, DeadEnd> {
     let Some(location) = location.filter(|location| !location.is_empty()) else { return Ok(None) };
     if !matches!(status, 301 | 302 | 303 | 307 | 308) {

@@ -16,8 +16,8 @@ use tokio::sync::Mutex;
 use super::RegistryAuth;
 use super::pull_secrets;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const LONGEST_ANSWER: u64 = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const LONGEST_RESPONSE: u64 = 1 << 20;
 
 /// A CredentialProviderConfig. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ struct Provider {
     env: Option<Vec<Variable>>,
     /// By what they are good for: a repository, a registry, or (empty) everything.
     #[serde(skip)]
-    answers: Mutex<HashMap<String, Answer>>,
+    responses: Mutex<HashMap<String, Reply>>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -47,7 +47,7 @@ struct Variable {
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Reply {
     auth: Value,
     since: Instant,
     life: Duration,
@@ -94,13 +94,13 @@ impl Providers {
 impl Provider {
     async fn auth(&self, directory: &Path, repository: &str) -> Result<Value, BoxError> {
         // Held while the program runs: pods that come together ask once.
-        let mut answers = self.answers.lock().await;
-        answers.retain(|_, answer| answer.since.elapsed() < answer.life);
+        let mut responses = self.responses.lock().await;
+        responses.retain(|_, response| response.since.elapsed() < response.life);
         let registry = repository.split('/').next().unwrap_or_default();
-        if let Some(answer) = [repository, registry, ""].into_iter().find_map(|key| answers.get(key)) {
-            return Ok(answer.auth.clone());
+        if let Some(response) = [repository, registry, ""].into_iter().find_map(|key| responses.get(key)) {
+            return Ok(response.auth.clone());
         }
-        let said = tokio::time::timeout(PATIENCE, self.run(directory, repository)).await??;
+        let said = tokio::time::timeout(TIMEOUT, self.run(directory, repository)).await??;
         let key = match said["cacheKeyType"].as_str() {
             Some("Image") => repository,
             Some("Registry") => registry,
@@ -108,7 +108,7 @@ impl Provider {
             _ => return Err("its response has no cacheKeyType of Image, Registry or Global".into()),
         };
         let life = durations::parse(said["cacheDuration"].as_str().unwrap_or(&self.default_cache_duration))?;
-        answers.insert(key.to_owned(), Answer { auth: said["auth"].clone(), since: Instant::now(), life });
+        responses.insert(key.to_owned(), Reply { auth: said["auth"].clone(), since: Instant::now(), life });
         Ok(said["auth"].clone())
     }
 
@@ -122,13 +122,13 @@ impl Provider {
             .spawn()?;
         let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or("its streams were not piped")?;
         let request = json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest", "image": repository});
-        // A plugin with one answer for all need not read it.
+        // A plugin with one response for all need not read it.
         let _ = input.write_all(format!("{request}\n").as_bytes()).await;
         drop(input);
-        let mut answer = Vec::new();
-        output.take(LONGEST_ANSWER).read_to_end(&mut answer).await?;
+        let mut response = Vec::new();
+        output.take(LONGEST_RESPONSE).read_to_end(&mut response).await?;
         match child.wait().await? {
-            status if status.success() => Ok(serde_json::from_slice(&answer)?),
+            status if status.success() => Ok(serde_json::from_slice(&response)?),
             status => Err(status.to_string().into()),
         }
     }

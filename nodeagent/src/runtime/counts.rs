@@ -23,13 +23,13 @@ pub enum Count {
 }
 
 /// A file, and the word in it that a number follows. A file of one number has no word.
-type Place = (&'static str, &'static str);
+type Source = (&'static str, &'static str);
 
 const SERVICED: &str = "blkio.throttle.io_serviced";
 const SERVICE_BYTES: &str = "blkio.throttle.io_service_bytes";
 
 /// On version 1, and on version 2.
-const PLACES: [(Count, Place, Place); 13] = [
+const SOURCES: [(Count, Source, Source); 13] = [
     (Count::Periods, ("cpu.stat", "nr_periods"), ("cpu.stat", "nr_periods")),
     (Count::ThrottledPeriods, ("cpu.stat", "nr_throttled"), ("cpu.stat", "nr_throttled")),
     (Count::ThrottledTime, ("cpu.stat", "throttled_time"), ("cpu.stat", "throttled_usec")),
@@ -73,7 +73,7 @@ impl Counts {
     fn from_files(is_unified: bool, read: impl Fn(&str) -> Option<String>) -> Counts {
         let mut files = HashMap::new();
         let mut counts = Counts::default();
-        for (count, one, two) in PLACES {
+        for (count, one, two) in SOURCES {
             let (file, word) = if is_unified { two } else { one };
             if let Some(text) = files.entry(file).or_insert_with(|| read(file)) {
                 let unit = if word.ends_with("_usec") { 1000 } else { 1 };

@@ -74,7 +74,7 @@ async fn follow_from(inner: &Weak<Inner>, mut stream: Option<Subscription>) {
 pub type Subscription = tonic::Streaming<containerd_client::types::Envelope>;
 
 impl Runtime {
-    /// When it answers, nothing that happens from then on is missed.
+    /// When it responds, nothing that happens from then on is missed.
     ///
     /// containerd answers a subscription with its first event and not before, so one is published until it comes.
     pub(super) async fn subscribe(&self) -> Result<Subscription, Error> {
@@ -86,8 +86,8 @@ impl Runtime {
         let mut call = std::pin::pin!(events.subscribe(request));
         let refused = failed("subscribing to events");
         for _ in 0..HELLO_LIMIT {
-            if let Ok(answer) = tokio::time::timeout(HELLO_INTERVAL, &mut call).await {
-                return answer.map(tonic::Response::into_inner).map_err(refused);
+            if let Ok(response) = tokio::time::timeout(HELLO_INTERVAL, &mut call).await {
+                return response.map(tonic::Response::into_inner).map_err(refused);
             }
             let event = containerd_client::to_any(&TaskExit::default());
             let hello = PublishRequest { topic: HELLO_TOPIC.into(), event: Some(event) };

@@ -118,8 +118,8 @@ impl ExecGuard {
         }
         let request = WaitRequest { container_id: self.container_id.clone(), exec_id: self.exec_id.clone() };
         let containerd = &self.runtime.inner.containerd;
-        let answer = containerd.tasks().wait(containerd.request(request)).await;
-        let code = answer.map_err(failed("waiting for command"))?.into_inner().exit_status as i32;
+        let response = containerd.tasks().wait(containerd.request(request)).await;
+        let code = response.map_err(failed("waiting for command"))?.into_inner().exit_status as i32;
         self.exit = Some(code);
         Ok(code)
     }
@@ -280,8 +280,8 @@ impl Runtime {
     async fn process_of(&self, id: &str) -> Result<Process, Error> {
         let containerd = &self.inner.containerd;
         let request = GetContainerRequest { id: id.to_string() };
-        let answer = containerd.containers().get(containerd.request(request)).await;
-        let container = answer.map_err(failed("reading container"))?.into_inner().container.unwrap_or_default();
+        let response = containerd.containers().get(containerd.request(request)).await;
+        let container = response.map_err(failed("reading container"))?.into_inner().container.unwrap_or_default();
         let spec = container.spec.unwrap_or_default();
         let spec: Spec = serde_json::from_slice(&spec.value)
             .map_err(|error| Error::InvalidSpec(format!("specification of {id}: {error}")))?;

@@ -192,9 +192,9 @@ fn start_logger(logger: &Path, arguments: &[(&str, String)], stdout: &Path, stde
             nix::unistd::setsid()?;
             // First out of the way of the places that they go to.
             let mut moved = [0; 2];
-            for (place, number) in moved.iter_mut().zip(numbers) {
-                *place = nix::libc::fcntl(number, nix::libc::F_DUPFD, 10);
-                if *place < 0 {
+            for (slot, number) in moved.iter_mut().zip(numbers) {
+                *slot = nix::libc::fcntl(number, nix::libc::F_DUPFD, 10);
+                if *slot < 0 {
                     return Err(io::Error::last_os_error());
                 }
             }

@@ -150,8 +150,8 @@ impl Runtime {
 
     pub async fn version(&self) -> Result<Version, Error> {
         let containerd = &self.inner.containerd;
-        let answer = containerd.version().version(()).await.map_err(containerd::failed("asking for the version"))?;
-        let version = answer.into_inner().version;
+        let response = containerd.version().version(()).await.map_err(containerd::failed("asking for the version"))?;
+        let version = response.into_inner().version;
         Ok(Version { name: "containerd".into(), version: version.trim_start_matches('v').to_string() })
     }
 

@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, unshare};
 /// The kernel reads a page of options.
 const LONGEST: usize = 4095;
 
-/// Mounts the first of what a snapshotter answers with (there is one) at `target`, which exists.
+/// Mounts the first of what a snapshotter responds with (there is one) at `target`, which exists.
 pub fn mount_snapshot(mounts: &[Mount], target: &Path) -> io::Result<()> {
     let Some(one) = mounts.first() else { return Ok(()) };
     let mut flags = MsFlags::empty();

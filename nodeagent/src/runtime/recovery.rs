@@ -148,8 +148,8 @@ impl Runtime {
             }
         }
         for name in names_in(&self.shifted_mounts()) {
-            let place = self.shifted_mounts().join(name);
-            super::user_namespace::clear(&place).map_err(Error::io("removing", &place))?;
+            let directory = self.shifted_mounts().join(name);
+            super::user_namespace::clear(&directory).map_err(Error::io("removing", &directory))?;
         }
         let mut containers = living.clone();
         let all = inner.table.containers(&super::ContainerFilter::default());

@@ -27,19 +27,19 @@ impl Runtime {
             labels: HashMap::from(LABELS.map(|label| (label.to_string(), "agent".to_string()))),
         };
         let containerd = &self.inner.containerd;
-        let answer = containerd.snapshots().prepare(containerd.request(request)).await;
+        let response = containerd.snapshots().prepare(containerd.request(request)).await;
         // A layer's directory has gone since it was checked, and perhaps others with it.
-        if answer.as_ref().is_err_and(|status| status.message().contains("no such file or directory")) {
+        if response.as_ref().is_err_and(|status| status.message().contains("no such file or directory")) {
             self.inner.images.forget_checks();
         }
-        Ok(answer.map_err(failed("preparing snapshot"))?.into_inner().mounts)
+        Ok(response.map_err(failed("preparing snapshot"))?.into_inner().mounts)
     }
 
     pub(super) async fn snapshot_mounts(&self, key: &str) -> Result<Vec<Mount>, Error> {
         let request = MountsRequest { snapshotter: self.inner.options.snapshotter.clone(), key: key.to_string() };
         let containerd = &self.inner.containerd;
-        let answer = containerd.snapshots().mounts(containerd.request(request)).await;
-        Ok(answer.map_err(failed("reading mounts"))?.into_inner().mounts)
+        let response = containerd.snapshots().mounts(containerd.request(request)).await;
+        Ok(response.map_err(failed("reading mounts"))?.into_inner().mounts)
     }
 
     /// Gone already is no error.
@@ -47,8 +47,8 @@ impl Runtime {
         let request =
             RemoveSnapshotRequest { snapshotter: self.inner.options.snapshotter.clone(), key: key.to_string() };
         let containerd = &self.inner.containerd;
-        let answer = containerd.snapshots().remove(containerd.request(request)).await;
-        missing_is_fine(answer, "removing snapshot").map(|_| ())
+        let response = containerd.snapshots().remove(containerd.request(request)).await;
+        missing_is_fine(response, "removing snapshot").map(|_| ())
     }
 
     /// Those of ours that none of `containers` uses.
@@ -58,8 +58,8 @@ impl Runtime {
             filters: vec![format!("labels.\"{OWNER}\"")],
         };
         let containerd = &self.inner.containerd;
-        let answer = containerd.snapshots().list(containerd.request(request)).await;
-        let mut stream = answer.map_err(failed("listing snapshots"))?.into_inner();
+        let response = containerd.snapshots().list(containerd.request(request)).await;
+        let mut stream = response.map_err(failed("listing snapshots"))?.into_inner();
         let mut orphans = Vec::new();
         while let Some(part) = stream.message().await.map_err(failed("listing snapshots"))? {
             orphans.extend(part.info.into_iter().map(|info| info.name).filter(|name| !containers.contains(name)));

@@ -55,8 +55,8 @@ impl Runtime {
         let snapshotter = self.inner.options.snapshotter.clone();
         let request = UsageRequest { snapshotter, key: container.id.clone() };
         let containerd = &self.inner.containerd;
-        let answer = containerd.snapshots().usage(containerd.request(request)).await;
-        let written = missing_is_fine(answer, "measuring snapshot")?.map(|answer| answer.into_inner());
+        let response = containerd.snapshots().usage(containerd.request(request)).await;
+        let written = missing_is_fine(response, "measuring snapshot")?.map(|response| response.into_inner());
         Ok(written.map_or_else(Space::default, |usage| Space {
             bytes: u64::try_from(usage.size).unwrap_or_default(),
             inodes: u64::try_from(usage.inodes).unwrap_or_default(),

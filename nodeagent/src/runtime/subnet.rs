@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_judged_by_the_subnet_of_its_family() {
+    fn an_address_is_evaluated_by_the_subnet_of_its_family() {
         let subnet = "10.244.3.0/24".parse().expect("a network");
         let table: [(&[&str], bool); 4] =
             [(&["10.244.3.7", "fd00::7"], false), (&["10.244.1.7"], true), (&["fd00::7"], false), (&[], false)];

@@ -42,12 +42,12 @@ pub fn reserve(pod_directory: &Path) -> io::Result<u32> {
     Ok(first)
 }
 
-/// Lets the container take what it binds from `place`, and gives what [`Shifted::new`] has to put there.
-pub fn redirect(spec: &mut Spec, place: &Path) -> Vec<PathBuf> {
+/// Lets the container take what it binds from `directory`, and gives what [`Shifted::new`] has to put there.
+pub fn redirect(spec: &mut Spec, directory: &Path) -> Vec<PathBuf> {
     let binds = spec.mounts_mut().iter_mut().flatten().filter(|mount| mount.typ().as_deref() == Some("bind"));
     let mut sources = Vec::new();
     for mount in binds {
-        let shifted = place.join(sources.len().to_string());
+        let shifted = directory.join(sources.len().to_string());
         sources.push(mount.source().clone().unwrap_or_default());
         mount.set_source(Some(shifted));
     }
@@ -77,20 +77,20 @@ pub fn give_streams(pid: u32) -> io::Result<()> {
 pub struct Shifted(PathBuf);
 
 impl Shifted {
-    /// Shows `sources` and the layers of `rootfs` at `place` as the user namespace of the process `pid` needs them;
+    /// Shows `sources` and the layers of `rootfs` at `directory` as the user namespace of the process `pid` needs them;
     /// `first` is its root.
     pub fn new(
-        place: PathBuf,
+        directory: PathBuf,
         (pid, first): (u32, u32),
         sources: &[PathBuf],
         rootfs: &mut [Mount],
     ) -> io::Result<Shifted> {
         let users = File::open(format!("/proc/{pid}/ns/user"))?;
-        fs::create_dir_all(&place)?;
+        fs::create_dir_all(&directory)?;
         // What is set-user-id there is nothing for the node's own users.
-        chown(&place, Some(first), None)?;
-        fs::set_permissions(&place, fs::Permissions::from_mode(0o700))?;
-        let shifted = Shifted(place);
+        chown(&directory, Some(first), None)?;
+        fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))?;
+        let shifted = Shifted(directory);
         let mut count = 0;
         let mut show = |source: &Path| {
             let target = shifted.0.join(count.to_string());
@@ -125,13 +125,13 @@ impl Drop for Shifted {
 }
 
 /// Never removes a directory's content: where a mount has stayed, that is a volume's data.
-pub fn clear(place: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(place)? {
+pub fn clear(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         mounting::unmount(&path)?;
         fs::remove_dir(&path).or_else(|_| fs::remove_file(&path))?;
     }
-    fs::remove_dir(place)
+    fs::remove_dir(directory)
 }
 
 fn shift(source: &Path, target: &Path, users: &File) -> io::Result<()> {

@@ -24,7 +24,7 @@ pub(super) fn is_read_only(volume: &Volume) -> bool {
 }
 
 /// The volume that a claim has, or why the pod cannot have it now, in upstream's words.
-pub fn judge(claim: Option<&PersistentVolumeClaim>, name: &str) -> Result<String, String> {
+pub fn evaluate(claim: Option<&PersistentVolumeClaim>, name: &str) -> Result<String, String> {
     let claim = claim
         .ok_or_else(|| format!("failed to fetch PVC from API server: persistentvolumeclaims {name:?} not found"))?;
     if claim.metadata.deletion_timestamp.is_some() {
@@ -144,6 +144,10 @@ pub fn claims(pod: &Pod) -> impl Iterator<Item = (&Volume, String)> {
     volumes.filter_map(|volume| Some((volume, claim_behind(spec::name(pod), volume)?)))
 }
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use evaluate as judge;
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -206,9 +210,9 @@ mod tests {
     fn a_claim_has_to_be_bound() {
         let claim = |status: Value| serde_json::from_value::<PersistentVolumeClaim>(status).expect("a claim");
         let bound = claim(json!({"metadata": {}, "spec": {"volumeName": "v"}, "status": {"phase": "Bound"}}));
-        assert_eq!(judge(Some(&bound), "c").as_deref(), Ok("v"));
+        assert_eq!(evaluate(Some(&bound), "c").as_deref(), Ok("v"));
         let pending = claim(json!({"metadata": {}, "spec": {"volumeName": "v"}, "status": {"phase": "Pending"}}));
-        assert_eq!(judge(Some(&pending), "c"), Err("PVC is not bound".to_owned()));
-        assert!(judge(None, "c").is_err());
+        assert_eq!(evaluate(Some(&pending), "c"), Err("PVC is not bound".to_owned()));
+        assert!(evaluate(None, "c").is_err());
     }
 }

@@ -9,9 +9,9 @@ pub mod claimed;
 pub mod directories;
 mod empty_dir;
 mod host_path;
-pub mod keeper;
 pub mod kernel;
 pub mod kubelet_directory;
+pub mod local_volumes;
 pub mod mounts;
 mod nfs;
 pub mod ownership;
@@ -212,3 +212,7 @@ impl From<Failure> for Problem {
         Problem::Failed(failure)
     }
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use local_volumes as keeper;

@@ -31,14 +31,14 @@ pub fn pin(pod_directory: &Path, container: &Container, mounts: &mut [Mount]) ->
         if asked.sub_path.iter().chain(&asked.sub_path_expr).all(String::is_empty) {
             continue;
         }
-        let (held, place) = (Handle::open_without_symlinks(&one.source)?, home.join(number.to_string()));
+        let (held, directory) = (Handle::open_without_symlinks(&one.source)?, home.join(number.to_string()));
         fs::create_dir_all(&home)?;
-        if held.metadata().is_dir() { fs::create_dir(&place) } else { File::create_new(&place).map(drop) }?;
-        mount(Some(&held.path()), &place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        if held.metadata().is_dir() { fs::create_dir(&directory) } else { File::create_new(&directory).map(drop) }?;
+        mount(Some(&held.path()), &directory, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         if one.propagation != MountPropagation::Bidirectional {
-            mount(None::<&str>, &place, None::<&str>, MsFlags::MS_SLAVE, None::<&str>)?;
+            mount(None::<&str>, &directory, None::<&str>, MsFlags::MS_SLAVE, None::<&str>)?;
         }
-        one.source = place;
+        one.source = directory;
     }
     Ok(())
 }

@@ -83,14 +83,14 @@ impl Tokens {
             ..Request::default()
         };
         let accounts = self.client.namespaced::<ServiceAccount>(spec::namespace(pod));
-        let answer: Request = accounts
+        let response: Request = accounts
             .create_subresource(account, "token", &body)
             .await
             .map_err(|error| ConfigError(format!("failed to fetch token: {error}")))?;
-        let (token, expires) =
-            answer.status.and_then(|status| Some((status.token?, status.expiration_timestamp?.0))).ok_or_else(
-                || ConfigError("failed to fetch token: the API server's response has no token".to_owned()),
-            )?;
+        let (token, expires) = response
+            .status
+            .and_then(|status| Some((status.token?, status.expiration_timestamp?.0)))
+            .ok_or_else(|| ConfigError("failed to fetch token: the API server's response has no token".to_owned()))?;
         Ok((token, expires))
     }
 }

@@ -15,7 +15,7 @@ use sha2::Digest;
 
 pub const IMAGE: &str = "keelson.test/busybox:1";
 /// How long anything may take on a slow, busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub directory: tempfile::TempDir,
@@ -245,7 +245,7 @@ pub async fn run(runtime: &Runtime, sandbox: &Sandbox, spec: &ContainerSpec) -> 
 
 pub async fn exited(runtime: &Runtime, id: &str) -> Container {
     let mut events = runtime.events();
-    tokio::time::timeout(PATIENCE, async {
+    tokio::time::timeout(TIMEOUT, async {
         loop {
             let container = runtime.container(id).await.expect("state").expect("the container is known");
             if container.exit().is_some() {
@@ -262,7 +262,7 @@ pub async fn exited(runtime: &Runtime, id: &str) -> Container {
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "not so in time: {what}");
+        assert!(start.elapsed() < TIMEOUT, "not so in time: {what}");
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }
@@ -270,7 +270,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
 pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "not so in time: {what}");
+        assert!(start.elapsed() < TIMEOUT, "not so in time: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -37,7 +37,7 @@ pub struct Resource {
 pub struct Decision {
     pub allowed: bool,
     pub reason: String,
-    /// Why there is no answer.
+    /// Why there is no response.
     pub error: Option<String>,
 }
 

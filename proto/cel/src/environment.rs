@@ -13,7 +13,7 @@ use crate::types::Type;
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
     variables: Vec<Variable>,
-    places: HashMap<Arc<str>, u32>,
+    slots: HashMap<Arc<str>, u32>,
     patches: bool,
     pub(crate) has_bind: bool,
 }
@@ -57,7 +57,7 @@ impl Environment {
     }
 
     fn add(mut self, name: &str, variable: Variable) -> Self {
-        self.places.insert(name.into(), self.variables.len() as u32);
+        self.slots.insert(name.into(), self.variables.len() as u32);
         self.variables.push(variable);
         self
     }
@@ -71,12 +71,12 @@ impl Environment {
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<(u32, &Type)> {
-        let place = *self.places.get(name)?;
-        Some((place, &self.variables[place as usize].found))
+        let slot = *self.slots.get(name)?;
+        Some((slot, &self.variables[slot as usize].found))
     }
 
-    pub(crate) fn schema(&self, place: u32) -> Option<&Schema> {
-        self.variables[place as usize].schema.as_ref()
+    pub(crate) fn schema(&self, slot: u32) -> Option<&Schema> {
+        self.variables[slot as usize].schema.as_ref()
     }
 
     /// The message of this name, if expressions may make it.

@@ -5,6 +5,8 @@
 //! and its cost bounded; a program runs any number of times, in any thread, on the values of a [`Scope`]. JSON is read
 //! where it stands.
 //!
+//! It is our own, because the `cel` crate has no types at compile time and no costs, and passed 1,190 of the language's 1,685 tests.
+//!
 //! ```
 //! use keelson_cel::{Environment, Schema, Scope, Value};
 //!

@@ -33,9 +33,8 @@ impl Program {
     pub(crate) fn new(environment: &Environment, checked: Checked, text: &str) -> Result<Self, Issues> {
         let estimate = cost::estimate(environment, &checked);
         let result = checked.of(&checked.root).clone();
-        let place =
-            |reference: &Reference| if let Reference::Variable(place) = reference { Some(*place) } else { None };
-        let variables = checked.references.values().filter_map(place).collect();
+        let slot = |reference: &Reference| if let Reference::Variable(slot) = reference { Some(*slot) } else { None };
+        let variables = checked.references.values().filter_map(slot).collect();
         Ok(Self { root: lower::lower(&checked, text)?, result, estimate, variables })
     }
 
@@ -45,8 +44,8 @@ impl Program {
     }
 
     /// Whether it names the variable at this place of its environment.
-    pub fn uses(&self, place: u32) -> bool {
-        self.variables.contains(&place)
+    pub fn uses(&self, slot: u32) -> bool {
+        self.variables.contains(&slot)
     }
 
     /// What it can cost, given how large its data can be.
@@ -63,7 +62,7 @@ enum Node {
     Constant(Value<'static>),
     /// A variable of the scope.
     Variable {
-        place: u32,
+        slot: u32,
         cost: u8,
     },
     /// A variable of a loop around.
@@ -144,13 +143,13 @@ struct Call {
 
 #[derive(Debug)]
 struct Append {
-    place: u32,
+    slot: u32,
     element: Node,
 }
 
 #[derive(Debug)]
 struct Insert {
-    place: u32,
+    slot: u32,
     entry: Nodes,
 }
 

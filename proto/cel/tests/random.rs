@@ -185,17 +185,17 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_text_is_answered(text in "\\PC{0,40}") {
+    fn any_text_is_parsed_or_rejected(text in "\\PC{0,40}") {
         run(&text);
     }
 
     #[test]
-    fn any_row_of_tokens_is_answered(pieces in prop::collection::vec(0..PIECES.len(), 0..30)) {
+    fn any_row_of_tokens_is_parsed_or_rejected(pieces in prop::collection::vec(0..PIECES.len(), 0..30)) {
         run(&pieces.into_iter().map(|at| PIECES[at]).collect::<String>());
     }
 
     #[test]
-    fn any_expression_is_answered(expression in expression()) {
+    fn any_expression_gives_a_value_or_an_error(expression in expression()) {
         run(&expression);
     }
 }

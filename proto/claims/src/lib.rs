@@ -3,6 +3,9 @@
 //! Each thing that an object asks for is a claim with a [name](names). The API server [records](record) when each claim was made,
 //! and [`decide`] picks one of the claims to the same thing. The node proxy, the gateway, the address pools and ACME all ask it, so
 //! they agree, and the age of an object gives an edit of it no advantage.
+//!
+//! The API server rejects no claim, as upstream. With the dates in the objects, every node decides alike without a controller, and
+//! a restore keeps them.
 #![forbid(unsafe_code)]
 #![doc(hidden)]
 

@@ -110,13 +110,13 @@ impl<K> Api<K> {
         R: DeserializeOwned,
     {
         let body = encode("a subresource", body)?;
-        let answer = self.send(Verb::Create, name, subresource, body).await?;
-        decode("a subresource", &answer)
+        let response = self.send(Verb::Create, name, subresource, body).await?;
+        decode("a subresource", &response)
     }
 
     pub async fn get_subresource<R: DeserializeOwned>(&self, name: &str, subresource: &str) -> Result<R, Error> {
-        let answer = self.send(Verb::Get, name, subresource, Bytes::new()).await?;
-        decode("a subresource", &answer)
+        let response = self.send(Verb::Get, name, subresource, Bytes::new()).await?;
+        decode("a subresource", &response)
     }
 
     pub async fn update_subresource<B, R>(&self, name: &str, subresource: &str, body: &B) -> Result<R, Error>
@@ -125,15 +125,15 @@ impl<K> Api<K> {
         R: DeserializeOwned,
     {
         let body = encode("a subresource", body)?;
-        let answer = self.send(Verb::Update, name, subresource, body).await?;
-        decode("a subresource", &answer)
+        let response = self.send(Verb::Update, name, subresource, body).await?;
+        decode("a subresource", &response)
     }
 }
 
 impl<K: Serialize + DeserializeOwned> Api<K> {
     pub async fn get(&self, name: &str) -> Result<K, Error> {
-        let answer = self.send(Verb::Get, name, "", Bytes::new()).await?;
-        decode("an object", &answer)
+        let response = self.send(Verb::Get, name, "", Bytes::new()).await?;
+        decode("an object", &response)
     }
 
     /// The object, or `None` if there is none of the name.
@@ -161,21 +161,21 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
         })
     }
 
-    /// Creates; the answer is the object as it was stored.
+    /// Creates, and returns the object as it was stored.
     pub async fn create(&self, object: &K) -> Result<K, Error> {
-        let answer = self.send(Verb::Create, "", "", encode("an object", object)?).await?;
-        decode("an object", &answer)
+        let response = self.send(Verb::Create, "", "", encode("an object", object)?).await?;
+        decode("an object", &response)
     }
 
     /// Replaces the object if it still has the resourceVersion that `object` carries.
     pub async fn update(&self, name: &str, object: &K) -> Result<K, Error> {
-        let answer = self.send(Verb::Update, name, "", encode("an object", object)?).await?;
-        decode("an object", &answer)
+        let response = self.send(Verb::Update, name, "", encode("an object", object)?).await?;
+        decode("an object", &response)
     }
 
     pub async fn update_status(&self, name: &str, object: &K) -> Result<K, Error> {
-        let answer = self.send(Verb::Update, name, "status", encode("an object", object)?).await?;
-        decode("an object", &answer)
+        let response = self.send(Verb::Update, name, "status", encode("an object", object)?).await?;
+        decode("an object", &response)
     }
 
     pub async fn patch(&self, name: &str, patch: &Patch) -> Result<K, Error> {

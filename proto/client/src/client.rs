@@ -11,7 +11,7 @@ use crate::error::status_error;
 use crate::informer::OwnWrites;
 use crate::transport::Transport;
 use crate::watch::Events;
-use crate::{Api, ClientOptions, Error, Kubeconfig, Object, Resource, WatchOptions, lookout};
+use crate::{Api, ClientOptions, Error, Kubeconfig, Object, Resource, WatchOptions, failover};
 
 /// A connection to the cluster. Cheap to clone.
 #[derive(Clone)]
@@ -37,11 +37,11 @@ impl Client {
         let user_agent = options.user_agent.clone();
         let field_manager = user_agent.split('/').next().unwrap_or_default().into();
         let transport = Arc::new(Transport::new(options)?);
-        keelson_process::spawn(lookout::run(Arc::downgrade(&transport), kubeconfig.map(Path::to_owned), user_agent));
+        keelson_process::spawn(failover::run(Arc::downgrade(&transport), kubeconfig.map(Path::to_owned), user_agent));
         Ok(Client { field_manager, transport, guard: None, writes: None })
     }
 
-    /// From a kubeconfig whose server is a gRPC door; `user_agent` is `name/version`. The client follows changes of
+    /// From a kubeconfig whose server is a gRPC listener; `user_agent` is `name/version`. The client follows changes of
     /// the file, and of those that it names.
     pub fn from_kubeconfig(path: impl AsRef<Path>, user_agent: &str) -> Result<Client, Error> {
         let kubeconfig = Kubeconfig::read(&path).map_err(|error| Error::Configuration(error.to_string()))?;

@@ -8,10 +8,10 @@ pub enum Error {
     /// The API server answered with a Status.
     #[error("{0}")]
     Api(StatusError),
-    /// The API server was not reached, or the answer was lost: a write may have happened.
+    /// The API server was not reached, or the response was lost: a write may have happened.
     #[error("cannot reach the API server at {endpoint}: {message}")]
     Transport { endpoint: String, message: String },
-    /// The answer is not what was asked for.
+    /// The response is not what was asked for.
     #[error("cannot read {what} from the API server's response: {message}")]
     Decode { what: &'static str, message: String },
     /// The object cannot be written as JSON.

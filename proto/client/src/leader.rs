@@ -201,7 +201,7 @@ fn lead(elector: Elector, lease: Lease, shutdown: &Shutdown) -> Leadership {
     Leadership { elector, guard, ended, renewing, stop_renewing }
 }
 
-/// Renews until told to stop (answers with the Lease) or until the deadline passed without success (`None`).
+/// Renews until told to stop (responds with the Lease) or until the deadline passed without success (`None`).
 async fn renew(elector: Elector, mut lease: Lease, stop: Shutdown, ended: Shutdown) -> Option<Lease> {
     let mut renewed = Instant::now();
     let is_held = supervised!("leader-election", keep_renewing(&elector, &mut lease, &mut renewed, &stop)).await;
@@ -318,7 +318,7 @@ impl Elector {
             Err(error) if error.is_conflict() || error.is_not_found() => {}
             Err(error) => return Err(error),
         }
-        // The answer to an earlier renewal may have been lost, or a label was changed: what counts is the holder.
+        // The response to an earlier renewal may have been lost, or a label was changed: what counts is the holder.
         let Some(mut present) = self.api.find(&self.options.name).await? else { return Ok(None) };
         let spec = present.spec.get_or_insert_default();
         let mine = spec.holder_identity == fresh.holder_identity && spec.lease_transitions == fresh.lease_transitions;

@@ -1,5 +1,5 @@
 //! How a component talks to the API server: typed calls, caches that follow watches, work queues, leader election and
-//! events. Everything goes through the gRPC door of `keelson_wire::api`, under mutual TLS.
+//! events. Everything goes through the gRPC listener of `keelson_wire::api`, under mutual TLS.
 //!
 //! Start with [`Client`]; `client.namespaced::<Pod>("default")` gives an [`Api`], [`informer::Informer`] a cache that
 //! stays current by one watch.
@@ -12,12 +12,12 @@ pub mod codecs;
 pub mod endpoints;
 mod error;
 pub mod events;
+mod failover;
 pub mod informer;
 mod key;
 mod kubeconfig;
 pub mod labels;
 pub mod leader;
-mod lookout;
 mod metrics;
 mod object;
 mod options;

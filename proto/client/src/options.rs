@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 /// Where the API servers are and who calls. Without a certificate the caller is anonymous.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientOptions {
-    /// `https://host:port` of gRPC doors; equal doors of one cluster.
+    /// `https://host:port` of gRPC listeners; equal listeners of one cluster.
     pub endpoints: Vec<String>,
     /// PEM.
     pub ca: Option<Vec<u8>>,

@@ -112,23 +112,23 @@ pub enum Mismatch {
 
 /// All that speaks against the two.
 pub fn mismatches(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> impl Iterator<Item = Mismatch> {
-    let (offer, wish) = (volume.spec.as_ref(), claim.spec.as_ref());
+    let (offer, wanted) = (volume.spec.as_ref(), claim.spec.as_ref());
     let text = |field: Option<&Option<String>>| field.and_then(|field| field.clone()).unwrap_or_default();
     let is_block = |field| text(field) == "Block";
     let offered = offer.and_then(|offer| offer.access_modes.as_deref()).unwrap_or_default();
-    let mut wished = wish.iter().flat_map(|wish| wish.access_modes.iter().flatten());
+    let mut requested = wanted.iter().flat_map(|wanted| wanted.access_modes.iter().flatten());
     let attributes = (
         text(offer.map(|offer| &offer.volume_attributes_class_name)),
-        text(wish.map(|wish| &wish.volume_attributes_class_name)),
+        text(wanted.map(|wanted| &wanted.volume_attributes_class_name)),
     );
-    let block = (is_block(offer.map(|offer| &offer.volume_mode)), is_block(wish.map(|wish| &wish.volume_mode)));
+    let block = (is_block(offer.map(|offer| &offer.volume_mode)), is_block(wanted.map(|wanted| &wanted.volume_mode)));
     let table = [
         (volume.metadata.deletion_timestamp.is_some(), Mismatch::Leaving),
         (capacity(volume) < request(claim), Mismatch::Size),
         (class_of_volume(volume) != class_of_claim(claim).unwrap_or_default(), Mismatch::Class),
         (attributes.0 != attributes.1, Mismatch::AttributesClass),
         (block.0 != block.1, Mismatch::VolumeMode),
-        (!wished.all(|mode| offered.contains(mode)), Mismatch::AccessMode),
+        (!requested.all(|mode| offered.contains(mode)), Mismatch::AccessMode),
     ];
     table.into_iter().filter_map(|(speaks, mismatch)| speaks.then_some(mismatch))
 }
@@ -151,7 +151,7 @@ pub fn best_match<'v>(
     let mut best = None;
     for volume in volumes {
         if is_kept_for(volume, claim) {
-            // Class and access modes were judged by whoever keeps it.
+            // Class and access modes were checked by whoever keeps it.
             if mismatches(volume, claim).all(|mismatch| matches!(mismatch, Mismatch::Class | Mismatch::AccessMode)) {
                 return Some(volume);
             }

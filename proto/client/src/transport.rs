@@ -2,7 +2,7 @@
 //!
 //! A call that cannot reach the current API server tries the next and stays there. A read is simply repeated; a write
 //! is repeated only if the connection could not be made, since otherwise it may have happened. Calls and watches at a
-//! server that has been left, by another call or by the lookout, end as lost.
+//! server that has been left, by another call or by the failover, end as lost.
 
 use std::collections::HashMap;
 use std::error::Error as _;
@@ -21,13 +21,13 @@ use tonic::{Request, Status, Streaming};
 use crate::{ClientOptions, Error, trace};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A call that takes longer than the API server's own limit has lost its answer.
+/// A call that takes longer than the API server's own limit has lost its response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 /// A peer that answers no ping for this long is gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest answer that is taken: a list of a big cluster.
-const MAX_ANSWER: usize = 256 << 20;
+/// The largest response that is taken: a list of a big cluster.
+const MAX_RESPONSE: usize = 256 << 20;
 /// A watcher that reads slowly holds at most this much of the connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
@@ -76,7 +76,7 @@ impl Transport {
     }
 
     pub(crate) fn line(&self, server: &Arc<str>) -> Result<ApiClient<Channel>, Error> {
-        Ok(ApiClient::new(self.channel(server)?).max_decoding_message_size(MAX_ANSWER))
+        Ok(ApiClient::new(self.channel(server)?).max_decoding_message_size(MAX_RESPONSE))
     }
 
     pub(crate) fn channel(&self, server: &Arc<str>) -> Result<Channel, Error> {
@@ -98,21 +98,21 @@ impl Transport {
         self.lines.lock().open.retain(|server, _| used.contains(server));
     }
 
-    /// What a server answers, unless it is left before. One that fails is left.
-    pub(crate) async fn answer<T>(
+    /// A server's response, unless it is left before. One that fails is left.
+    pub(crate) async fn response_of<T>(
         &self,
         server: &str,
-        answer: impl Future<Output = Result<T, Status>>,
+        response: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = answer => answer,
+            response = response => response,
             () = self.choice.left(server) => Err(Status::unavailable("it was left for another one")),
         };
-        if answer.as_ref().is_err_and(is_lost) {
+        if response.as_ref().is_err_and(is_lost) {
             self.choice.pass_on(server);
         }
-        answer
+        response
     }
 
     pub(crate) async fn call(&self, call: CallRequest) -> Result<CallResponse, Error> {
@@ -125,7 +125,7 @@ impl Transport {
             request.set_timeout(CALL_TIMEOUT);
             trace::inject(request.metadata_mut());
             let began = tokio::time::Instant::now();
-            let outcome = self.answer(&server, Box::pin(line.call(request))).await;
+            let outcome = self.response_of(&server, Box::pin(line.call(request))).await;
             let code = outcome.as_ref().ok().map(|response| response.get_ref().code);
             crate::metrics::called(&server, call.verb(), code, began.elapsed());
             let status = match outcome {
@@ -146,7 +146,7 @@ impl Transport {
         let mut line = self.line(&server)?;
         let mut request = Request::new(watch);
         trace::inject(request.metadata_mut());
-        match self.answer(&server, Box::pin(line.watch(request))).await {
+        match self.response_of(&server, Box::pin(line.watch(request))).await {
             Ok(response) => Ok((response.into_inner(), server)),
             Err(status) => Err(transport_error(&server, &status)),
         }

@@ -81,7 +81,7 @@ impl Events {
     }
 
     async fn message(&mut self) -> Result<Option<Vec<wire::WatchEvent>>, Error> {
-        match self.transport.answer(&self.server, self.stream.message()).await {
+        match self.transport.response_of(&self.server, self.stream.message()).await {
             Ok(Some(response)) => Ok(Some(response.events)),
             Ok(None) => Ok(None),
             Err(status) => Err(transport_error(&self.server, &status)),

@@ -25,7 +25,7 @@ struct OneLease {
 }
 
 impl OneLease {
-    fn answer(&self, call: &CallRequest) -> Result<Value, StatusError> {
+    fn respond(&self, call: &CallRequest) -> Result<Value, StatusError> {
         let mut stored = self.stored.lock().unwrap();
         let sent: Value = serde_json::from_slice(&call.body).unwrap_or_default();
         match (call.verb(), &stored.1) {
@@ -61,7 +61,7 @@ impl OneLease {
 #[tonic::async_trait]
 impl Api for OneLease {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let (code, body) = match self.answer(request.get_ref()) {
+        let (code, body) = match self.respond(request.get_ref()) {
             Ok(lease) => (200, lease.to_string().into_bytes()),
             Err(error) => (i32::from(error.code()), error.status().to_bytes()),
         };

@@ -1,5 +1,5 @@
 //! The client's handling of the wire: watch-lists, resuming, expiry, failover and Status errors, against a server that
-//! plays scripted answers over real HTTP/2.
+//! plays scripted responses over real HTTP/2.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -22,10 +22,10 @@ use tonic::{Request, Response, Status};
 
 type Events = mpsc::Sender<Result<WatchResponse, Status>>;
 
-/// Watches reach the test as they are opened; calls take the next answer of the script.
+/// Watches reach the test as they are opened; calls take the next response of the script.
 #[derive(Clone, Default)]
 struct Script {
-    answers: Arc<Mutex<VecDeque<CallResponse>>>,
+    responses: Arc<Mutex<VecDeque<CallResponse>>>,
     calls: Arc<Mutex<Vec<CallRequest>>>,
     watches: Option<mpsc::UnboundedSender<(WatchRequest, Events)>>,
 }
@@ -35,11 +35,11 @@ impl Api for Script {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         // The client looks whether this server works.
         if request.get_ref().target.as_ref().is_some_and(|target| target.resource == "services") {
-            return Ok(Response::new(answer(200, json!({}))));
+            return Ok(Response::new(response_with(200, json!({}))));
         }
         self.calls.lock().unwrap().push(request.into_inner());
-        let answer = self.answers.lock().unwrap().pop_front();
-        answer.map(Response::new).ok_or_else(|| Status::failed_precondition("the script is at its end"))
+        let response = self.responses.lock().unwrap().pop_front();
+        response.map(Response::new).ok_or_else(|| Status::failed_precondition("the script is at its end"))
     }
 
     type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
@@ -82,7 +82,7 @@ fn response(events: Vec<(Type, Value)>) -> Result<WatchResponse, Status> {
     Ok(WatchResponse { events: events.into_iter().map(event).collect() })
 }
 
-fn answer(code: i32, body: Value) -> CallResponse {
+fn response_with(code: i32, body: Value) -> CallResponse {
     CallResponse { code, body: Bytes::from(body.to_string()), warnings: Vec::new() }
 }
 
@@ -193,7 +193,7 @@ async fn an_unreadable_object_is_reported_and_not_taken_for_absent() {
 #[tokio::test]
 async fn a_dead_endpoint_is_left_for_the_next() {
     let script = Script::default();
-    script.answers.lock().unwrap().push_back(answer(200, config_map("a", "1")));
+    script.responses.lock().unwrap().push_back(response_with(200, config_map("a", "1")));
     let address = serve(script.clone()).await;
     // Nothing listens on a port that was just given up.
     let unused = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
@@ -213,7 +213,7 @@ async fn a_dead_endpoint_is_left_for_the_next() {
 async fn a_status_is_an_error_with_its_reason() {
     let script = Script::default();
     let conflict = json!({"kind": "Status", "status": "Failure", "reason": "Conflict", "message": "no", "code": 409});
-    script.answers.lock().unwrap().push_back(answer(409, conflict));
+    script.responses.lock().unwrap().push_back(response_with(409, conflict));
     let address = serve(script).await;
     let api = client(&[format!("http://{address}")]).namespaced::<ConfigMap>("ns");
     let error = api.update("a", &ConfigMap::default()).await.unwrap_err();
@@ -226,7 +226,7 @@ async fn a_status_is_an_error_with_its_reason() {
 #[tokio::test]
 async fn a_server_that_hangs_is_left_for_one_that_the_kubeconfig_names_later() {
     let script = Script::default();
-    script.answers.lock().unwrap().push_back(answer(200, config_map("a", "1")));
+    script.responses.lock().unwrap().push_back(response_with(200, config_map("a", "1")));
     let working = serve(script).await;
     // The kernel takes connections for it, and nobody reads them.
     let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -103,9 +103,9 @@ fn rules(gate: &Gate, passage: &Passage) -> Vec<(String, Rule)> {
             (format!("from {network}"), within(source).verdict(Verdict::Accept)),
             (format!("to {network}"), within(destination).verdict(Verdict::Accept)),
         ],
-        Passage::Door(door) if gate.hook == Hook::Input as u64 => {
-            let rule = within(source).is(destination, door.address).is(meta::L4PROTO, door.protocol);
-            vec![(door.to_string(), rule.is(th::DPORT, door.port).verdict(Verdict::Accept))]
+        Passage::Door(opening) if gate.hook == Hook::Input as u64 => {
+            let rule = within(source).is(destination, opening.address).is(meta::L4PROTO, opening.protocol);
+            vec![(opening.to_string(), rule.is(th::DPORT, opening.port).verdict(Verdict::Accept))]
         }
         _ => Vec::new(),
     }

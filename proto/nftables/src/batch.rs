@@ -81,14 +81,14 @@ impl Batch {
 
     /// At the end of the chain.
     pub fn add_rule(&mut self, table: &Table, chain: &str, rule: &Rule) {
-        let place = Attributes::default().text(1, &table.name).text(2, chain);
-        self.on(table, NEW_RULE, FLAG_CREATE | FLAG_APPEND, rule.attributes(place, table.family));
+        let location = Attributes::default().text(1, &table.name).text(2, chain);
+        self.on(table, NEW_RULE, FLAG_CREATE | FLAG_APPEND, rule.attributes(location, table.family));
     }
 
     /// At the beginning of the chain.
     pub fn insert_rule(&mut self, table: &Table, chain: &str, rule: &Rule) {
-        let place = Attributes::default().text(1, &table.name).text(2, chain);
-        self.on(table, NEW_RULE, FLAG_CREATE, rule.attributes(place, table.family));
+        let location = Attributes::default().text(1, &table.name).text(2, chain);
+        self.on(table, NEW_RULE, FLAG_CREATE, rule.attributes(location, table.family));
     }
 
     /// By the handle that [`dump::rules`](crate::dump::rules) tells.
@@ -130,18 +130,18 @@ impl Batch {
         kind: u16,
         flags: u16,
     ) {
-        let place = || Attributes::default().text(1, &table.name).text(2, &set.name);
+        let location = || Attributes::default().text(1, &table.name).text(2, &set.name);
         let mut list = Attributes::default();
         for element in elements {
             for entry in set.encode(&element) {
                 if list.len() + entry.len() > ELEMENTS_LENGTH {
-                    self.on(table, kind, flags, place().nested(3, std::mem::take(&mut list)));
+                    self.on(table, kind, flags, location().nested(3, std::mem::take(&mut list)));
                 }
                 list = list.nested(1, entry);
             }
         }
         if !list.is_empty() {
-            self.on(table, kind, flags, place().nested(3, list));
+            self.on(table, kind, flags, location().nested(3, list));
         }
     }
 
@@ -161,7 +161,7 @@ impl Batch {
         let last = self.messages.len().saturating_sub(1);
         for (index, message) in self.messages.iter().enumerate() {
             sequence = sequence.wrapping_add(1);
-            // Refusals are always reported.
+            // Errors are always reported.
             let acknowledged = if index == last { FLAG_ACK } else { 0 };
             let header = Header {
                 kind: SUBSYSTEM << 8 | message.kind,
@@ -177,8 +177,8 @@ impl Batch {
     }
 
     /// What a message was to do, by its place after the one that begins the batch.
-    pub(crate) fn describe(&self, place: u32) -> String {
-        let Some(message) = (place as usize).checked_sub(1).and_then(|index| self.messages.get(index)) else {
+    pub(crate) fn describe(&self, location: u32) -> String {
+        let Some(message) = (location as usize).checked_sub(1).and_then(|index| self.messages.get(index)) else {
             return "begin or end a batch".to_owned();
         };
         let name = |kind| wire::attribute(message.attributes.as_slice(), kind).map(wire::text).unwrap_or_default();

@@ -54,8 +54,8 @@ impl Connection {
         loop {
             let datagram = self.socket.receive()?;
             for message in wire::messages(&datagram).filter(|message| message.kind == wire::TYPE_ERROR) {
-                let place = message.sequence.wrapping_sub(first);
-                if place > last.wrapping_sub(first).wrapping_add(1) {
+                let index = message.sequence.wrapping_sub(first);
+                if index > last.wrapping_sub(first).wrapping_add(1) {
                     // More of what was refused before.
                     continue;
                 }
@@ -65,7 +65,7 @@ impl Connection {
                     libc::ERESTART => return Err(Error::Overtaken),
                     number => {
                         return Err(Error::Refused {
-                            action: batch.describe(place),
+                            action: batch.describe(index),
                             source: io::Error::from_raw_os_error(number),
                             explanation: message.explanation(),
                         });

@@ -16,7 +16,7 @@ const REPLY: u16 = 2;
 const STATUS: u16 = 3;
 const ID: u16 = 12;
 const STATUS_MASK: u16 = 26;
-/// Of the status: somebody has answered.
+/// Of the status: somebody has responded.
 const ANSWERED: u32 = 2;
 
 /// A connection as its two ends see it.
@@ -27,13 +27,13 @@ pub struct Flow {
     pub client: SocketAddr,
     /// What the client talks to.
     pub destination: SocketAddr,
-    /// Who answers.
+    /// Who responds.
     pub server: SocketAddr,
-    /// Whether anybody has answered yet.
+    /// Whether anybody has responded yet.
     pub answered: bool,
 }
 
-/// Which connections to look at. Only those without an answer are found quickly among many.
+/// Which connections to look at. Only those without a response are found quickly among many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Which {
     All,

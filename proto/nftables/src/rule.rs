@@ -184,7 +184,7 @@ impl Rule {
         self
     }
 
-    pub(crate) fn attributes(&self, place: Attributes, family: Family) -> Attributes {
+    pub(crate) fn attributes(&self, location: Attributes, family: Family) -> Attributes {
         let list = self.expressions.iter().fold(Attributes::default(), |list, expression| {
             let (name, data) = match expression {
                 Expression::Encoded(name, data) => (*name, data.clone()),
@@ -192,7 +192,7 @@ impl Rule {
             };
             list.nested(1, Attributes::default().text(1, name).nested(2, data))
         });
-        let rule = place.nested(4, list);
+        let rule = location.nested(4, list);
         if self.comment.is_empty() { rule } else { rule.bytes(7, &comment_data(0, &self.comment)) }
     }
 }

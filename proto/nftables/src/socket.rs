@@ -1,4 +1,4 @@
-//! Netlink sockets, their questions and their answers.
+//! Netlink sockets, their questions and their responses.
 
 use std::io;
 
@@ -20,7 +20,7 @@ impl Netlink {
         let mut socket = Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
-        // Refusals then come with words and without the refused message. A kernel that cannot is served as well.
+        // Errors then come with a text and without the rejected message. A kernel that lacks this works too.
         let _ = socket.set_cap_ack(true);
         let _ = socket.set_ext_ack(true);
         Ok(Netlink(socket))
@@ -40,7 +40,7 @@ impl Netlink {
     }
 }
 
-/// One request that the kernel answers with yes or no.
+/// One request to which the kernel responds with yes or no.
 pub fn request(socket: &Netlink, kind: u16, family: u8, attributes: &Attributes) -> io::Result<()> {
     let mut buffer = Vec::new();
     let header = Header { kind, flags: FLAG_REQUEST | FLAG_ACK, sequence: 1, family, resource: 0 };
@@ -48,8 +48,8 @@ pub fn request(socket: &Netlink, kind: u16, family: u8, attributes: &Attributes)
     socket.send(&buffer)?;
     loop {
         let datagram = socket.receive()?;
-        if let Some(answer) = wire::messages(&datagram).find(|message| message.kind == wire::TYPE_ERROR) {
-            return match answer.error() {
+        if let Some(response) = wire::messages(&datagram).find(|message| message.kind == wire::TYPE_ERROR) {
+            return match response.error() {
                 0 => Ok(()),
                 number => Err(io::Error::from_raw_os_error(number)),
             };

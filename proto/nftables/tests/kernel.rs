@@ -81,10 +81,10 @@ fn what_a_service_needs_is_read_by_nft() {
         batch.add_rule(&table, "pick-2", &pick);
         batch.add_chain(&table, &Chain::nat("in", Hook::Prerouting, priority::DESTINATION_NAT));
         batch.add_rule(&table, "in", &Rule::new().verdict_by(&service, &services));
-        let door = (address(1), TCP, 80u16);
-        batch.add_elements(&table, &services, [Element::new(door).verdict(Verdict::goto("pick-2"))]);
+        let opening = (address(1), TCP, 80u16);
+        batch.add_elements(&table, &services, [Element::new(opening).verdict(Verdict::goto("pick-2"))]);
         let endpoint = |number: u32| {
-            let key = Data::from(door).and(Data::number(number));
+            let key = Data::from(opening).and(Data::number(number));
             Element::new(key).to((address(number as u8 + 10), 8080u16))
         };
         batch.add_elements(&table, &endpoints, (0..2).map(endpoint));
@@ -254,7 +254,7 @@ fn a_batch_takes_effect_whole_or_not_at_all() {
         );
         assert_eq!(dump::tables(Family::Ipv4).expect("tables"), Vec::<String>::new());
 
-        // A refusal leaves the connection usable.
+        // An error leaves the connection usable.
         let mut connection = Connection::open().expect("a connection");
         connection.commit(&batch).expect_err("still none");
         let mut batch = Batch::default();

@@ -215,8 +215,8 @@ impl Set {
 
 impl Bounds {
     fn number(&self, text: &str) -> Result<u64, Error> {
-        let place = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
-        place.map_or_else(|| number(text), |place| Ok(self.least + place as u64))
+        let index = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
+        index.map_or_else(|| number(text), |index| Ok(self.least + index as u64))
     }
 }
 

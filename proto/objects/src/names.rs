@@ -1,4 +1,4 @@
-//! What names may look like, each rule with the text that upstream answers with when it is broken.
+//! What names may look like, each rule with the text that upstream responds with when it is broken.
 //!
 //! Every function returns the broken rules' texts, none if the value is good. The checks walk bytes: these rules run on
 //! every label of every object, and the patterns are part of the texts only.
@@ -117,7 +117,7 @@ pub fn dns1035_label(value: &str) -> Vec<String> {
     broken
 }
 
-/// What `generateName` adds a suffix to: the rule `rule` judges it as if the suffix were there.
+/// What `generateName` adds a suffix to: the rule `rule` validates it as if the suffix were there.
 pub fn generated(rule: fn(&str) -> Vec<String>, prefix: &str) -> Vec<String> {
     match prefix.strip_suffix('-') {
         // A trailing dash is fine: more follows. The replacement keeps the length that the rule sees.
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_rules_answer_in_upstreams_words() {
+    fn broken_rules_fail_in_upstreams_words() {
         let label_text = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
         assert_eq!(dns1123_label("Bad_Name"), [label_text]);
         assert_eq!(dns1123_label("a.b"), ["must not contain dots"]);

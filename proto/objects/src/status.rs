@@ -337,7 +337,7 @@ impl StatusError {
         StatusError::new(405, Reason::MethodNotAllowed, message, Some(details_of(resource, "")))
     }
 
-    /// A method that no route takes, with the words that upstream's generic answer has.
+    /// A method that no route takes, with the words that upstream's generic response has.
     pub fn method_not_allowed() -> StatusError {
         StatusError::new(
             405,

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answers_are_the_librarys() {
+    fn the_results_are_the_librarys() {
         let many: Value = (0..=FEW).map(|number| (number.to_string(), number)).collect();
         let values = json!([null, 1, "a", [], [1], [1, 2], [2, 1], {}, {"a": null}, {"b": null}, many,
             {"a": 1, "b": [{"c": 1, "d": 2}]}, {"b": [{"d": 2, "c": 1}], "a": 1}, {"b": [{"d": 1, "c": 2}], "a": 1}]);

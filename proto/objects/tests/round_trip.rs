@@ -107,10 +107,10 @@ proptest! {
         decode(&mut value, schema, FieldValidation::Ignore).map_err(|error| TestCaseError::fail(error.to_string()))?;
         if let Ok(bytes) = protobuf::encode(&value) {
             let mut bytes = bytes.to_vec();
-            let place = at.index(bytes.len());
-            bytes[place] = byte;
+            let index = at.index(bytes.len());
+            bytes[index] = byte;
             if cut {
-                bytes.truncate(place);
+                bytes.truncate(index);
             }
             let _ = protobuf::decode(&bytes);
         }

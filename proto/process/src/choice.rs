@@ -20,14 +20,14 @@ use tokio::time::{sleep, timeout};
 const SILENCE: Duration = Duration::from_millis(500);
 /// After an election all answer at about the same time: the current one may be later than another by this much.
 const LEAD: Duration = Duration::from_millis(250);
-/// When nobody has answered by then, all are asked anew.
+/// When nobody has responded by then, all are asked anew.
 const NOBODY: Duration = Duration::from_secs(2);
 /// What is under way at a server that was left may still be answered within this time.
 const PARTING: Duration = Duration::from_millis(200);
 /// The first server is gone back to when it has answered at so many looks in a row.
 const STEADY: u32 = 10;
 
-/// Asks the server of a URL something that only a working one answers.
+/// Asks the server of a URL something that only a working one responds to.
 pub type Question<'a> = dyn Fn(Arc<str>) -> BoxFuture<'a, bool> + Send + Sync + 'a;
 
 /// Servers by their URLs, the nearest first, and the one that is spoken with.
@@ -35,14 +35,14 @@ pub struct Choice {
     /// Never empty.
     all: Mutex<Vec<Arc<str>>>,
     current: watch::Sender<Arc<str>>,
-    answers_of_first: AtomicU32,
+    responses_of_first: AtomicU32,
 }
 
 impl Choice {
     /// None if there is no server.
     pub fn new(urls: &[String]) -> Option<Choice> {
         let current = watch::Sender::new(urls.first()?.as_str().into());
-        let choice = Choice { all: Mutex::default(), current, answers_of_first: AtomicU32::new(0) };
+        let choice = Choice { all: Mutex::default(), current, responses_of_first: AtomicU32::new(0) };
         choice.replace(urls);
         Some(choice)
     }
@@ -77,7 +77,7 @@ impl Choice {
     /// Goes on to the neighbour of a server that failed. Several callers may find that out at once.
     pub fn pass_on(&self, failed: &str) {
         let all = self.all();
-        let next = all.iter().position(|url| **url == *failed).map_or(0, |place| (place + 1) % all.len());
+        let next = all.iter().position(|url| **url == *failed).map_or(0, |index| (index + 1) % all.len());
         self.change(failed, &all[next]);
     }
 
@@ -106,30 +106,30 @@ impl Choice {
     }
 
     /// Leaves the current server if it hangs, and goes back to the first when that is well again. To be called again and again.
-    pub async fn look(&self, answers: &Question<'_>) {
+    pub async fn look(&self, responds: &Question<'_>) {
         let (current, first) = (self.current(), self.first());
-        if let Some(other) = self.quicker_than(&current, answers).await {
+        if let Some(other) = self.quicker_than(&current, responds).await {
             tracing::warn!(from = &*current, to = &*other, "a server does not respond, failing over to another");
             self.change(&current, &other);
-        } else if current == first || timeout(SILENCE, answers(first.clone())).await != Ok(true) {
-            self.answers_of_first.store(0, Ordering::Relaxed);
-        } else if self.answers_of_first.fetch_add(1, Ordering::Relaxed) + 1 >= STEADY {
+        } else if current == first || timeout(SILENCE, responds(first.clone())).await != Ok(true) {
+            self.responses_of_first.store(0, Ordering::Relaxed);
+        } else if self.responses_of_first.fetch_add(1, Ordering::Relaxed) + 1 >= STEADY {
             tracing::info!(to = &*first, "going back to the nearest server");
-            self.answers_of_first.store(0, Ordering::Relaxed);
+            self.responses_of_first.store(0, Ordering::Relaxed);
             self.change(&current, &first);
         }
     }
 
-    async fn quicker_than(&self, current: &Arc<str>, answers: &Question<'_>) -> Option<Arc<str>> {
-        let answer_of =
-            |url: Arc<str>| async move { if answers(url.clone()).await { url } else { std::future::pending().await } };
-        let mut own = pin!(answer_of(current.clone()));
+    async fn quicker_than(&self, current: &Arc<str>, responds: &Question<'_>) -> Option<Arc<str>> {
+        let response_of =
+            |url: Arc<str>| async move { if responds(url.clone()).await { url } else { std::future::pending().await } };
+        let mut own = pin!(response_of(current.clone()));
         let other = async {
             sleep(SILENCE).await;
             let mut others = FuturesUnordered::new();
             for url in self.all() {
                 if url != *current {
-                    others.push(answer_of(url));
+                    others.push(response_of(url));
                 }
             }
             let other = timeout(NOBODY, others.next()).await.ok()??;
@@ -154,11 +154,11 @@ mod tests {
 
     /// Where the client is after a look at servers that answer after so many milliseconds.
     async fn after_a_look(choice: &Choice, delays: [u64; 3]) -> Arc<str> {
-        let answer = |url: Arc<str>| async move {
+        let response = |url: Arc<str>| async move {
             sleep(Duration::from_millis(delays[url.parse::<usize>().expect("a number")])).await;
             true
         };
-        choice.look(&|url| Box::pin(answer(url))).await;
+        choice.look(&|url| Box::pin(response(url))).await;
         choice.current()
     }
 

@@ -1,7 +1,7 @@
 //! Waiting eagerly: what is about to come is polled for, a moment long, before the thread goes to sleep.
 //!
 //! Waking a thread that sleeps on an idle processor costs some 0.04 ms on a virtual machine (the processor is halted, and
-//! its host wakes it), which is more than most of a request's work. So whoever waits for an answer that is mostly there
+//! its host wakes it), which is more than most of a request's work. So whoever waits for a response that is mostly there
 //! soon looks a few times before it sleeps. As in the kernel's haltpoll governor, the habit pays for itself: a wait that
 //! took longer than the longest look makes the next wait sleep at once, so an idle process does not look at all; and the
 //! processor is given to any other thread that wants it, which ends the look.

@@ -1,7 +1,7 @@
 //! A connection over a socket in the file system, of which the runtime hears only what it waits for.
 //!
 //! The kernel tells whoever watches such a socket for room to write each time that the peer has read, and tokio's own
-//! stream always watches for that: a request and its answer woke both sides once more for nothing, on processors that
+//! stream always watches for that: a request and its response woke both sides once more for nothing, on processors that
 //! others needed (over TCP there is word only if there was no room before). So this one watches for what can be read, and
 //! for room only while a write waits for it.
 
@@ -166,9 +166,9 @@ mod tests {
         let writer = tokio::spawn(async move {
             one.write_all(&sent).await.expect("written");
             one.shutdown().await.expect("ended");
-            let mut answer = String::new();
-            one.read_to_string(&mut answer).await.expect("read");
-            answer
+            let mut response = String::new();
+            one.read_to_string(&mut response).await.expect("read");
+            response
         });
         let mut received = Vec::new();
         other.read_to_end(&mut received).await.expect("read");

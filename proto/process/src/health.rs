@@ -1,6 +1,6 @@
 //! `/healthz`, `/livez`, `/readyz`, `/metrics` and `/metrics/slis`.
 //!
-//! A process is live while its runtime answers; it is ready when each of its named checks is. A check starts as
+//! A process is live while its runtime responds; it is ready when each of its named checks is. A check starts as
 //! failed ("not started yet"), so that nothing is ready by having been forgotten.
 
 mod indicators;
@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::Shutdown;
 use crate::metrics::Metrics;
 
-/// Connections to the health door that are served at once; more wait in the kernel's queue.
+/// Connections to the health listener that are served at once; more wait in the kernel's queue.
 const CONNECTIONS: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTION_TIME: Duration = Duration::from_secs(60);
@@ -68,7 +68,7 @@ impl Health {
         self.checks.read().values().all(Result::is_ok)
     }
 
-    /// The answer to `/readyz` (or `/healthz`, `/livez`) in upstream's form: one line a check when asked or when one fails.
+    /// The response to `/readyz` (or `/healthz`, `/livez`) in upstream's form: one line a check when asked or when one fails.
     pub fn report(&self, endpoint: &str, verbose: bool) -> (StatusCode, String) {
         self.report_without(endpoint, verbose, &[])
     }
@@ -101,7 +101,7 @@ impl Health {
         (if ready { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR }, text)
     }
 
-    /// The answer to `/readyz/NAME` (or `/healthz/…`, `/livez/…`) in upstream's form; None if there is no such check.
+    /// The response to `/readyz/NAME` (or `/healthz/…`, `/livez/…`) in upstream's form; None if there is no such check.
     pub fn report_one(&self, name: &str) -> Option<(StatusCode, String)> {
         if name == "ping" {
             return Some((StatusCode::OK, "ok".to_owned()));
@@ -160,7 +160,7 @@ impl Health {
         acceptor: Option<TlsAcceptor>,
     ) -> Result<(), crate::BoxError> {
         let service = service_fn(|request| {
-            let response = self.answer(&request);
+            let response = self.respond(&request);
             async move { Ok::<_, Infallible>(response) }
         });
         let mut http = hyper::server::conn::http1::Builder::new();
@@ -172,7 +172,7 @@ impl Health {
         Ok(())
     }
 
-    fn answer(&self, request: &Request<Incoming>) -> Response<String> {
+    fn respond(&self, request: &Request<Incoming>) -> Response<String> {
         let verbose = request
             .uri()
             .query()
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ready_means_every_check_and_live_means_any_answer() {
+    fn ready_means_every_check_and_live_means_any_response() {
         let health = Health::new(Metrics::new("test"));
         let store = health.check("store");
         assert_eq!(health.report("readyz", false).0, StatusCode::INTERNAL_SERVER_ERROR);

@@ -26,12 +26,12 @@ const CONNECTIONS_OF_ONE: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A status other than 200, and its text.
-pub type Refusal = (StatusCode, String);
+pub type Rejection = (StatusCode, String);
 
 /// What a port serves.
 pub trait Target: Sync {
     /// The page at `path`, if the owner of the token may `get` that non-resource URL.
-    fn page(&self, path: &'static str, token: &str) -> impl Future<Output = Result<String, Refusal>> + Send;
+    fn page(&self, path: &'static str, token: &str) -> impl Future<Output = Result<String, Rejection>> + Send;
 
     /// A path that only this target has.
     fn own_path(&self) -> Option<&'static str> {
@@ -39,11 +39,11 @@ pub trait Target: Sync {
     }
 }
 
-pub fn unauthorized() -> Refusal {
+pub fn unauthorized() -> Rejection {
     (StatusCode::UNAUTHORIZED, "Unauthorized".to_owned())
 }
 
-pub fn forbidden(user: &str, path: &str) -> Refusal {
+pub fn forbidden(user: &str, path: &str) -> Rejection {
     (StatusCode::FORBIDDEN, format!("forbidden: User {user:?} cannot get path {path:?}"))
 }
 
@@ -101,7 +101,7 @@ async fn serve_connection(stream: TcpStream, tls: Option<TlsAcceptor>, target: &
     Ok(())
 }
 
-async fn page(request: Request<Incoming>, target: &impl Target) -> Result<String, Refusal> {
+async fn page(request: Request<Incoming>, target: &impl Target) -> Result<String, Rejection> {
     let (head, _) = request.into_parts();
     let mut paths = PATHS.into_iter().chain(target.own_path());
     let path = paths.find(|path| *path == head.uri.path() && head.method == Method::GET);
@@ -110,3 +110,7 @@ async fn page(request: Request<Incoming>, target: &impl Target) -> Result<String
     let token = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer")).map(|(_, token)| token.trim());
     target.page(path, token.filter(|token| !token.is_empty()).ok_or_else(unauthorized)?).await
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Rejection as Refusal;

@@ -4,6 +4,8 @@
 //! the gRPC API, gets each question as an event, and creates the subresource [`REPLY`] of its ID. One that does not lead replies too.
 //!
 //! Releases run side by side during an upgrade. A question that a component cannot read gets an error as its reply.
+//!
+//! So the API server needs neither their crates nor a port of theirs.
 
 pub mod controllers;
 pub mod scheduler;

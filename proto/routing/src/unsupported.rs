@@ -1,5 +1,7 @@
 //! The annotations of ingress controllers that the gateway does not carry out. One that asks for protection closes its object,
 //! because the backend may rely on it. Controllers add annotations with each release, so those are known by the words in their names.
+//!
+//! The rules of a closed object stay in the table and fail their requests, which would else fall to a rule without the protection.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

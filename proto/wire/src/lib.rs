@@ -7,7 +7,7 @@
 pub mod codec;
 pub mod line;
 
-/// The API server's gRPC door.
+/// The API server's gRPC listener.
 pub mod api {
     tonic::include_proto!("keelson.api.v1");
 }
@@ -27,7 +27,7 @@ pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Metadata of a call of etcd's Watch, whatever its value: the client knows of its own changes from their answers, so its watch
+/// Metadata of a call of etcd's Watch, whatever its value: the client knows of its own changes from their responses, so its watch
 /// may tell of one a moment later ([`store`]'s pipeline).
 pub const KNOWS_OWN_CHANGES: &str = "keelson-knows-own-changes";
 
@@ -54,7 +54,7 @@ pub use keelson::store::v1 as store;
 /// Packages that use etcd's messages: nested as deep as their names, because the generated paths count on it.
 mod keelson {
     pub mod store {
-        /// raftstore's own door beside etcd's API: many calls over one stream.
+        /// raftstore's own service beside etcd's API: many calls over one stream.
         pub mod v1 {
             tonic::include_proto!("keelson.store.v1");
         }

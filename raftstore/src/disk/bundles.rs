@@ -74,7 +74,7 @@ fn damaged() -> Error {
 }
 
 /// A record within its bundle.
-struct Place {
+struct Record {
     name: Name,
     /// With its head.
     whole: Range<usize>,
@@ -82,7 +82,7 @@ struct Place {
 }
 
 /// The record that begins at this offset; none at the end.
-fn place(bundle: &[u8], start: usize) -> Result<Option<Place>> {
+fn record_at(bundle: &[u8], start: usize) -> Result<Option<Record>> {
     let Some(rest) = bundle.get(start..).filter(|rest| !rest.is_empty()) else { return Ok(None) };
     let Some((head, rest)) = rest.split_first_chunk::<HEAD>() else { return Err(damaged()) };
     let [a, b, c, d, name @ ..] = *head;
@@ -91,12 +91,12 @@ fn place(bundle: &[u8], start: usize) -> Result<Option<Place>> {
         return Err(damaged());
     }
     let value = start + HEAD..start + HEAD + length;
-    Ok(Some(Place { name, whole: start..value.end, value }))
+    Ok(Some(Record { name, whole: start..value.end, value }))
 }
 
-fn find(bundle: &[u8], name: &Name) -> Result<Option<Place>> {
+fn find(bundle: &[u8], name: &Name) -> Result<Option<Record>> {
     let mut start = 0;
-    while let Some(found) = place(bundle, start)? {
+    while let Some(found) = record_at(bundle, start)? {
         if found.name >= *name {
             return Ok((found.name == *name).then_some(found));
         }
@@ -124,8 +124,8 @@ impl<Inner: Engine> Bundled<Inner> {
         let mut writer = Writer::default();
         if let Some((name, bundle)) = newest_at(&inner, &[u8::MAX; NAME])? {
             let mut start = 0;
-            while let Some(place) = place(&bundle, start)? {
-                (writer.last, start) = (Some(place.name), place.whole.end);
+            while let Some(record_at) = record_at(&bundle, start)? {
+                (writer.last, start) = (Some(record_at.name), record_at.whole.end);
             }
             writer.open = Some((name, bundle.to_vec()));
         }
@@ -314,7 +314,7 @@ impl Unbundled {
 
     fn advance(&mut self) -> Result<Option<(Bytes, Bytes)>> {
         loop {
-            if let Some(found) = place(&self.bundle, self.at)? {
+            if let Some(found) = record_at(&self.bundle, self.at)? {
                 self.at = found.whole.end;
                 let key = key_of(RECORD, &found.name);
                 if RangeBounds::<Vec<u8>>::contains(&self.bounds, &key) {

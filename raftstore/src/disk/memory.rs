@@ -86,9 +86,9 @@ type State = Bundled<MemoryStorage>;
 
 /// As a data directory has them. Clones are the same place.
 #[derive(Clone)]
-pub struct MemoryStates(Arc<Mutex<Places>>);
+pub struct MemoryStates(Arc<Mutex<Directories>>);
 
-struct Places {
+struct Directories {
     used: Arc<State>,
     begun: BTreeMap<u64, Arc<State>>,
     kept: Option<u64>,
@@ -102,7 +102,7 @@ fn opened(storage: MemoryStorage) -> Arc<State> {
 impl Default for MemoryStates {
     fn default() -> Self {
         let used = opened(MemoryStorage::default());
-        Self(Arc::new(Mutex::new(Places { used, begun: BTreeMap::new(), kept: None, newest: 0 })))
+        Self(Arc::new(Mutex::new(Directories { used, begun: BTreeMap::new(), kept: None, newest: 0 })))
     }
 }
 
@@ -115,10 +115,11 @@ impl MemoryStates {
     }
 
     pub fn crash(&self, random: &mut StdRng) {
-        let mut places = self.0.lock();
-        places.used = opened(places.used.inner.survived(random));
-        let kept = places.kept.and_then(|kept| Some((kept, places.begun.remove(&kept)?)));
-        places.begun = kept.map(|(kept, state)| (kept, opened(state.inner.survived(random)))).into_iter().collect();
+        let mut directories = self.0.lock();
+        directories.used = opened(directories.used.inner.survived(random));
+        let kept = directories.kept.and_then(|kept| Some((kept, directories.begun.remove(&kept)?)));
+        directories.begun =
+            kept.map(|(kept, state)| (kept, opened(state.inner.survived(random)))).into_iter().collect();
     }
 }
 
@@ -128,18 +129,18 @@ impl States for MemoryStates {
     }
 
     fn begin(&mut self) -> Result<NextState> {
-        let mut places = self.0.lock();
-        places.newest += 1;
-        let (number, storage) = (places.newest, opened(MemoryStorage::default()));
-        places.begun.insert(number, storage.clone());
+        let mut directories = self.0.lock();
+        directories.newest += 1;
+        let (number, storage) = (directories.newest, opened(MemoryStorage::default()));
+        directories.begun.insert(number, storage.clone());
         Ok(NextState::new(number, storage, None))
     }
 
     fn adopt(&mut self, next: &NextState) -> Result<()> {
-        let mut places = self.0.lock();
+        let mut directories = self.0.lock();
         // An adopted place that is gone is a directory that is not there: it reads as an empty database.
-        places.used = places.begun.remove(&next.number).unwrap_or_else(|| opened(MemoryStorage::default()));
-        places.kept.take_if(|kept| *kept == next.number);
+        directories.used = directories.begun.remove(&next.number).unwrap_or_else(|| opened(MemoryStorage::default()));
+        directories.kept.take_if(|kept| *kept == next.number);
         Ok(())
     }
 
@@ -149,8 +150,8 @@ impl States for MemoryStates {
     }
 
     fn take_kept(&mut self) -> Result<Option<NextState>> {
-        let mut places = self.0.lock();
-        let kept = places.kept.take().and_then(|kept| Some((kept, places.begun.get(&kept)?.clone())));
+        let mut directories = self.0.lock();
+        let kept = directories.kept.take().and_then(|kept| Some((kept, directories.begun.get(&kept)?.clone())));
         Ok(kept.map(|(number, storage)| NextState::new(number, storage, None)))
     }
 }

@@ -1,7 +1,7 @@
 //! What the store asks of a disk: ordered records, atomic batches, one durability barrier.
 //!
 //! The replicated state is a database behind this trait. A batch is all there or not at all after a crash; it is on the
-//! disk for certain only after [`Storage::sync`] has returned. The engine is sled and stays behind this door. The log is
+//! disk for certain only after [`Storage::sync`] has returned. The engine is sled and stays behind this interface. The log is
 //! no database: see [`journal`](crate::journal).
 
 mod buffered;

@@ -147,8 +147,8 @@ impl Visits {
         let mut hasher = std::hash::DefaultHasher::new();
         key.hash(&mut hasher);
         let hash = hasher.finish();
-        let place = &self.lately[hash as usize % Self::LATELY];
-        if place.swap(hash, Ordering::Relaxed) == hash {
+        let slot = &self.lately[hash as usize % Self::LATELY];
+        if slot.swap(hash, Ordering::Relaxed) == hash {
             return false;
         }
         let is_due = self.bytes.fetch_add(length, Ordering::Relaxed) + length >= Self::SETTLE_BYTES;

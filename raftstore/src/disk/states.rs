@@ -132,8 +132,8 @@ mod tests {
         let directory = DataDirectory::open(root.path(), &identity(1)).expect("a new one");
         let mut states = StateDirectory::new(directory, 1 << 20);
         let (given_up, adopted) = (states.begin().expect("one"), states.begin().expect("another"));
-        let places = [2, 3].map(|number| root.path().join(format!("state-{number}")));
-        let there = || places.each_ref().map(|place| place.exists());
+        let directories = [2, 3].map(|number| root.path().join(format!("state-{number}")));
+        let there = || directories.each_ref().map(|path| path.exists());
         assert_eq!(there(), [true, true]);
         let copy = given_up.clone();
         drop(given_up);

@@ -17,7 +17,7 @@ pub struct Segment {
 
 /// The frame in which a run of entries lies.
 #[derive(Clone)]
-pub struct Place {
+pub struct Location {
     pub segment: Arc<Segment>,
     pub offset: u64,
     /// Bytes of the whole frame.
@@ -29,7 +29,7 @@ pub struct Place {
 #[derive(Default)]
 pub struct Index {
     /// By the index of their first entry.
-    runs: BTreeMap<u64, Place>,
+    runs: BTreeMap<u64, Location>,
     /// Oldest first; the last one is being written.
     pub segments: VecDeque<Arc<Segment>>,
 }
@@ -39,13 +39,13 @@ impl Index {
     pub fn take(&mut self, frame: &JournalFrame, segment: &Arc<Segment>, offset: u64, size: usize) {
         if let Some(from) = frame.truncate_from {
             self.runs.split_off(&from);
-            if let Some((first, place)) = self.runs.iter_mut().next_back() {
-                place.count = place.count.min(from - first);
+            if let Some((first, location)) = self.runs.iter_mut().next_back() {
+                location.count = location.count.min(from - first);
             }
         }
         for run in frame.runs.iter().filter(|run| run.count > 0) {
-            let place = Place { segment: segment.clone(), offset, size, count: run.count };
-            self.runs.insert(run.first, place);
+            let location = Location { segment: segment.clone(), offset, size, count: run.count };
+            self.runs.insert(run.first, location);
         }
         if let Some(purged) = &frame.purged {
             while let Some(oldest) = self.runs.first_entry()
@@ -62,22 +62,22 @@ impl Index {
     }
 
     /// The index of the log's last entry on the disk, and its run.
-    pub fn last(&self) -> Option<(u64, u64, Place)> {
-        let (first, place) = self.runs.iter().next_back()?;
-        Some((first + place.count - 1, *first, place.clone()))
+    pub fn last(&self) -> Option<(u64, u64, Location)> {
+        let (first, location) = self.runs.iter().next_back()?;
+        Some((first + location.count - 1, *first, location.clone()))
     }
 
     /// The run with this entry or, where a gap begins there, the next one.
-    pub fn at(&self, index: u64) -> Option<(u64, Place)> {
-        let around = self.runs.range(..=index).next_back().filter(|(first, place)| index < **first + place.count);
+    pub fn at(&self, index: u64) -> Option<(u64, Location)> {
+        let around = self.runs.range(..=index).next_back().filter(|(first, location)| index < **first + location.count);
         let found = around.or_else(|| self.runs.range(index..).next());
-        found.map(|(first, place)| (*first, place.clone()))
+        found.map(|(first, location)| (*first, location.clone()))
     }
 
     /// Takes out the oldest segment if it holds nothing of the log any more.
     pub fn take_unused(&mut self) -> Option<Arc<Segment>> {
         let oldest = self.segments.front()?;
-        let needed = self.runs.first_key_value().map(|(_, place)| &place.segment).or(self.segments.back())?;
+        let needed = self.runs.first_key_value().map(|(_, location)| &location.segment).or(self.segments.back())?;
         if Arc::ptr_eq(oldest, needed) { None } else { self.segments.pop_front() }
     }
 }

@@ -10,6 +10,8 @@
 //!
 //! Why not sled, which holds the replicated state: its `flush` wakes a pool of threads for every batch and writes what
 //! it holds as pages, which cost a lone write of 250 bytes three times what its `fdatasync` costs.
+//!
+//! The log is not in sled, which could not give that one write and one sync.
 
 mod files;
 mod frame;
@@ -223,12 +225,12 @@ impl Reader {
         let mut found = Vec::new();
         let (mut next, mut bytes) = (start, 0);
         while next < end && bytes < limit {
-            let Some((first, place)) = self.index.read().at(next) else { break };
+            let Some((first, location)) = self.index.read().at(next) else { break };
             if first > next {
                 break;
             }
-            let last = first + place.count;
-            let run = self.run(first, &place)?;
+            let last = first + location.count;
+            let run = self.run(first, &location)?;
             for (index, entry) in (first..last).zip(run).skip((next - first) as usize) {
                 if index >= end || bytes >= limit {
                     break;
@@ -246,19 +248,19 @@ impl Reader {
 
     /// The log's last entry.
     pub fn last(&self) -> Result<Option<wire::Entry>> {
-        let Some((index, first, place)) = self.index.read().last() else { return Ok(None) };
-        let run = self.run(first, &place)?;
+        let Some((index, first, location)) = self.index.read().last() else { return Ok(None) };
+        let run = self.run(first, &location)?;
         let entry = run.into_iter().nth((index - first) as usize);
         entry.map(Some).ok_or(self.damaged("a run of entries is shorter than it says"))
     }
 
-    fn run(&self, first: u64, place: &index::Place) -> Result<Vec<wire::Entry>> {
-        let mut bytes = vec![0; place.size];
-        let read = place.segment.file.read_at(&mut bytes, place.offset);
+    fn run(&self, first: u64, location: &index::Location) -> Result<Vec<wire::Entry>> {
+        let mut bytes = vec![0; location.size];
+        let read = location.segment.file.read_at(&mut bytes, location.offset);
         read.map_err(|source| Error::File { what: "read", path: self.path.clone(), source })?;
         let broken =
-            || Error::Damaged { path: self.path.join(&place.segment.name), what: "a frame fails its checksum" };
-        let found = frame::parse(&bytes, place.segment.salt).ok_or_else(broken)?;
+            || Error::Damaged { path: self.path.join(&location.segment.name), what: "a frame fails its checksum" };
+        let found = frame::parse(&bytes, location.segment.salt).ok_or_else(broken)?;
         let payload = bytes::Bytes::from(bytes).slice(FRAME_HEADER..FRAME_HEADER + found.length);
         let frame = JournalFrame::decode(payload)?;
         let run = frame.runs.into_iter().find(|run| run.first == first);

@@ -4,7 +4,7 @@ use keelson_wire::repair::FingerprintResponse;
 
 use super::range::{Error, missing};
 use super::{State, Values as _};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 pub struct Hashed {
     pub hash: u32,
@@ -34,10 +34,10 @@ pub(crate) fn fingerprint(state: &State, revision: i64) -> Result<FingerprintRes
 /// Returns how many there are.
 fn hash_keys(state: &State, at: i64, hash: &mut crc32fast::Hasher) -> Result<u64, Error> {
     if at > state.revision {
-        return Err(Refusal::FutureRevision.into());
+        return Err(Rejection::FutureRevision.into());
     }
     if at < state.compacted {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     let mut count = 0;
     for indexed in state.keys.in_order().iter() {
@@ -53,7 +53,7 @@ fn hash_keys(state: &State, at: i64, hash: &mut crc32fast::Hasher) -> Result<u64
         count += 1;
     }
     if state.keys.is_trimmed_beyond(at) {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     Ok(count)
 }

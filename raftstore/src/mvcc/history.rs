@@ -59,7 +59,7 @@ impl Past {
 
 const CHUNK: usize = 64;
 const DELETED: u64 = 1;
-const HAS_PLACE: u64 = 2;
+const HAS_INDEX: u64 = 2;
 const FLAG_BITS: u32 = 2;
 
 impl Chunk {
@@ -76,7 +76,7 @@ impl Chunk {
             flags |= DELETED;
         }
         if past.revision.sub != 0 {
-            flags |= HAS_PLACE;
+            flags |= HAS_INDEX;
         }
         encode_varint(distance << FLAG_BITS | flags, &mut self.packed);
         if past.revision.sub != 0 {
@@ -108,9 +108,9 @@ impl Iterator for Unpacked<'_> {
     fn next(&mut self) -> Option<Past> {
         // Only `push` writes here: a number that begins also ends.
         let number = decode_varint(&mut self.packed).ok()?;
-        let place = if number & HAS_PLACE == 0 { 0 } else { decode_varint(&mut self.packed).ok()? };
+        let index = if number & HAS_INDEX == 0 { 0 } else { decode_varint(&mut self.packed).ok()? };
         self.main += (number >> FLAG_BITS) as i64;
-        let revision = Revision { main: self.main, sub: place as u32 };
+        let revision = Revision { main: self.main, sub: index as u32 };
         Some(Past { revision, deleted: number & DELETED != 0 })
     }
 }
@@ -214,7 +214,7 @@ mod tests {
         Newest { revision: Revision { main, sub: 0 }, create: 1, version, lease: 0 }
     }
 
-    /// As the index answers: the newest, or one of the older ones.
+    /// As the index has it: the newest, or one of the older ones.
     fn at(newest: Newest, older: &Older, revision: i64) -> Option<Revision> {
         if newest.revision.main <= revision {
             return newest.is_alive().then_some(newest.revision);
@@ -254,7 +254,7 @@ mod tests {
         }
 
         #[test]
-        fn compaction_keeps_every_answer_from_the_compacted_revision_on(
+        fn compaction_keeps_every_response_from_the_compacted_revision_on(
             alive in prop::collection::vec(any::<bool>(), 1..300),
             compacted in 1_i64..310,
         ) {

@@ -1,7 +1,7 @@
-//! The index: every key with its revisions, in the order of the keys. One for all pictures.
+//! The index: every key with its revisions, in the order of the keys. One for all views.
 //!
-//! Who looks at a key says at which revision, and a key that came later was not there at it. So a picture never looks
-//! beyond its own revision, and what a compaction has taken is missed by the pictures from before it, which are told so
+//! Who looks at a key says at which revision, and a key that came later was not there at it. So a view never looks
+//! beyond its own revision, and what a compaction has taken is missed by the views from before it, which are told so
 //! ([`KeyIndex::is_trimmed_beyond`]).
 //!
 //! The set of keys is persistent: who walks through it takes it as it is ([`KeyIndex::in_order`]), and nobody waits for
@@ -252,30 +252,30 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_sees_nothing_of_what_came_after_its_revision() {
+    fn a_view_sees_nothing_of_what_came_after_its_revision() {
         let mut index = KeyIndex::default();
         index.insert(b"a", newest(2));
-        let picture = index.clone();
+        let view = index.clone();
         index.get(b"a").expect("it is there").push(newest(3));
         index.insert(b"b", newest(4));
-        let a = picture.get(b"a").expect("it is there");
+        let a = view.get(b"a").expect("it is there");
         assert_eq!(a.at(2), Some(Seen { revision: newest(2).revision, newest: None }));
         assert_eq!(a.at(3), Some(Seen { revision: newest(3).revision, newest: Some(newest(3)) }));
         assert_eq!(a.revisions(2), [newest(2).revision]);
-        assert_eq!(picture.get(b"b").and_then(|b| b.at(2)), None);
-        assert_eq!(picture.in_order().iter().filter(|indexed| indexed.at(2).is_some()).count(), 1);
+        assert_eq!(view.get(b"b").and_then(|b| b.at(2)), None);
+        assert_eq!(view.in_order().iter().filter(|indexed| indexed.at(2).is_some()).count(), 1);
     }
 
     #[test]
-    fn a_picture_from_before_a_compaction_is_told_that_it_misses_something() {
+    fn a_view_from_before_a_compaction_is_told_that_it_misses_something() {
         let mut index = KeyIndex::default();
         index.insert(b"a", newest(2));
         index.get(b"a").expect("it is there").push(newest(5));
-        let picture = index.clone();
-        assert!(!picture.is_trimmed_beyond(3));
+        let view = index.clone();
+        assert!(!view.is_trimmed_beyond(3));
         assert_eq!(index.trim(b"a", 5), [newest(2).revision]);
-        assert_eq!(picture.get(b"a").expect("it is there").at(3), None);
-        assert!(picture.is_trimmed_beyond(3));
-        assert!(!picture.is_trimmed_beyond(5));
+        assert_eq!(view.get(b"a").expect("it is there").at(3), None);
+        assert!(view.is_trimmed_beyond(3));
+        assert!(!view.is_trimmed_beyond(5));
     }
 }

@@ -1,4 +1,4 @@
-//! The picture of a database: read whole at the start, and filled from a snapshot's records.
+//! The view of a database: read whole at the start, and filled from a snapshot's records.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,7 +1,7 @@
 //! The replicated state: keys with all their revisions, leases, alarms and members, as etcd's v3 API means them.
 //!
-//! One 64-bit revision counts the changes of the whole store. [`State`] is an immutable picture of it that costs a few
-//! reference counts to take; reads work on such a picture and block nobody. [`Writer`] makes the next picture, one
+//! One 64-bit revision counts the changes of the whole store. [`State`] is an immutable view of it that costs a few
+//! reference counts to take; reads work on such a view and block nobody. [`Writer`] makes the next view, one
 //! committed command after the other, the same on every member. Values live in the database, by revision; in memory
 //! is the index from keys to revisions.
 

@@ -10,16 +10,16 @@ use keelson_wire::mvccpb::KeyValue;
 use super::index::{Keys, Seen};
 use super::{State, Values};
 use crate::disk;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
-/// Answers up to about this size are made without a thought to memory; a watch is cut into answers of it.
+/// Responses up to about this size are made without a thought to memory; a watch is cut into responses of it.
 pub const MAX_RESPONSE_HINT: usize = 1 << 20;
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     #[error(transparent)]
     Disk(#[from] disk::Error),
 }
@@ -61,16 +61,16 @@ impl KeyRange {
     }
 }
 
-/// Answers a range request from a picture. `values` may know more than the picture's database: the writer's does.
+/// Serves a range request from a view. `values` may know more than the view's database: the writer's does.
 pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Result<RangeResponse, Error> {
     let now = state.revision;
     // The newest, within a transaction also what it has changed itself.
     let at = if request.revision <= 0 { values.horizon() } else { request.revision };
     if request.revision > now {
-        return Err(Refusal::FutureRevision.into());
+        return Err(Rejection::FutureRevision.into());
     }
     if at < state.compacted {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     let header = ResponseHeader { revision: now, ..Default::default() };
     let keys = KeyRange::new(request.key.clone(), request.range_end.clone()).keys(state);
@@ -122,11 +122,11 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
     Ok(RangeResponse { header: Some(header), kvs, more, count })
 }
 
-/// What the picture had is gone: it was compacted after the picture was taken. Whoever wanted the newest asks the next
-/// picture.
+/// What the view had is gone: it was compacted after the view was taken. Whoever wanted the newest asks the next
+/// view.
 fn overtaken(state: &State, at: i64) -> Error {
     tracing::debug!(at, revision = state.revision, "a read was overtaken by a compaction");
-    Refusal::Compacted.into()
+    Rejection::Compacted.into()
 }
 
 /// A record that the index has at this revision is not in the database.

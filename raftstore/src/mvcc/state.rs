@@ -1,4 +1,4 @@
-//! One picture of the replicated state.
+//! One view of the replicated state.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use prost::Message as _;
 use super::{Key, KeyIndex, Revision};
 use crate::disk::{self, Storage};
 
-/// Immutable and cheap to clone: the maps are shared between pictures. What the index tells of a key it tells for a
-/// revision, which must not be after the picture's.
+/// Immutable and cheap to clone: the maps are shared between views. What the index tells of a key it tells for a
+/// revision, which must not be after the view's.
 #[derive(Clone)]
 pub struct State {
     pub keys: KeyIndex,
@@ -74,7 +74,7 @@ impl State {
         self.position.applied.as_ref().map_or(0, |applied| applied.index)
     }
 
-    /// Whether a compaction has taken something that this picture needs. Asked after the reading.
+    /// Whether a compaction has taken something that this view needs. Asked after the reading.
     pub fn is_overtaken(&self) -> bool {
         self.keys.is_trimmed_beyond(self.revision)
     }

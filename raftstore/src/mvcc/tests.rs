@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::disk::{Bundled, SledStorage, Storage};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 struct Fixture {
     writer: Writer,
@@ -37,9 +37,9 @@ impl Fixture {
         outcome.result.expect("a result")
     }
 
-    fn refusal(&mut self, change: Change) -> String {
+    fn rejection(&mut self, change: Change) -> String {
         match self.apply(change) {
-            Outcome::Refusal(refusal) => refusal.message,
+            Outcome::Refusal(rejection) => rejection.message,
             other => panic!("not refused: {other:?}"),
         }
     }
@@ -150,16 +150,19 @@ fn a_transaction_is_one_revision_and_sees_itself() {
 fn what_cannot_be_done_is_refused_in_etcds_words_and_changes_nothing() {
     let mut fixture = Fixture::new();
     let missing = etcd::PutRequest { key: "a".into(), ignore_value: true, ..Default::default() };
-    assert_eq!(fixture.refusal(Change::Put(missing)), "etcdserver: key not found");
+    assert_eq!(fixture.rejection(Change::Put(missing)), "etcdserver: key not found");
     let leased = etcd::PutRequest { key: "a".into(), lease: 9, ..Default::default() };
-    assert_eq!(fixture.refusal(Change::Put(leased)), "etcdserver: requested lease not found");
+    assert_eq!(fixture.rejection(Change::Put(leased)), "etcdserver: requested lease not found");
     let future = etcd::CompactionRequest { revision: 50, physical: false };
-    assert_eq!(fixture.refusal(Change::Compaction(future)), "etcdserver: mvcc: required revision is a future revision");
+    assert_eq!(
+        fixture.rejection(Change::Compaction(future)),
+        "etcdserver: mvcc: required revision is a future revision"
+    );
     fixture.put("a", "1");
     let compaction = etcd::CompactionRequest { revision: 2, physical: false };
     fixture.apply(Change::Compaction(compaction));
     assert_eq!(
-        fixture.refusal(Change::Compaction(compaction)),
+        fixture.rejection(Change::Compaction(compaction)),
         "etcdserver: mvcc: required revision has been compacted"
     );
     assert_eq!(fixture.writer.state().revision, 2);
@@ -238,11 +241,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_revision_and_every_picture_reads_as_the_model_says(steps in prop::collection::vec(step(), 1..60)) {
+    fn every_revision_and_every_view_reads_as_the_model_says(steps in prop::collection::vec(step(), 1..60)) {
         let mut fixture = Fixture::new();
         let mut model: Vec<BTreeMap<String, String>> = vec![BTreeMap::new(); 2];
         let mut compacted = 0_i64;
-        let mut pictures: Vec<State> = Vec::new();
+        let mut views: Vec<State> = Vec::new();
         for step in steps {
             let mut now = model.last().expect("never empty").clone();
             match step {
@@ -280,27 +283,27 @@ proptest! {
                     let loaded = State::load(storage).expect("loaded");
                     prop_assert_eq!(loaded.revision, fixture.writer.state().revision.max(loaded.revision));
                     fixture.writer = Writer::new(loaded);
-                    // Only the pictures of one run share their histories.
-                    pictures.clear();
+                    // Only the views of one run share their histories.
+                    views.clear();
                 }
             }
             let state = fixture.writer.state();
-            pictures.push(state.clone());
-            // Earlier pictures show what they showed, or say that a compaction has overtaken them.
-            for picture in &pictures {
-                let read = contents(picture, 0);
+            views.push(state.clone());
+            // Earlier views show what they showed, or say that a compaction has overtaken them.
+            for view in &views {
+                let read = contents(view, 0);
                 if read.is_err() {
-                    prop_assert!(matches!(read, Err(Error::Refused(Refusal::Compacted))));
-                    prop_assert!(picture.is_overtaken() && picture.revision < compacted);
+                    prop_assert!(matches!(read, Err(Error::Refused(Rejection::Compacted))));
+                    prop_assert!(view.is_overtaken() && view.revision < compacted);
                 } else {
-                    prop_assert_eq!(read.expect("readable"), model[picture.revision as usize].clone());
+                    prop_assert_eq!(read.expect("readable"), model[view.revision as usize].clone());
                 }
             }
             prop_assert_eq!(state.revision, model.len() as i64 - 1);
             for revision in 1..model.len() as i64 {
                 let read = contents(state, revision);
                 if revision < compacted {
-                    prop_assert!(matches!(read, Err(Error::Refused(Refusal::Compacted))));
+                    prop_assert!(matches!(read, Err(Error::Refused(Rejection::Compacted))));
                 } else {
                     prop_assert_eq!(read.expect("readable"), model[revision as usize].clone());
                 }

@@ -1,6 +1,6 @@
 //! Transactions: which branch is taken, and whether it can be.
 //!
-//! As in etcd, the compares of nested transactions are judged before anything is changed, and a branch that cannot be
+//! As in etcd, the compares of nested transactions are checked before anything is changed, and a branch that cannot be
 //! carried out is refused as a whole.
 
 use keelson_wire::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -11,7 +11,7 @@ use keelson_wire::mvccpb::KeyValue;
 
 use super::range::{Error, range};
 use super::{KeyRange, State, Values};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// The branch of a transaction that is taken, and those of the transactions nested in it, in their order.
 pub struct Path {
@@ -39,27 +39,31 @@ impl Path {
 
     /// Whether each operation on the path can be carried out. As in etcd, all puts are looked at before any range: which
     /// of two faults is told depends on it.
-    pub fn check(&self, state: &State, values: &impl Values, txn: &TxnRequest) -> Result<(), Refusal> {
+    pub fn check(&self, state: &State, values: &impl Values, txn: &TxnRequest) -> Result<(), Rejection> {
         let is_there = |key: &[u8]| state.keys.get(key).is_some_and(|indexed| indexed.at(values.horizon()).is_some());
         self.check_each(txn, &|request| match request {
             Request::RequestPut(put) if (put.ignore_value || put.ignore_lease) && !is_there(&put.key) => {
-                Err(Refusal::KeyNotFound)
+                Err(Rejection::KeyNotFound)
             }
             Request::RequestPut(put) if put.lease != 0 && !state.leases.contains_key(&put.lease) => {
-                Err(Refusal::LeaseNotFound)
+                Err(Rejection::LeaseNotFound)
             }
             _ => Ok(()),
         })?;
         self.check_each(txn, &|request| match request {
-            Request::RequestRange(range) if range.revision > state.revision => Err(Refusal::FutureRevision),
+            Request::RequestRange(range) if range.revision > state.revision => Err(Rejection::FutureRevision),
             Request::RequestRange(range) if range.revision > 0 && range.revision < state.compacted => {
-                Err(Refusal::Compacted)
+                Err(Rejection::Compacted)
             }
             _ => Ok(()),
         })
     }
 
-    fn check_each(&self, txn: &TxnRequest, check: &impl Fn(&Request) -> Result<(), Refusal>) -> Result<(), Refusal> {
+    fn check_each(
+        &self,
+        txn: &TxnRequest,
+        check: &impl Fn(&Request) -> Result<(), Rejection>,
+    ) -> Result<(), Rejection> {
         let mut nested = self.nested.iter();
         for operation in branch(txn, self.succeeded) {
             match &operation.request {
@@ -76,14 +80,14 @@ impl Path {
     }
 }
 
-/// Answers a transaction that changes nothing from a picture. It is refused as compacted also if the picture was overtaken
-/// by a compaction: then the next picture has the answer.
+/// Serves a transaction that changes nothing from a view. It is refused as compacted also if the view was overtaken
+/// by a compaction: then the next view has the response.
 pub fn read_txn(state: &State, txn: &TxnRequest) -> Result<TxnResponse, Error> {
     let path = Path::choose(state, state, txn)?;
     path.check(state, state, txn)?;
     let response = read_branch(state, txn, &path)?;
     if state.is_overtaken() {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     let header = ResponseHeader { revision: state.revision, ..Default::default() };
     Ok(TxnResponse { header: Some(header), ..response })
@@ -121,8 +125,8 @@ fn holds(state: &State, values: &impl Values, compare: &Compare) -> Result<bool,
             Some(kv) if !by_value => kv,
             _ => match values.value(seen.revision)? {
                 Some(kv) => kv,
-                None if state.keys.is_trimmed_beyond(values.horizon()) => return Err(Refusal::Compacted.into()),
-                None => return Err(Refusal::Corrupt.into()),
+                None if state.keys.is_trimmed_beyond(values.horizon()) => return Err(Rejection::Compacted.into()),
+                None => return Err(Rejection::Corrupt.into()),
             },
         };
         if !holds_for(compare, &kv) {

@@ -5,7 +5,7 @@ use keelson_wire::etcdserverpb::request_op::Request;
 use keelson_wire::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use super::KeyRange;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -16,34 +16,34 @@ pub struct Limits {
 /// Nested transactions are decoded recursively; etcd has no limit of its own here.
 const MAX_NESTING: usize = 16;
 
-pub fn check_range(request: &RangeRequest) -> Result<(), Refusal> {
+pub fn check_range(request: &RangeRequest) -> Result<(), Rejection> {
     if request.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
     if SortOrder::try_from(request.sort_order).is_err() || SortTarget::try_from(request.sort_target).is_err() {
-        return Err(Refusal::InvalidSortOption);
+        return Err(Rejection::InvalidSortOption);
     }
     Ok(())
 }
 
-pub fn check_put(request: &PutRequest) -> Result<(), Refusal> {
+pub fn check_put(request: &PutRequest) -> Result<(), Rejection> {
     if request.key.is_empty() {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
     if request.ignore_value && !request.value.is_empty() {
-        return Err(Refusal::ValueProvided);
+        return Err(Rejection::ValueProvided);
     }
     if request.ignore_lease && request.lease != 0 {
-        return Err(Refusal::LeaseProvided);
+        return Err(Rejection::LeaseProvided);
     }
     Ok(())
 }
 
-pub fn check_delete_range(request: &DeleteRangeRequest) -> Result<(), Refusal> {
-    if request.key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
+pub fn check_delete_range(request: &DeleteRangeRequest) -> Result<(), Rejection> {
+    if request.key.is_empty() { Err(Rejection::EmptyKey) } else { Ok(()) }
 }
 
-pub fn check_txn(request: &TxnRequest, limits: Limits) -> Result<(), Refusal> {
+pub fn check_txn(request: &TxnRequest, limits: Limits) -> Result<(), Rejection> {
     check_shape(request, limits, 0)?;
     for branch in [&request.success, &request.failure] {
         changes_of(branch)?;
@@ -69,13 +69,13 @@ pub fn is_serializable(request: &TxnRequest) -> bool {
     })
 }
 
-fn check_shape(request: &TxnRequest, limits: Limits, depth: usize) -> Result<(), Refusal> {
+fn check_shape(request: &TxnRequest, limits: Limits, depth: usize) -> Result<(), Rejection> {
     let operations = request.compare.len().max(request.success.len()).max(request.failure.len());
     if operations > limits.max_txn_ops || depth > MAX_NESTING {
-        return Err(Refusal::TooManyOps);
+        return Err(Rejection::TooManyOps);
     }
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
-        return Err(Refusal::EmptyKey);
+        return Err(Rejection::EmptyKey);
     }
     for operation in request.success.iter().chain(&request.failure) {
         match &operation.request {
@@ -84,7 +84,7 @@ fn check_shape(request: &TxnRequest, limits: Limits, depth: usize) -> Result<(),
             Some(Request::RequestDeleteRange(delete)) => check_delete_range(delete)?,
             Some(Request::RequestTxn(nested)) => check_shape(nested, limits, depth + 1)?,
             // What this version does not know.
-            None => return Err(Refusal::KeyNotFound),
+            None => return Err(Rejection::KeyNotFound),
         }
     }
     Ok(())
@@ -98,7 +98,7 @@ struct Changes {
     deletes: Vec<KeyRange>,
 }
 
-fn changes_of(operations: &[RequestOp]) -> Result<Changes, Refusal> {
+fn changes_of(operations: &[RequestOp]) -> Result<Changes, Rejection> {
     let mut all = Changes::default();
     let mut nested = Vec::new();
     for operation in operations {
@@ -113,13 +113,13 @@ fn changes_of(operations: &[RequestOp]) -> Result<Changes, Refusal> {
     }
     all.puts.sort_unstable();
     if all.puts.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(Refusal::DuplicateKey);
+        return Err(Rejection::DuplicateKey);
     }
-    all.judge_against(&Changes { puts: all.puts.clone(), deletes: Vec::new() }, false)?;
+    all.check_against(&Changes { puts: all.puts.clone(), deletes: Vec::new() }, false)?;
     for (success, failure) in nested {
         let mut both = success;
-        all.judge_against(&both, true)?;
-        all.judge_against(&failure, true)?;
+        all.check_against(&both, true)?;
+        all.check_against(&failure, true)?;
         both.puts.extend(failure.puts);
         both.puts.sort_unstable();
         both.puts.dedup();
@@ -132,13 +132,13 @@ fn changes_of(operations: &[RequestOp]) -> Result<Changes, Refusal> {
 }
 
 impl Changes {
-    fn judge_against(&self, other: &Self, puts_too: bool) -> Result<(), Refusal> {
+    fn check_against(&self, other: &Self, puts_too: bool) -> Result<(), Rejection> {
         let deleted = |deletes: &[KeyRange], puts: &[bytes::Bytes]| {
             puts.iter().any(|key| deletes.iter().any(|range| range.contains(key)))
         };
         let put_twice = puts_too && other.puts.iter().any(|key| self.puts.binary_search(key).is_ok());
         if put_twice || deleted(&self.deletes, &other.puts) || deleted(&other.deletes, &self.puts) {
-            return Err(Refusal::DuplicateKey);
+            return Err(Rejection::DuplicateKey);
         }
         Ok(())
     }
@@ -168,21 +168,21 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_judged_as_etcd_judges_them() {
-        let table: [(&str, Vec<RequestOp>, Result<(), Refusal>); 9] = [
+    fn transactions_are_validated_as_etcd_does() {
+        let table: [(&str, Vec<RequestOp>, Result<(), Rejection>); 9] = [
             ("two keys", vec![put("a"), put("b")], Ok(())),
-            ("a key twice", vec![put("a"), put("a")], Err(Refusal::DuplicateKey)),
-            ("put and deleted", vec![put("b"), delete("a", "c")], Err(Refusal::DuplicateKey)),
+            ("a key twice", vec![put("a"), put("a")], Err(Rejection::DuplicateKey)),
+            ("put and deleted", vec![put("b"), delete("a", "c")], Err(Rejection::DuplicateKey)),
             ("put beside what is deleted", vec![put("c"), delete("a", "c")], Ok(())),
             ("either branch", vec![nested(vec![put("a")], vec![put("a")])], Ok(())),
-            ("outside and nested", vec![put("a"), nested(vec![], vec![put("a")])], Err(Refusal::DuplicateKey)),
+            ("outside and nested", vec![put("a"), nested(vec![], vec![put("a")])], Err(Rejection::DuplicateKey)),
             (
                 "deleted by a nested one",
                 vec![put("a"), nested(vec![delete("a", "")], vec![])],
-                Err(Refusal::DuplicateKey),
+                Err(Rejection::DuplicateKey),
             ),
-            ("no key", vec![put("")], Err(Refusal::EmptyKey)),
-            ("too many", vec![put("a"), put("b"), put("c"), put("d"), put("e")], Err(Refusal::TooManyOps)),
+            ("no key", vec![put("")], Err(Rejection::EmptyKey)),
+            ("too many", vec![put("a"), put("b"), put("c"), put("d"), put("e")], Err(Rejection::TooManyOps)),
         ];
         for (name, success, expected) in table {
             let txn = TxnRequest { success, ..Default::default() };

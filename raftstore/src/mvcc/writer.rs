@@ -1,7 +1,7 @@
 //! Applying committed commands: the one place where the state changes.
 //!
-//! A writer works on its own picture. [`Writer::finish`] writes what was changed since the last time as one batch and
-//! hands out the new picture with the changes that watches want to see; until then nobody sees any of it.
+//! A writer works on its own view. [`Writer::finish`] writes what was changed since the last time as one batch and
+//! hands out the new view with the changes that watches want to see; until then nobody sees any of it.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use super::range::{Error, range};
 use super::txn::{Path, branch};
 use super::{Digest, Key, KeyRange, Lease, Newest, Revision, State, Values};
 use crate::disk::{self, Batch};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// All changes of one revision, in their order.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Values for Writer {
 
     fn value(&self, revision: Revision) -> disk::Result<Option<KeyValue>> {
         match self.fresh.binary_search_by_key(&revision, |(revision, _)| *revision) {
-            Ok(place) => Ok(Some(self.fresh[place].1.clone())),
+            Ok(index) => Ok(Some(self.fresh[index].1.clone())),
             Err(_) => self.state.value(revision),
         }
     }
@@ -151,7 +151,7 @@ impl Writer {
         }
     }
 
-    /// The picture with everything that was applied, also what is not yet visible.
+    /// The view with everything that was applied, also what is not yet visible.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -168,11 +168,11 @@ impl Writer {
             Some(Command::Alarm(alarm)) => Ok(self.alarm(alarm)),
             Some(Command::Member(member)) => Ok(self.member(member)),
             // A command of a later version: what it means is unknown here, and guessing would part the members.
-            None => Ok(Outcome::Refusal(Refusal::Corrupt.into())),
+            None => Ok(Outcome::Refusal(Rejection::Corrupt.into())),
         };
         let result = match result {
             Ok(result) => result,
-            Err(Error::Refused(refusal)) => Outcome::Refusal(refusal.into()),
+            Err(Error::Refused(rejection)) => Outcome::Refusal(rejection.into()),
             Err(Error::Disk(error)) => return Err(error),
         };
         Ok(wire::Outcome { result: Some(result) })
@@ -252,10 +252,10 @@ impl Writer {
     fn put_alone(&mut self, put: &PutRequest) -> Result<Outcome, Error> {
         // Alone, the lease is looked for first; in a transaction, the key is: see `Path::check`.
         if put.lease != 0 && !self.state.leases.contains_key(&put.lease) {
-            return Err(Refusal::LeaseNotFound.into());
+            return Err(Rejection::LeaseNotFound.into());
         }
         if (put.ignore_value || put.ignore_lease) && self.newest(&put.key).is_none() {
-            return Err(Refusal::KeyNotFound.into());
+            return Err(Rejection::KeyNotFound.into());
         }
         let mut transaction = self.begin();
         let mut response = self.put(&mut transaction, put)?;
@@ -426,10 +426,10 @@ impl Writer {
 
     fn compaction(&mut self, request: &CompactionRequest) -> Result<Outcome, Error> {
         if request.revision <= self.state.compacted {
-            return Err(Refusal::Compacted.into());
+            return Err(Rejection::Compacted.into());
         }
         if request.revision > self.state.revision {
-            return Err(Refusal::FutureRevision.into());
+            return Err(Rejection::FutureRevision.into());
         }
         self.state.compacted = request.revision;
         Ok(Outcome::Compaction(CompactionResponse { header: self.header() }))
@@ -437,7 +437,7 @@ impl Writer {
 
     fn lease_grant(&mut self, grant: &LeaseGrantRequest) -> Result<Outcome, Error> {
         if self.state.leases.contains_key(&grant.id) {
-            return Err(Refusal::LeaseExists.into());
+            return Err(Rejection::LeaseExists.into());
         }
         self.store(Key::Lease(grant.id), None, Some(grant.encode_to_vec().into()));
         let lease = Lease { ttl: grant.ttl, granted: self.state.applied_index(), ..Default::default() };
@@ -447,7 +447,7 @@ impl Writer {
     }
 
     fn lease_revoke(&mut self, revoke: &LeaseRevokeRequest) -> Result<Outcome, Error> {
-        let lease = self.state.leases.remove(&revoke.id).ok_or(Refusal::LeaseNotFound)?;
+        let lease = self.state.leases.remove(&revoke.id).ok_or(Rejection::LeaseNotFound)?;
         let grant = LeaseGrantRequest { id: revoke.id, ttl: lease.ttl };
         self.store(Key::Lease(revoke.id), Some(&grant.encode_to_vec()), None);
         let mut transaction = self.begin();

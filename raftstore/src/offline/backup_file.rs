@@ -62,7 +62,7 @@ impl Backup {
         Ok(Self { reader: reader.take(bytes - HEAD - SUM), name, verifier: Verifier::default(), sum, bytes })
     }
 
-    /// The next record, in the order of the picture. After the last one, an error if they are not all that the state had.
+    /// The next record, in the order of the view. After the last one, an error if they are not all that the state had.
     pub fn next(&mut self) -> Result<Option<(Vec<u8>, Bytes)>, Error> {
         let record = self.read()?;
         let verified = match &record {

@@ -3,7 +3,7 @@
 //! - Everything in the survivor's log is applied, also what it was not yet told to be committed: it may have been
 //!   acknowledged. Only what was never sent to this member is gone with the others.
 //! - Cluster and member get new ids: an old member that comes back is refused by it.
-//! - It is refused while the member runs, while another member of the cluster answers, and while one may be alive behind
+//! - It is refused while the member runs, while another member of the cluster responds, and while one may be alive behind
 //!   a cut network, unless `--others-are-gone` says that it is not.
 //! - The new state and log are made beside the old ones and take their place in one step; the old ones are kept.
 
@@ -30,7 +30,7 @@ use crate::raft::{Dialer, Peer, PeerTls};
 
 const CACHE: u64 = 24 << 20;
 const READ_BYTES: usize = 4 << 20;
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub struct Options {
@@ -69,31 +69,31 @@ pub struct Options {
 /// What is known of another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Other {
-    Answers,
+    Responds,
     /// Nothing listens at its address, or a member of another cluster does.
     Down,
     Unknown,
 }
 
 /// Whether a cluster of one may be made.
-fn judge(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String> {
+fn check(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String> {
     let named = |state: Other| {
         let names = others.iter().filter(|(_, other)| *other == state).map(|(name, _)| name.as_str());
         names.collect::<Vec<_>>().join(", ")
     };
-    let answering = others.iter().filter(|(_, other)| *other == Other::Answers).count();
+    let answering = others.iter().filter(|(_, other)| *other == Other::Responds).count();
     let members = others.len() + 1;
     let quorum = members / 2 + 1;
     if answering > 0 && answering + 1 >= quorum {
         return Err(format!(
             "{} respond(s), and with this member that is a quorum: nothing is lost. Start this member as before",
-            named(Other::Answers)
+            named(Other::Responds)
         ));
     }
     if answering > 0 {
         return Err(format!(
             "{} still run(s) for this cluster. Stop it, and recover the one member of all whose raft index is highest",
-            named(Other::Answers)
+            named(Other::Responds)
         ));
     }
     let unknown = named(Other::Unknown);
@@ -108,14 +108,14 @@ fn judge(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String
 
 async fn look(dialer: &Dialer, cluster_id: u64, peer: &Peer) -> Other {
     let Some(address) = peer.urls.first().and_then(|url| url.split("://").nth(1)) else { return Other::Unknown };
-    match tokio::time::timeout(PATIENCE, TcpStream::connect(address.trim_end_matches('/'))).await {
+    match tokio::time::timeout(TIMEOUT, TcpStream::connect(address.trim_end_matches('/'))).await {
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return Other::Down,
         Ok(Ok(_)) => {}
         _ => return Other::Unknown,
     }
     let Ok(mut client) = dialer.client(peer) else { return Other::Unknown };
-    match tokio::time::timeout(PATIENCE, client.identify(wire::IdentifyRequest { asker: 0 })).await {
-        Ok(Ok(answer)) if answer.get_ref().cluster_id == cluster_id => Other::Answers,
+    match tokio::time::timeout(TIMEOUT, client.identify(wire::IdentifyRequest { asker: 0 })).await {
+        Ok(Ok(response)) if response.get_ref().cluster_id == cluster_id => Other::Responds,
         Ok(Ok(_)) => Other::Down,
         _ => Other::Unknown,
     }
@@ -139,7 +139,7 @@ fn ask(options: &Options, cluster_id: u64, others: &[Peer]) -> Result<(), Error>
         futures::future::join_all(looks).await
     });
     let names = others.iter().map(|peer| format!("{} ({})", peer.name, peer.urls.join(",")).trim_start().to_owned());
-    judge(&names.zip(seen).collect::<Vec<_>>(), options.others_are_gone)
+    check(&names.zip(seen).collect::<Vec<_>>(), options.others_are_gone)
         .map_err(|why| Error::Options(format!("not recovered, and nothing was changed: {why}")))
 }
 
@@ -268,25 +268,25 @@ mod tests {
 
     #[test]
     fn a_cluster_of_one_is_made_only_when_there_can_be_no_other() {
-        use Other::{Answers, Down, Unknown};
+        use Other::{Down, Responds, Unknown};
         // The others, whether they are said to be gone, and whether it may be.
         let table: [(&[Other], bool, bool); 10] = [
             (&[], false, true),
             (&[Down, Down], false, true),
             (&[Down, Unknown], false, false),
             (&[Down, Unknown], true, true),
-            (&[Answers, Down], false, false),
-            (&[Answers, Unknown], true, false),
+            (&[Responds, Down], false, false),
+            (&[Responds, Unknown], true, false),
             (&[Down, Down, Down, Down], false, true),
-            (&[Answers, Down, Down, Down], true, false),
-            (&[Answers, Answers, Down, Down], true, false),
-            (&[Answers], true, false),
+            (&[Responds, Down, Down, Down], true, false),
+            (&[Responds, Responds, Down, Down], true, false),
+            (&[Responds], true, false),
         ];
         for (others, gone, allowed) in table {
             let named: Vec<_> = others.iter().enumerate().map(|(at, other)| (format!("m{at}"), *other)).collect();
-            assert_eq!(judge(&named, gone).is_ok(), allowed, "{others:?}, gone: {gone}");
+            assert_eq!(check(&named, gone).is_ok(), allowed, "{others:?}, gone: {gone}");
         }
-        let message = judge(&[("m2".to_owned(), Answers), ("m3".to_owned(), Down)], false).expect_err("a quorum");
+        let message = check(&[("m2".to_owned(), Responds), ("m3".to_owned(), Down)], false).expect_err("a quorum");
         assert!(message.contains("Start this member as before"), "{message}");
     }
 }

@@ -1,4 +1,4 @@
-//! The handle to consensus: what the doors of the store ask of it.
+//! The handle to consensus: what the listeners of the store ask of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ use super::following::{Claim, Following, Heard};
 use super::forward::{self, Fate, Forwarded, Forwarder};
 use super::gate::{self, Gate};
 use super::log::Log;
+use super::lone_writes::Presence;
 use super::machine::{Applier, Machine, RaftHandle};
 use super::network::Dialer;
 use super::proposer::{self, Proposed, Proposer};
-use super::solitude::Presence;
 use super::types::{Command, Peer, TypeConfig};
 use super::watch;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// How soon a failed disk ends the process. Whatever is proposed meanwhile is refused.
 const FAILURE_LOOK: Duration = Duration::from_millis(500);
@@ -64,7 +64,7 @@ pub struct Leadership {
 enum NotTaken {
     /// It is nowhere in a log: it may be proposed again.
     Elsewhere(Option<Peer>),
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 pub struct Consensus {
@@ -78,7 +78,7 @@ pub struct Consensus {
     forwarder: Forwarder,
     following: Following,
     /// Where linearizable reads wait.
-    reads: Gate<Result<(), Refusal>>,
+    reads: Gate<Result<(), Rejection>>,
     /// Rings when a leader's stream of entries breaks off.
     broken_off: Arc<Notify>,
     /// Locked for writing while a snapshot is taken over: see [`guards`](super::guards).
@@ -107,7 +107,7 @@ impl Consensus {
             max_in_snapshot_log_to_keep: settings.kept_entries,
             purge_batch_size: settings.kept_entries.clamp(1, 256),
             max_payload_entries: 128,
-            // Queues inside openraft: what is proposed waits for its answer, so there is never more than the doors let in.
+            // Queues inside openraft: what is proposed waits for its response, so there is never more than the listeners let in.
             api_channel_size: Some(8_192),
             notification_channel_size: Some(8_192),
             enable_pre_vote: Some(true),
@@ -211,7 +211,7 @@ impl Consensus {
 
     /// One more request is under way, for as long as this is kept.
     pub fn enter(&self) -> Presence {
-        self.log.progress().solitude.enter()
+        self.log.progress().lone_writes.enter()
     }
 
     pub fn dialer(&self) -> &Dialer {
@@ -268,22 +268,22 @@ impl Consensus {
         self.raft.metrics().borrow_watched().membership_config.get_node(&id).cloned()
     }
 
-    /// Commits a command and answers with what applying it came to. Forwards to the leader if it is another.
-    pub async fn propose(&self, message: wire::Command) -> Result<wire::Outcome, Refusal> {
+    /// Commits a command and responds with what applying it came to. Forwards to the leader if it is another.
+    pub async fn propose(&self, message: wire::Command) -> Result<wire::Outcome, Rejection> {
         // What is nested too deep to be read again must not come into the log.
-        let command = Command::new(&message).map_err(|_| Refusal::RequestTooLarge)?;
+        let command = Command::new(&message).map_err(|_| Rejection::RequestTooLarge)?;
         drop(message);
         if command.encoded.len() > self.settings.max_request_bytes {
-            return Err(Refusal::RequestTooLarge);
+            return Err(Rejection::RequestTooLarge);
         }
-        let patience = self.patience();
+        let timeout = self.timeout();
         let _pending = crate::metrics::PROPOSALS_PENDING.hold(&[]);
-        let outcome = tokio::time::timeout(patience, self.commit(command)).await.unwrap_or(Err(Refusal::Timeout));
+        let outcome = tokio::time::timeout(timeout, self.commit(command)).await.unwrap_or(Err(Rejection::Timeout));
         outcome.inspect_err(|_| crate::metrics::PROPOSALS_FAILED.inc(&[]))
     }
 
     /// Raises or lifts a member's alarm, unless it is so already.
-    pub async fn set_alarm(&self, member_id: u64, alarm: AlarmType, is_raised: bool) -> Result<(), Refusal> {
+    pub async fn set_alarm(&self, member_id: u64, alarm: AlarmType, is_raised: bool) -> Result<(), Rejection> {
         if self.machine.state().alarms.contains(&(member_id, alarm as i32)) == is_raised {
             return Ok(());
         }
@@ -293,29 +293,29 @@ impl Consensus {
     }
 
     /// As long as etcd waits: five seconds and two elections.
-    pub fn patience(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.settings.election_timeout
     }
 
-    async fn commit(&self, command: Command) -> Result<wire::Outcome, Refusal> {
+    async fn commit(&self, command: Command) -> Result<wire::Outcome, Rejection> {
         let mut leadership = self.leadership.subscribe();
         loop {
             leadership.mark_unchanged();
             let leader = match self.append_when_heard(command.clone()).await {
                 Ok((outcome, _)) => return Ok(outcome),
-                Err(NotTaken::Refused(refusal)) => return Err(refusal),
+                Err(NotTaken::Refused(rejection)) => return Err(rejection),
                 Err(NotTaken::Elsewhere(leader)) => leader,
             };
             let Some(leader) = leader else {
                 self.wait_for_leader(&mut leadership).await?;
                 continue;
             };
-            let (answer, outcome) = oneshot::channel();
-            let forwarded = Forwarded { leader, command: command.clone(), answer };
-            self.forwarder.try_send(forwarded).map_err(|_| Refusal::TooManyRequests)?;
-            match outcome.await.map_err(|_| Refusal::Stopped)? {
+            let (response, outcome) = oneshot::channel();
+            let forwarded = Forwarded { leader, command: command.clone(), response };
+            self.forwarder.try_send(forwarded).map_err(|_| Rejection::TooManyRequests)?;
+            match outcome.await.map_err(|_| Rejection::Stopped)? {
                 Fate::Told(outcome) => return Ok(outcome),
-                Fate::Unknown => return Err(Refusal::LeaderChanged),
+                Fate::Unknown => return Err(Rejection::LeaderChanged),
                 Fate::NotSent => self.wait_for_leader(&mut leadership).await?,
             }
         }
@@ -325,13 +325,13 @@ impl Consensus {
     async fn append(&self, command: Command) -> Result<(wire::Outcome, u64), NotTaken> {
         let (responder, response) = ProgressResponder::complete_only();
         let sent = self.proposer.send(Proposed { command, responder }).await;
-        sent.map_err(|_| NotTaken::Refused(Refusal::Stopped))?;
-        match response.await.map_err(|_| NotTaken::Refused(Refusal::Stopped))? {
+        sent.map_err(|_| NotTaken::Refused(Rejection::Stopped))?;
+        match response.await.map_err(|_| NotTaken::Refused(Rejection::Stopped))? {
             Ok(response) => Ok((response.data.0, response.log_id.index)),
             Err(ClientWriteError::ForwardToLeader(forward)) => Err(NotTaken::Elsewhere(self.other_leader(forward))),
             Err(error) => {
                 tracing::debug!(%error, "it is unknown whether a command was committed");
-                Err(NotTaken::Refused(Refusal::LeaderChanged))
+                Err(NotTaken::Refused(Rejection::LeaderChanged))
             }
         }
     }
@@ -353,15 +353,15 @@ impl Consensus {
 
     /// As [`Self::propose`], but only while this member leads in this term: what was decided by what one leader knows must
     /// not reach another.
-    pub async fn propose_as_leader(&self, term: u64, message: wire::Command) -> Result<wire::Outcome, Refusal> {
+    pub async fn propose_as_leader(&self, term: u64, message: wire::Command) -> Result<wire::Outcome, Rejection> {
         let (responder, response) = ProgressResponder::complete_only();
-        let command = Command::new(&message).map_err(|_| Refusal::RequestTooLarge)?;
+        let command = Command::new(&message).map_err(|_| Rejection::RequestTooLarge)?;
         let sent = self.raft.write(command).with_leader(term).responder(responder).await;
-        sent.map_err(|_| Refusal::Stopped)?;
-        let response = tokio::time::timeout(self.patience(), response).await.map_err(|_| Refusal::Timeout)?;
-        match response.map_err(|_| Refusal::Stopped)? {
+        sent.map_err(|_| Rejection::Stopped)?;
+        let response = tokio::time::timeout(self.timeout(), response).await.map_err(|_| Rejection::Timeout)?;
+        match response.map_err(|_| Rejection::Stopped)? {
             Ok(response) => Ok(response.data.0),
-            Err(_) => Err(Refusal::LeaderChanged),
+            Err(_) => Err(Rejection::LeaderChanged),
         }
     }
 
@@ -370,14 +370,14 @@ impl Consensus {
         forward.leader_node.or_else(|| self.peer(id))
     }
 
-    /// What a leader answers, unless another one leads first: one that hangs keeps its connections open for seconds.
+    /// A leader's response, unless another one leads first: one that hangs keeps its connections open for seconds.
     pub(super) async fn unless_replaced<T>(
         &self,
         leader: &Peer,
-        answer: impl Future<Output = Result<T, tonic::Status>>,
+        response: impl Future<Output = Result<T, tonic::Status>>,
     ) -> Result<T, tonic::Status> {
         let replaced = async {
-            // Most answers are there by then, also those of one that has handed its leadership on.
+            // Most responses are there by then, also those of one that has handed its leadership on.
             tokio::time::sleep(self.settings.election_timeout / 2).await;
             while self.leadership().leader.and_then(|id| self.peer(id)).is_none_or(|now| now == *leader) {
                 tokio::time::sleep(READY_LOOK).await;
@@ -385,19 +385,19 @@ impl Consensus {
         };
         tokio::select! {
             biased;
-            answer = answer => answer,
-            () = replaced => Err(Refusal::LeaderChanged.into()),
+            response = response => response,
+            () = replaced => Err(Rejection::LeaderChanged.into()),
         }
     }
 
     /// An election is under way, or it has just ended: soon there is a leader.
-    async fn wait_for_leader(&self, leadership: &mut watch::Receiver<Leadership>) -> Result<(), Refusal> {
-        let patience = 3 * self.settings.election_timeout;
-        match tokio::time::timeout(patience, leadership.changed()).await {
+    async fn wait_for_leader(&self, leadership: &mut watch::Receiver<Leadership>) -> Result<(), Rejection> {
+        let timeout = 3 * self.settings.election_timeout;
+        match tokio::time::timeout(timeout, leadership.changed()).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Refusal::Stopped),
+            Ok(Err(_)) => Err(Rejection::Stopped),
             Err(_) if self.leadership().leader.is_some() => Ok(()),
-            Err(_) => Err(Refusal::NoLeader),
+            Err(_) => Err(Rejection::NoLeader),
         }
     }
 
@@ -405,30 +405,30 @@ impl Consensus {
     pub(super) async fn propose_for_follower(
         &self,
         commands: Vec<Command>,
-    ) -> Result<(Vec<wire::Outcome>, u64), Refusal> {
+    ) -> Result<(Vec<wire::Outcome>, u64), Rejection> {
         let appended =
             futures::future::join_all(commands.into_iter().map(|command| self.append_when_heard(command))).await;
         let mut outcomes = Vec::with_capacity(appended.len());
         let mut highest = 0;
         for appended in appended {
-            let refusal = match appended {
+            let rejection = match appended {
                 Ok((outcome, index)) => {
                     highest = highest.max(index);
                     outcomes.push(outcome);
                     continue;
                 }
-                Err(NotTaken::Elsewhere(_)) => Refusal::LeaderChanged,
-                Err(NotTaken::Refused(refusal)) => refusal,
+                Err(NotTaken::Elsewhere(_)) => Rejection::LeaderChanged,
+                Err(NotTaken::Refused(rejection)) => rejection,
             };
-            outcomes.push(wire::Outcome { result: Some(wire::outcome::Result::Refusal(refusal.into())) });
+            outcomes.push(wire::Outcome { result: Some(wire::outcome::Result::Refusal(rejection.into())) });
         }
         Ok((outcomes, highest))
     }
 
     /// Returns when a read of this member's state is linearizable.
-    pub async fn read_barrier(&self) -> Result<(), Refusal> {
-        let passed = tokio::time::timeout(self.patience(), self.reads.ask());
-        passed.await.unwrap_or(Err(Refusal::Timeout))?
+    pub async fn read_barrier(&self) -> Result<(), Rejection> {
+        let passed = tokio::time::timeout(self.timeout(), self.reads.ask());
+        passed.await.unwrap_or(Err(Rejection::Timeout))?
     }
 
     /// Whether the leader that this member knows is followed by a quorum now. A leader stays one in its own eyes, and in those
@@ -444,24 +444,24 @@ impl Consensus {
     }
 
     /// Waits until the state of this member holds everything that was committed before the call.
-    async fn catch_up(&self) -> Result<(), Refusal> {
+    async fn catch_up(&self) -> Result<(), Rejection> {
         self.machine.wait_applied(self.leader_read_index().await?).await;
         Ok(())
     }
 
     /// The index that a state must have applied to be linearizable at this moment: asked of the leader.
-    async fn leader_read_index(&self) -> Result<u64, Refusal> {
-        let deadline = tokio::time::Instant::now() + self.patience();
+    async fn leader_read_index(&self) -> Result<u64, Rejection> {
+        let deadline = tokio::time::Instant::now() + self.timeout();
         let mut leadership = self.leadership.subscribe();
         loop {
             leadership.mark_unchanged();
             let leader = match self.own_read_index(None).await {
                 Ok(index) => return Ok(index),
-                Err(NotTaken::Refused(refusal)) => return Err(refusal),
+                Err(NotTaken::Refused(rejection)) => return Err(rejection),
                 Err(NotTaken::Elsewhere(leader)) => leader,
             };
             if tokio::time::Instant::now() >= deadline {
-                return Err(Refusal::Timeout);
+                return Err(Rejection::Timeout);
             }
             if let Some(leader) = leader
                 && let Ok(mut client) = self.dialer.client(&leader)
@@ -498,7 +498,7 @@ impl Consensus {
             };
             (index, state.membership_state.effective().clone())
         });
-        let (index, membership) = asked.await.map_err(|_| NotTaken::Refused(Refusal::Stopped))?;
+        let (index, membership) = asked.await.map_err(|_| NotTaken::Refused(Rejection::Stopped))?;
         let followed = self.following.confirmed(claim, membership.membership(), heard);
         let deposed = leadership.wait_for(|now| !now.is_leader || now.term != term);
         let limit = tokio::time::sleep(self.settings.election_timeout * 3 / 2);
@@ -506,7 +506,7 @@ impl Consensus {
             biased;
             () = followed => Ok(index),
             _ = deposed => Err(NotTaken::Elsewhere(self.leader_but_this())),
-            () = limit => Err(NotTaken::Refused(Refusal::NoLeader)),
+            () = limit => Err(NotTaken::Refused(Rejection::NoLeader)),
         }
     }
 
@@ -514,11 +514,11 @@ impl Consensus {
         self.leadership().leader.filter(|leader| *leader != self.settings.id).and_then(|leader| self.peer(leader))
     }
 
-    pub(super) async fn read_index_for_follower(&self, heard: Option<Heard>) -> Result<u64, Refusal> {
+    pub(super) async fn read_index_for_follower(&self, heard: Option<Heard>) -> Result<u64, Rejection> {
         match self.own_read_index(heard).await {
             Ok(index) => Ok(index),
-            Err(NotTaken::Elsewhere(_)) => Err(Refusal::NotLeader),
-            Err(NotTaken::Refused(refusal)) => Err(refusal),
+            Err(NotTaken::Elsewhere(_)) => Err(Rejection::NotLeader),
+            Err(NotTaken::Refused(rejection)) => Err(rejection),
         }
     }
 
@@ -539,32 +539,32 @@ impl Consensus {
 
     /// Asks another voter to take over, and waits until it has. One that does not run, or lacks what this member has, is
     /// not asked: from then on this member would lead no more, and nobody would until an election.
-    pub async fn move_leader(&self, target: u64) -> Result<(), Refusal> {
+    pub async fn move_leader(&self, target: u64) -> Result<(), Rejection> {
         if !self.leadership().is_leader {
-            return Err(Refusal::NotLeader);
+            return Err(Rejection::NotLeader);
         }
         if !self.members().iter().any(|(id, _, is_learner)| *id == target && !is_learner) {
-            return Err(Refusal::BadLeaderTransferee);
+            return Err(Rejection::BadLeaderTransferee);
         }
         if target == self.settings.id {
             return Ok(());
         }
         self.wait_until_ready(target).await?;
-        self.raft.trigger().transfer_leader(target).await.map_err(|_| Refusal::Stopped)?;
+        self.raft.trigger().transfer_leader(target).await.map_err(|_| Rejection::Stopped)?;
         let (own, mut leadership) = (self.settings.id, self.leadership.subscribe());
         let moved = leadership.wait_for(|leadership| leadership.leader.is_some_and(|leader| leader != own));
-        match tokio::time::timeout(self.patience(), moved).await {
+        match tokio::time::timeout(self.timeout(), moved).await {
             Ok(Ok(_)) if self.leadership().leader == Some(target) => Ok(()),
-            Ok(Ok(_)) => Err(Refusal::LeaderChanged),
-            Ok(Err(_)) => Err(Refusal::Stopped),
-            Err(_) => Err(Refusal::Timeout),
+            Ok(Ok(_)) => Err(Rejection::LeaderChanged),
+            Ok(Err(_)) => Err(Rejection::Stopped),
+            Err(_) => Err(Rejection::Timeout),
         }
     }
 
-    /// The other member answers, and holds what this one holds now.
-    async fn wait_until_ready(&self, target: u64) -> Result<(), Refusal> {
+    /// The other member responds, and holds what this one holds now.
+    async fn wait_until_ready(&self, target: u64) -> Result<(), Rejection> {
         let held = self.last_log_index();
-        let peer = self.peer(target).ok_or(Refusal::BadLeaderTransferee)?;
+        let peer = self.peer(target).ok_or(Rejection::BadLeaderTransferee)?;
         let ready = async {
             loop {
                 if self.matched(target).is_some_and(|matched| matched >= held)
@@ -576,7 +576,7 @@ impl Consensus {
                 tokio::time::sleep(READY_LOOK).await;
             }
         };
-        tokio::time::timeout(2 * self.settings.election_timeout, ready).await.map_err(|_| Refusal::Timeout)
+        tokio::time::timeout(2 * self.settings.election_timeout, ready).await.map_err(|_| Rejection::Timeout)
     }
 
     /// Hands leadership on and stops taking part. A member that cannot go on has no leadership to hand on: the sooner it
@@ -629,12 +629,12 @@ async fn follow_leadership(consensus: &Consensus) {
         let now = {
             let metrics = metrics.borrow_watched();
             let is_only_member = metrics.membership_config.nodes().all(|(id, _)| *id == metrics.id);
-            consensus.log.progress().solitude.set_only_member(is_only_member);
+            consensus.log.progress().lone_writes.set_only_member(is_only_member);
             // Ticks are for heartbeats and elections. Eighty a second were most of what an idle cluster computed.
             consensus.raft.runtime_config().tick(!(is_only_member && metrics.state == ServerState::Leader));
             consensus
                 .dialer
-                .set_places(metrics.membership_config.nodes().map(|(id, peer)| (*id, peer.clone())).collect());
+                .set_peers(metrics.membership_config.nodes().map(|(id, peer)| (*id, peer.clone())).collect());
             Leadership {
                 leader: metrics.current_leader,
                 term: metrics.vote.leader_id.term,

@@ -19,10 +19,10 @@ use tokio::sync::Notify;
 use super::consensus::Consensus;
 use super::types::{Peer, TypeConfig, Vote};
 
-/// A process that is ending closes its connections and its doors one after the other.
+/// A process that is ending closes its connections and its listeners one after the other.
 const LOOKS: usize = 3;
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
-const LOOK_PATIENCE: Duration = Duration::from_millis(200);
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 /// Followers campaign one after the other, so that they do not split the votes.
 const TURN: Duration = Duration::from_millis(40);
 /// The first may have a shorter log than the others, or see the leader's end before they do.
@@ -98,7 +98,7 @@ async fn refuses(peer: &Peer) -> bool {
     let addresses = peer.urls.iter().filter_map(|url| Some(url.split_once("://")?.1.trim_end_matches('/')));
     let mut any = false;
     for address in addresses {
-        match tokio::time::timeout(LOOK_PATIENCE, TcpStream::connect(address)).await {
+        match tokio::time::timeout(POLL_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => any = true,
             _ => return false,
         }
@@ -109,13 +109,13 @@ async fn refuses(peer: &Peer) -> bool {
 async fn succeed(consensus: &Consensus, vote: Vote, leader: u64) -> Result<(), Fatal<TypeConfig>> {
     // To openraft it is a leader that has handed its leadership to nobody here: its lease counts no longer.
     let handed = TransferLeaderRequest::new(vote, leader, None);
-    // Its answer tells a leader of a refusal; there is none to be told.
+    // Its response would tell a leader of a rejection, and there is none.
     let _ = consensus.raft.handle_transfer_leader(handed).await?;
     let mut heirs: Vec<u64> =
         consensus.members().into_iter().filter(|member| !member.2).map(|member| member.0).collect();
     heirs.retain(|id| *id != leader);
-    let Some(place) = heirs.iter().position(|id| *id == consensus.id()) else { return Ok(()) };
-    let mut pause = TURN * place as u32;
+    let Some(index) = heirs.iter().position(|id| *id == consensus.id()) else { return Ok(()) };
+    let mut pause = TURN * index as u32;
     for _ in 0..CAMPAIGNS {
         tokio::time::sleep(pause).await;
         if !is_open(&consensus.raft.server_metrics().borrow_watched().vote, &vote, consensus.id()) {
@@ -123,7 +123,7 @@ async fn succeed(consensus: &Consensus, vote: Vote, leader: u64) -> Result<(), F
         }
         consensus.raft.trigger().elect(true).await?;
         // Those who did split the votes come one after the other now.
-        pause = TURN * (heirs.len() + place) as u32;
+        pause = TURN * (heirs.len() + index) as u32;
     }
     Ok(())
 }
@@ -133,9 +133,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_closed_door_is_told_from_an_open_one() {
+    async fn a_closed_port_is_told_from_an_open_one() {
         // On an address that is no connection's source, so that nobody takes the port when it is closed.
-        let listener = tokio::net::TcpListener::bind("127.77.7.7:0").await.expect("a door");
+        let listener = tokio::net::TcpListener::bind("127.77.7.7:0").await.expect("a listener");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let peer = Peer { name: "a".to_owned(), urls: vec![url.clone()] };
         assert!(!refuses(&peer).await, "it is open");

@@ -1,4 +1,4 @@
-//! The peer door of a member that does not take part yet.
+//! The peer listener of a member that does not take part yet.
 //!
 //! The socket is open from the start, so that founding members find each other while each of them looks whether it is new
 //! ([`novelty`](crate::novelty)); but nothing of Raft is answered before that is known: a member that has lost its data
@@ -16,8 +16,8 @@ use tonic::server::{Grpc, UnaryService};
 use tonic::{Request, Response, Status};
 use tower::Service as _;
 
-use super::peer_door::PeerDoor;
-use crate::doors::{Answer, Answers, Incoming};
+use super::peer_service::PeerService;
+use crate::listeners::{Handler, Incoming, Reply};
 
 /// Cheap to clone: all clones open together.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ pub struct Entrance {
     services: Arc<OnceLock<Services>>,
 }
 
-type Services = Box<dyn Fn(http::Request<Incoming>) -> Answer + Send + Sync>;
+type Services = Box<dyn Fn(http::Request<Incoming>) -> Reply + Send + Sync>;
 
 impl Entrance {
     pub fn set_young(&self, cluster_id: Option<u64>) {
@@ -35,7 +35,7 @@ impl Entrance {
     }
 
     /// From now on these respond. It opens once.
-    pub fn open(&self, raft: RaftServer<PeerDoor>, repair: RepairServer<impl Repair>) {
+    pub fn open(&self, raft: RaftServer<PeerService>, repair: RepairServer<impl Repair>) {
         let _ = self.services.set(Box::new(move |request| {
             match request.uri().path().split('/').nth(1) == Some(repair_server::SERVICE_NAME) {
                 true => repair.clone().call(request),
@@ -45,8 +45,8 @@ impl Entrance {
     }
 }
 
-impl Answers for Entrance {
-    fn answer(&self, request: http::Request<Incoming>) -> Answer {
+impl Handler for Entrance {
+    fn handle(&self, request: http::Request<Incoming>) -> Reply {
         if let Some(services) = self.services.get() {
             return services(request);
         }

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl Consensus {
     /// Covers every compaction that was committed before the call. A member that is behind gets a snapshot afterwards.
     pub async fn erase_compacted(&self) -> Result<(), BoxError> {
-        self.read_barrier().await.map_err(|refusal| refusal.to_string())?;
+        self.read_barrier().await.map_err(|rejection| rejection.to_string())?;
         self.log().start_new_file().await?;
         let progress = self.log().progress();
         let last_in_old_files = progress.written.load(Ordering::Acquire);

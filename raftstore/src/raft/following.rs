@@ -23,7 +23,7 @@ use super::log::Log;
 use super::network::Dialer;
 use super::types::{Membership, Peer};
 
-/// Between two questions to a voter that does not follow, or does not answer.
+/// Between two questions to a voter that does not follow, or does not respond.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The leader of a term.
@@ -50,8 +50,8 @@ struct Voter {
 pub struct Following {
     dialer: Dialer,
     log: Log,
-    /// How long a voter may take for its answer.
-    patience: Duration,
+    /// How long a voter may take for its response.
+    timeout: Duration,
     voters: Mutex<BTreeMap<u64, Voter>>,
 }
 
@@ -61,8 +61,8 @@ fn is_quorum(sets: &[BTreeSet<u64>], following: &BTreeSet<u64>) -> bool {
 }
 
 impl Following {
-    pub fn new(dialer: Dialer, log: Log, patience: Duration) -> Self {
-        Self { dialer, log, patience, voters: Mutex::default() }
+    pub fn new(dialer: Dialer, log: Log, timeout: Duration) -> Self {
+        Self { dialer, log, timeout, voters: Mutex::default() }
     }
 
     /// This member's newest vote. Whatever it has granted to anybody, it has had here before.
@@ -72,7 +72,7 @@ impl Following {
 
     /// Returns when a quorum has followed this member in its claim since the call. Does not return otherwise.
     ///
-    /// `heard`: a voter's answer that is as new.
+    /// `heard`: a voter's response that is as new.
     pub async fn confirmed(&self, claim: Claim, membership: &Membership, heard: Option<Heard>) {
         let sets = membership.get_joint_config();
         let mut following = BTreeSet::new();
@@ -85,8 +85,8 @@ impl Following {
         }
         let others: BTreeSet<u64> = membership.voter_ids().filter(|voter| !following.contains(voter)).collect();
         let others = others.into_iter().filter(|voter| *voter != claim.leader);
-        let mut answers: FuturesUnordered<_> = others.map(|voter| self.follows(claim, voter, membership)).collect();
-        while let Some(voter) = answers.next().await {
+        let mut responses: FuturesUnordered<_> = others.map(|voter| self.follows(claim, voter, membership)).collect();
+        while let Some(voter) = responses.next().await {
             following.insert(voter);
             if is_quorum(sets, &following) {
                 return;
@@ -99,8 +99,8 @@ impl Following {
     async fn follows(&self, claim: Claim, voter: u64, membership: &Membership) -> u64 {
         loop {
             let asked = self.ask(voter, membership);
-            if let Some(answer) = asked
-                && let Ok(vote) = answer.await
+            if let Some(response) = asked
+                && let Ok(vote) = response.await
                 && claim.is_heeded(vote.as_ref())
             {
                 return voter;
@@ -116,17 +116,17 @@ impl Following {
         if voters.get(&id).is_none_or(|voter| voter.peer != *peer) {
             voters.retain(|id, _| membership.get_node(id).is_some());
             let (vote, waiters) = Gate::new();
-            let (dialer, asked, patience) = (self.dialer.clone(), peer.clone(), self.patience);
-            tokio::spawn(gate::serve(waiters, move || vote_of(dialer.clone(), id, asked.clone(), patience)));
+            let (dialer, asked, timeout) = (self.dialer.clone(), peer.clone(), self.timeout);
+            tokio::spawn(gate::serve(waiters, move || vote_of(dialer.clone(), id, asked.clone(), timeout)));
             voters.insert(id, Voter { peer: peer.clone(), vote });
         }
         voters.get(&id)?.vote.wait().ok()
     }
 }
 
-async fn vote_of(dialer: Dialer, target: u64, peer: Peer, patience: Duration) -> Option<wire::Vote> {
+async fn vote_of(dialer: Dialer, target: u64, peer: Peer, timeout: Duration) -> Option<wire::Vote> {
     let mut request = tonic::Request::new(wire::VoteOfRequest { cluster_id: dialer.cluster_id(), target });
-    request.set_timeout(patience);
+    request.set_timeout(timeout);
     let began = tokio::time::Instant::now();
     let response = dialer.client(&peer).ok()?.vote_of(request).await.ok()?;
     crate::metrics::PEER_ROUND_TRIP.time(&[&crate::metrics::member(target)], began.elapsed());

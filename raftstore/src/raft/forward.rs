@@ -17,7 +17,7 @@ const CALLS: usize = 16;
 pub struct Forwarded {
     pub leader: Peer,
     pub command: Command,
-    pub answer: oneshot::Sender<Fate>,
+    pub response: oneshot::Sender<Fate>,
 }
 
 /// What came of a command that was forwarded.
@@ -71,8 +71,8 @@ pub async fn serve(consensus: &Arc<Consensus>, queue: &mut mpsc::Receiver<Forwar
 }
 
 async fn send(consensus: &Consensus, leader: &Peer, together: Vec<Forwarded>) {
-    let (commands, answers): (Vec<_>, Vec<_>) =
-        together.into_iter().map(|forwarded| (forwarded.command.encoded, forwarded.answer)).unzip();
+    let (commands, responses): (Vec<_>, Vec<_>) =
+        together.into_iter().map(|forwarded| (forwarded.command.encoded, forwarded.response)).unzip();
     let request = wire::ProposeRequest { cluster_id: consensus.cluster_id(), commands };
     let response = match consensus.dialer().client(leader) {
         Ok(mut client) => {
@@ -84,15 +84,15 @@ async fn send(consensus: &Consensus, leader: &Peer, together: Vec<Forwarded>) {
         Ok(response) => {
             // A client that then reads from this member, serializably, must see what it wrote.
             consensus.machine().wait_applied(response.index).await;
-            for (answer, outcome) in answers.into_iter().zip(response.outcomes) {
-                let _ = answer.send(Fate::Told(outcome));
+            for (reply, outcome) in responses.into_iter().zip(response.outcomes) {
+                let _ = reply.send(Fate::Told(outcome));
             }
         }
         Err(status) => {
             tracing::debug!(%status, "the leader did not take forwarded commands");
             let was_called = !is_connect_error(&status);
-            for answer in answers {
-                let _ = answer.send(if was_called { Fate::Unknown } else { Fate::NotSent });
+            for reply in responses {
+                let _ = reply.send(if was_called { Fate::Unknown } else { Fate::NotSent });
             }
         }
     }

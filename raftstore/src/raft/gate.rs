@@ -1,11 +1,11 @@
-//! A question that many have at once: all who wait at one moment share one answer.
+//! A question that many have at once: all who wait at one moment share one response.
 //!
-//! While a question is under way the next ones gather, and share the next: nobody is given an answer to what was asked
+//! While a question is under way the next ones gather, and share the next: nobody is given a response to what was asked
 //! before they came.
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// Those who may wait at once.
 const MAX_WAITING: usize = 65_536;
@@ -23,16 +23,16 @@ impl<T> Gate<T> {
         (Self { waiters }, queue)
     }
 
-    /// The answer to a question that is put after this call.
-    pub async fn ask(&self) -> Result<T, Refusal> {
-        self.wait()?.await.map_err(|_| Refusal::Stopped)
+    /// The response to a question that is put after this call.
+    pub async fn ask(&self) -> Result<T, Rejection> {
+        self.wait()?.await.map_err(|_| Rejection::Stopped)
     }
 
     /// As [`Self::ask`], and what waits borrows nothing.
-    pub fn wait(&self) -> Result<oneshot::Receiver<T>, Refusal> {
-        let (waiter, answer) = oneshot::channel();
-        self.waiters.try_send(waiter).map_err(|_| Refusal::TooManyRequests)?;
-        Ok(answer)
+    pub fn wait(&self) -> Result<oneshot::Receiver<T>, Rejection> {
+        let (waiter, response) = oneshot::channel();
+        self.waiters.try_send(waiter).map_err(|_| Rejection::TooManyRequests)?;
+        Ok(response)
     }
 }
 
@@ -44,10 +44,10 @@ pub async fn serve<T: Clone, F: Future<Output = T>>(mut waiters: Waiters<T>, que
 async fn ask_in_rounds<T: Clone, F: Future<Output = T>>(waiters: &mut Waiters<T>, question: &impl Fn() -> F) {
     let mut round = Vec::new();
     while waiters.recv_many(&mut round, MAX_WAITING).await > 0 {
-        let answer = question().await;
+        let response = question().await;
         for waiter in round.drain(..) {
             // Whoever asked may have gone.
-            let _ = waiter.send(answer.clone());
+            let _ = waiter.send(response.clone());
         }
     }
 }

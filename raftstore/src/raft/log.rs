@@ -292,7 +292,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let written = self.progress.written.load(Ordering::Acquire);
         let mut tail = self.tail.lock();
-        let may_wait = self.progress.solitude.is_only_member() && tail.may_defer(&entries, written);
+        let may_wait = self.progress.lone_writes.is_only_member() && tail.may_defer(&entries, written);
         let runs = if may_wait { Vec::new() } else { runs_of(tail.take_deferred().iter().chain(&entries))? };
         if may_wait {
             tail.deferred.extend(entries.iter().cloned());

@@ -19,7 +19,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::oneshot;
 
-use super::solitude::Solitude;
+use super::lone_writes::LoneWrites;
 use super::types::TypeConfig;
 use crate::disk::{self, free_space};
 use crate::failpoints::{Bug, planted};
@@ -91,7 +91,7 @@ pub struct Progress {
     /// See [`Journal::old_files`].
     pub old_files: AtomicUsize,
     /// What the writer is told: whether anybody would be kept waiting.
-    pub solitude: Arc<Solitude>,
+    pub lone_writes: Arc<LoneWrites>,
 }
 
 pub struct LogWriter {
@@ -110,7 +110,7 @@ enum Jobs {
 /// What the writer's thread shares with the one that appends.
 struct Shared {
     writer: Mutex<Writer>,
-    solitude: Arc<Solitude>,
+    lone_writes: Arc<LoneWrites>,
     /// Jobs that were given to the thread and are not done.
     queued: AtomicUsize,
 }
@@ -152,10 +152,10 @@ impl LogWriter {
     /// `reserve`: bytes of free disk space below which [`Progress::low_space`] is raised.
     pub fn start(journal: Journal, progress: Arc<Progress>, directory: PathBuf, reserve: u64) -> std::io::Result<Self> {
         let (queue, jobs) = mpsc::channel();
-        let solitude = progress.solitude.clone();
+        let lone_writes = progress.lone_writes.clone();
         let space = Space { directory: File::open(&directory)?, path: directory, reserve };
         let writer = Mutex::new(Writer::new(journal, progress, Some(space)));
-        let shared = Arc::new(Shared { writer, solitude, queued: AtomicUsize::new(0) });
+        let shared = Arc::new(Shared { writer, lone_writes, queued: AtomicUsize::new(0) });
         let working = shared.clone();
         std::thread::Builder::new().name("log-writer".to_owned()).spawn(move || working.run(&jobs))?;
         Ok(Self { jobs: Jobs::Thread { queue, shared } })
@@ -242,7 +242,7 @@ impl Shared {
     /// order of what was given to it, so nothing may overtake that.
     fn do_at_once(&self, job: Job) -> Option<Job> {
         let is_append = matches!(job, Job::Append { .. }) && !planted(Bug::AckBeforeSync);
-        if !is_append || !self.solitude.holds() || self.queued.load(Ordering::Acquire) > 0 {
+        if !is_append || !self.lone_writes.holds() || self.queued.load(Ordering::Acquire) > 0 {
             return Some(job);
         }
         let Some(mut writer) = self.writer.try_lock().filter(|writer| writer.is_quick()) else { return Some(job) };
@@ -330,13 +330,13 @@ impl Writer {
         if begun.elapsed() > QUICK {
             self.was_slow = Some(Instant::now());
         }
-        let answer = || outcome.clone().map_err(std::io::Error::other);
+        let response = || outcome.clone().map_err(std::io::Error::other);
         for flushed in group.flushed {
-            flushed.io_completed(answer());
+            flushed.io_completed(response());
         }
         for done in group.done {
             // Whoever asked may have gone.
-            let _ = done.send(answer());
+            let _ = done.send(response());
         }
         self.look_at_space();
     }
@@ -491,7 +491,7 @@ mod tests {
         let progress = Arc::new(Progress::default());
         let writer = LogWriter::start(journal, progress.clone(), std::env::temp_dir(), 0).expect("a thread");
         let Jobs::Thread { shared, .. } = &writer.jobs else { unreachable!("it has a thread") };
-        progress.solitude.set_only_member(true);
+        progress.lone_writes.set_only_member(true);
 
         let (job, mut flushed) = append(1);
         writer.send(job).expect("sent");
@@ -514,7 +514,7 @@ mod tests {
         assert_eq!(progress.written.load(Ordering::Acquire), 4);
 
         // With company, and after the disk was slow, it is always the thread's.
-        let company = [progress.solitude.enter(), progress.solitude.enter()];
+        let company = [progress.lone_writes.enter(), progress.lone_writes.enter()];
         assert!(shared.do_at_once(append(5).0).is_some());
         drop(company);
         shared.writer.lock().was_slow = Some(Instant::now());
@@ -538,7 +538,7 @@ mod tests {
 
         let (done, purged) = oneshot::channel();
         writer.send(Job::Purge { upto: LogId { term: 1, index: 39 }, done }).expect("sent");
-        let in_time = |answer| tokio::time::timeout(Duration::from_secs(10), answer);
+        let in_time = |response| tokio::time::timeout(Duration::from_secs(10), response);
         let purged = in_time(purged).await.expect("the purge waits for no file that is taken away");
         purged.expect("answered").expect("purged");
         // The purge's own frame made the first file the spare one. The next one is about to go, since nobody writes.

@@ -2,7 +2,7 @@
 //!
 //! [`WriterPermit`] is the right to do so. There is one, so what holds it sees the state, the database and the watches
 //! at one moment: applying publishes to all three under it, and a watch registers under it, with no gap between the
-//! two. Readers take a picture and need no permit.
+//! two. Readers take a view and need no permit.
 //!
 //! The database is not synced with each command: the log is durable, and after a crash it is applied again from where
 //! the database is. A checkpoint syncs it, and only then may the log before it go.
@@ -111,12 +111,12 @@ impl Machine {
         WriterPermit { machine: self, writer: self.writer.lock() }
     }
 
-    /// The newest picture.
+    /// The newest view.
     pub fn state(&self) -> State {
         self.visible.read().clone()
     }
 
-    /// The newest picture, with all its records. It waits for a step of a compaction to end.
+    /// The newest view, with all its records. It waits for a step of a compaction to end.
     pub fn pinned_state(&self) -> Pinned {
         let _maintenance = self.maintenance.lock();
         let permit = self.permit();
@@ -284,19 +284,19 @@ impl Machine {
         permit.publish()
     }
 
-    async fn picture(self: &Arc<Self>) -> io::Result<MachineSnapshot> {
+    async fn pin(self: &Arc<Self>) -> io::Result<MachineSnapshot> {
         let machine = self.clone();
         let pinned = off_thread::run(move || machine.pinned_state()).await.map_err(io::Error::other)?;
         let meta = SnapshotMeta {
             last_log_id: pinned.state.position.applied.map(codec::log_id),
             last_membership: codec::stored_membership(&pinned.state.position.membership)?,
         };
-        Ok(Snapshot { meta, snapshot: SnapshotData::Picture(Box::new(pinned)) })
+        Ok(Snapshot { meta, snapshot: SnapshotData::Own(Box::new(pinned)) })
     }
 
     fn apply_together(&self, entries: Vec<EntryResponder<TypeConfig>>) -> disk::Result<()> {
         let mut permit = self.permit();
-        let mut answers = Vec::with_capacity(entries.len());
+        let mut responses = Vec::with_capacity(entries.len());
         for (entry, responder) in entries {
             let id = codec::log_id_to_wire(&entry.log_id);
             let outcome = match &entry.payload {
@@ -310,14 +310,14 @@ impl Machine {
             }
             permit.writer.applied(id);
             if let Some(responder) = responder {
-                answers.push((responder, outcome));
+                responses.push((responder, outcome));
             }
         }
         reached(Point::BeforeApply);
         permit.show()?;
         drop(permit);
         reached(Point::AfterApply);
-        for (responder, outcome) in answers {
+        for (responder, outcome) in responses {
             responder.send(outcome);
         }
         self.hub.ring();
@@ -373,14 +373,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 tracing::info!(%meta, "snapshot installed");
                 Ok(())
             }
-            // A picture of this member's own state is in place already.
-            SnapshotData::Picture(_) => Ok(()),
+            // A snapshot of this member's own state is in place already.
+            SnapshotData::Own(_) => Ok(()),
         }
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<MachineSnapshot>> {
-        let picture = self.0.picture().await?;
-        Ok(picture.meta.last_log_id.is_some().then_some(picture))
+        let pinned = self.0.pin().await?;
+        Ok(pinned.meta.last_log_id.is_some().then_some(pinned))
     }
 }
 
@@ -388,9 +388,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
-        let picture = self.0.picture().await?;
+        let pinned = self.0.pin().await?;
         let machine = self.0.clone();
         off_thread::run(move || machine.checkpoint()).await.map_err(io::Error::other)??;
-        Ok(picture)
+        Ok(pinned)
     }
 }

@@ -12,25 +12,25 @@ use tonic::Status;
 
 use super::consensus::Consensus;
 use super::types::{Peer, TypeConfig};
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// How long it may take to see what is committed, for one who asks whether it is known.
 const LOOK: Duration = Duration::from_secs(2);
 
 type Failed = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
-fn refusal(error: Failed) -> Refusal {
+fn rejection(error: Failed) -> Rejection {
     match error {
-        RaftError::Fatal(_) => Refusal::Stopped,
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Refusal::NotLeader,
+        RaftError::Fatal(_) => Rejection::Stopped,
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Rejection::NotLeader,
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             tracing::warn!(%error, "a change of the members is refused");
             match error {
-                ChangeMembershipError::LearnerNotFound(_) => Refusal::MemberNotFound,
-                _ => Refusal::NotEnoughStarted,
+                ChangeMembershipError::LearnerNotFound(_) => Rejection::MemberNotFound,
+                _ => Rejection::NotEnoughStarted,
             }
         }
-        RaftError::APIError(_) => Refusal::LeaderChanged,
+        RaftError::APIError(_) => Rejection::LeaderChanged,
     }
 }
 
@@ -52,9 +52,9 @@ impl Consensus {
     /// Carries out the change here if this member leads, else asks the leader to.
     pub async fn change_members(&self, change: Change, voter: bool) -> Result<(), Status> {
         let leadership = self.leadership();
-        let leader = leadership.leader.ok_or(Refusal::NoLeader)?;
+        let leader = leadership.leader.ok_or(Rejection::NoLeader)?;
         if !leadership.is_leader {
-            let peer = self.peer(leader).ok_or(Refusal::NoLeader)?;
+            let peer = self.peer(leader).ok_or(Rejection::NoLeader)?;
             let cluster_id = self.cluster_id();
             let request = wire::ChangeMembersRequest { cluster_id, change: Some(change), voter };
             return self.dialer().client(&peer)?.change_members(request).await.map(drop);
@@ -77,33 +77,33 @@ impl Consensus {
     }
 
     /// A voter, too, begins as a learner. It becomes a voter at once, as in etcd: the operator starts it next.
-    pub(super) async fn add_member_here(&self, id: u64, peer: Peer, voter: bool) -> Result<(), Refusal> {
+    pub(super) async fn add_member_here(&self, id: u64, peer: Peer, voter: bool) -> Result<(), Rejection> {
         let members = self.members();
         if members.iter().any(|(known, _, _)| *known == id) {
-            return Err(Refusal::MemberExists);
+            return Err(Rejection::MemberExists);
         }
         if members.iter().any(|(_, known, _)| known.urls.iter().any(|url| peer.urls.contains(url))) {
-            return Err(Refusal::PeerUrlExists);
+            return Err(Rejection::PeerUrlExists);
         }
-        self.raft.add_learner(id, peer, false).await.map_err(refusal)?;
+        self.raft.add_learner(id, peer, false).await.map_err(rejection)?;
         if voter { self.promote(id).await } else { Ok(()) }
     }
 
-    pub(super) async fn promote_member_here(&self, id: u64) -> Result<(), Refusal> {
+    pub(super) async fn promote_member_here(&self, id: u64) -> Result<(), Rejection> {
         let members = self.members();
-        let member = members.iter().find(|(known, _, _)| *known == id).ok_or(Refusal::MemberNotFound)?;
+        let member = members.iter().find(|(known, _, _)| *known == id).ok_or(Rejection::MemberNotFound)?;
         if !member.2 {
-            return Err(Refusal::MemberNotLearner);
+            return Err(Rejection::MemberNotLearner);
         }
         if !self.is_in_sync(id) {
-            return Err(Refusal::LearnerNotReady);
+            return Err(Rejection::LearnerNotReady);
         }
         self.promote(id).await
     }
 
-    async fn promote(&self, id: u64) -> Result<(), Refusal> {
+    async fn promote(&self, id: u64) -> Result<(), Rejection> {
         let voters = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-        self.raft.change_membership(voters, true).await.map(drop).map_err(refusal)
+        self.raft.change_membership(voters, true).await.map(drop).map_err(rejection)
     }
 
     /// openraft makes a change of the voters in two steps, and only its caller takes the second. If that is cancelled, or its leader is
@@ -114,7 +114,7 @@ impl Consensus {
         }
     }
 
-    /// As etcd judges it: the learner has nine tenths of the leader's log.
+    /// As etcd checks it: the learner has nine tenths of the leader's log.
     fn is_in_sync(&self, id: u64) -> bool {
         let last = self.last_log_index();
         self.matched(id).is_some_and(|matched| matched * 10 >= last * 9)
@@ -128,18 +128,18 @@ impl Consensus {
         metrics.replication.as_ref()?.get(&id).cloned().flatten().map(|matched| matched.index)
     }
 
-    pub(super) async fn remove_member_here(&self, id: u64) -> Result<(), Refusal> {
+    pub(super) async fn remove_member_here(&self, id: u64) -> Result<(), Rejection> {
         let members = self.members();
-        let member = members.iter().find(|(known, _, _)| *known == id).ok_or(Refusal::MemberNotFound)?;
+        let member = members.iter().find(|(known, _, _)| *known == id).ok_or(Rejection::MemberNotFound)?;
         let gone = BTreeSet::from([id]);
         let change = if member.2 { ChangeMembers::RemoveNodes(gone) } else { ChangeMembers::RemoveVoters(gone) };
-        self.raft.change_membership(change, false).await.map(drop).map_err(refusal)
+        self.raft.change_membership(change, false).await.map(drop).map_err(rejection)
     }
 
     /// Puts a new learner in the place of a member that has lost its log, in one change. `Aborted` says why a leader will not.
     pub async fn replace_member_here(&self, request: &ReplaceRequest) -> Result<ReplaceResponse, Status> {
         if !self.leadership().is_leader {
-            return Err(Refusal::NotLeader.into());
+            return Err(Rejection::NotLeader.into());
         }
         // The asker removes its data on this response, so the others must be a quorum, which has all that is committed.
         self.read_barrier().await?;
@@ -179,18 +179,18 @@ impl Consensus {
             let peer = Peer { name: request.name.clone(), urls: request.peer_urls.clone() };
             changes.push(ChangeMembers::AddNodes(BTreeMap::from([(member_id, peer)])));
             tracing::warn!(name = request.name, "replacing a member that has lost its data");
-            self.raft.change_membership(ChangeMembers::Batch(changes), false).await.map_err(refusal)?;
+            self.raft.change_membership(ChangeMembers::Batch(changes), false).await.map_err(rejection)?;
         }
         let was_voter = lost.iter().any(|(.., is_learner)| !is_learner);
         Ok(ReplaceResponse { cluster_id: self.cluster_id(), member_id, was_voter })
     }
 
-    pub(super) async fn update_member_here(&self, id: u64, mut peer: Peer) -> Result<(), Refusal> {
-        let known = self.peer(id).ok_or(Refusal::MemberNotFound)?;
+    pub(super) async fn update_member_here(&self, id: u64, mut peer: Peer) -> Result<(), Rejection> {
+        let known = self.peer(id).ok_or(Rejection::MemberNotFound)?;
         if peer.name.is_empty() {
             peer.name = known.name;
         }
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, peer)]));
-        self.raft.change_membership(change, true).await.map(drop).map_err(refusal)
+        self.raft.change_membership(change, true).await.map(drop).map_err(rejection)
     }
 }

@@ -1,7 +1,7 @@
 //! Raft, by openraft, and everything that knows of openraft.
 //!
 //! The rest of the store speaks to [`Consensus`]: propose a command, ask for a read index, change the members. It is an
-//! alpha release that stays behind this one door.
+//! alpha release that stays behind this interface.
 
 mod codec;
 mod consensus;
@@ -14,17 +14,17 @@ mod gate;
 mod guards;
 mod log;
 mod log_writer;
+mod lone_writes;
 mod machine;
 mod members;
 mod network;
 pub(crate) mod off_thread;
-mod peer_door;
+mod peer_service;
 mod proposer;
 mod renewals;
 mod snapshot;
 mod snapshot_receiver;
 mod snapshot_sender;
-mod solitude;
 mod types;
 
 #[cfg(test)]
@@ -45,7 +45,7 @@ pub use machine::{Machine, WriterPermit};
 #[cfg(test)]
 pub use network::Connect;
 pub use network::{Dialer, MAX_PEER_MESSAGE, PeerChannel, PeerTls};
-pub use peer_door::PeerDoor;
+pub use peer_service::PeerService;
 pub use renewals::skip_revisions;
 pub use snapshot::{FORMAT as SNAPSHOT_FORMAT, Pinned};
 pub use snapshot_sender::chunks as snapshot_chunks;

@@ -49,7 +49,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// What connections to https:// peers are made with.
 pub type PeerTls = Arc<rustls::ClientConfig>;
 
-/// What carries requests to one peer and its answers back.
+/// What carries requests to one peer and its responses back.
 pub type PeerChannel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 /// Where peers are found by their URLs: the network, or a simulated one.
@@ -67,9 +67,9 @@ pub struct Dialer {
     /// Members to which the last entries could not even be sent.
     away: Arc<Mutex<HashSet<u64>>>,
     /// Where the members are now. openraft goes on replicating to where one was when that began, whatever is updated since.
-    places: Arc<Mutex<HashMap<u64, Peer>>>,
+    peers: Arc<Mutex<HashMap<u64, Peer>>>,
     /// Snapshots that were sent so far.
-    pictures: Arc<AtomicU64>,
+    transfers: Arc<AtomicU64>,
 }
 
 impl Dialer {
@@ -83,8 +83,8 @@ impl Dialer {
             connect,
             channels: Arc::default(),
             away: Arc::default(),
-            places: Arc::default(),
-            pictures: Arc::default(),
+            peers: Arc::default(),
+            transfers: Arc::default(),
         }
     }
 
@@ -92,8 +92,8 @@ impl Dialer {
         self.cluster_id
     }
 
-    pub(super) fn set_places(&self, places: HashMap<u64, Peer>) {
-        *self.places.lock() = places;
+    pub(super) fn set_peers(&self, peers: HashMap<u64, Peer>) {
+        *self.peers.lock() = peers;
     }
 
     /// A client for the peer; it connects when it is used and again when the connection is lost.
@@ -208,17 +208,17 @@ impl PeerNetwork {
     }
 
     fn dial(&self) -> Result<RaftClient<PeerChannel>, Status> {
-        self.dialer.client(self.dialer.places.lock().get(&self.target).unwrap_or(&self.peer))
+        self.dialer.client(self.dialer.peers.lock().get(&self.target).unwrap_or(&self.peer))
     }
 
     /// Says so once when the peer comes out of reach, and once when it is back.
-    fn note_reach(&self, refusal: Option<&Status>) {
-        PEER_FAILURES.add(&[&metrics::member(self.target)], refusal.is_some().into());
+    fn note_reach(&self, rejection: Option<&Status>) {
+        PEER_FAILURES.add(&[&metrics::member(self.target)], rejection.is_some().into());
         let mut away = self.dialer.away.lock();
         let (name, member) = (self.peer.name.as_str(), format_args!("{:x}", self.target));
-        match refusal {
-            Some(refusal) if away.insert(self.target) => {
-                tracing::warn!(name, %member, error = %refusal, "a member is unreachable");
+        match rejection {
+            Some(rejection) if away.insert(self.target) => {
+                tracing::warn!(name, %member, error = %rejection, "a member is unreachable");
             }
             None if away.remove(&self.target) => tracing::info!(name, %member, "a member is reachable again"),
             _ => {}
@@ -350,7 +350,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             format: snapshot::FORMAT,
             ticket: 0,
         };
-        let picture = self.dialer.pictures.fetch_add(1, Ordering::Relaxed);
+        let picture = self.dialer.transfers.fetch_add(1, Ordering::Relaxed);
         let sending = snapshot_sender::send(client, head, snapshot.snapshot, picture);
         let response = tokio::select! {
             biased;
@@ -388,7 +388,7 @@ mod tests {
 
     use super::*;
 
-    /// A network in which nobody answers.
+    /// A network in which nobody responds.
     #[derive(Default)]
     struct Nobody(Arc<AtomicU32>);
 

@@ -23,7 +23,7 @@ use keelson_wire::{RENEWAL, RENEWED_PREFIXES};
 use super::Consensus;
 use super::types::{Command, Entry, Payload};
 use crate::mvcc;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// It may grow in a later release, but never shrink: a start skips what the release before it may have lost.
 pub const MAX_DEFERRED: usize = 256;
@@ -91,14 +91,14 @@ fn touch(key: &Bytes) -> RequestOp {
 /// outlived this member's last process may hold a Lease that the store has lost, and its watch now corrects that.
 ///
 /// To be called after recovery, before anything else is written. It can be repeated.
-pub async fn skip_revisions(consensus: &Consensus) -> Result<(), Refusal> {
+pub async fn skip_revisions(consensus: &Consensus) -> Result<(), Rejection> {
     let state = consensus.machine().state();
     let mut leases = Vec::new();
     for prefix in RENEWED_PREFIXES {
         // '0' is the character after '/'.
         let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
         let request = RangeRequest { key: prefix.into(), range_end, keys_only: true, ..RangeRequest::default() };
-        let found = mvcc::range(&state, &state, &request).map_err(|_| Refusal::Corrupt)?;
+        let found = mvcc::range(&state, &state, &request).map_err(|_| Rejection::Corrupt)?;
         leases.extend(found.kvs.into_iter().map(|lease| lease.key));
     }
     if leases.is_empty() || consensus.members().len() > 1 {

@@ -1,4 +1,4 @@
-//! A snapshot is a picture of the state: the index knows which records belong to it, the database has them.
+//! A snapshot is a view of the state: the index knows which records belong to it, the database has them.
 //!
 //! Taking one costs nothing but the state's sync, by which the log before it is no longer needed. One is only spelled
 //! out, record by record, when it is sent to a member that is too far behind.
@@ -20,7 +20,7 @@ pub const FORMAT: u32 = 1;
 #[derive(Clone)]
 pub enum SnapshotData {
     /// Of this member.
-    Picture(Box<Pinned>),
+    Own(Box<Pinned>),
     /// Received: a database that waits to be put in place.
     Received(NextState),
 }
@@ -28,7 +28,7 @@ pub enum SnapshotData {
 impl std::fmt::Debug for SnapshotData {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Picture(pinned) => write!(formatter, "snapshot at revision {}", pinned.state.revision),
+            Self::Own(pinned) => write!(formatter, "snapshot at revision {}", pinned.state.revision),
             Self::Received(_) => formatter.write_str("received"),
         }
     }

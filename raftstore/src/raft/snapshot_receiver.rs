@@ -1,7 +1,7 @@
 //! A snapshot on its way in, which neither a broken connection nor the end of this process ends.
 //!
-//! What has come is kept for a while. Whoever sends the same picture again is told how much of it is here, and goes on
-//! behind that; another picture begins anew. One stream at a time may send: the newest, by its ticket, for one that has
+//! What has come is kept for a while. Whoever sends the same snapshot again is told how much of it is here, and goes on
+//! behind that; another snapshot begins anew. One stream at a time may send: the newest, by its ticket, for one that has
 //! broken may not know it yet.
 //!
 //! Each chunk goes into the database in one batch with a receipt of all that has come so far. A crash leaves the database as
@@ -241,7 +241,7 @@ mod tests {
         let receiver = SnapshotReceiver::new(Arc::new(machine));
         let leader = wire::Vote { term: 1, node: 1, committed: true };
         let begun = |ticket, records| Ok(wire::BeginSnapshotResponse { ticket, records });
-        let code = |outcome: Result<Option<NextState>, Status>| outcome.err().map(|refusal| refusal.code());
+        let code = |outcome: Result<Option<NextState>, Status>| outcome.err().map(|rejection| rejection.code());
 
         assert_eq!(receiver.begin(leader, 1).await.map_err(|_| ()), begun(1, 0));
         assert!(receiver.take(1, chunk(&["a", "b"], false)).await.expect("taken").is_none());
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(whole.storage.get(b"c").expect("read").as_deref(), Some(&b"v"[..]));
         assert_eq!(whole.storage.get(b"x").expect("read"), None);
 
-        // Another picture, and the same number of another leader, begin anew.
+        // Another snapshot, and the same number of another leader, begin anew.
         assert_eq!(receiver.begin(leader, 2).await.map_err(|_| ()), begun(3, 0));
         receiver.take(3, chunk(&["a", "b"], false)).await.expect("taken");
         let other = wire::Vote { term: 2, ..leader };
@@ -336,11 +336,11 @@ mod tests {
             receiver.take(1, chunk(&["a", "b"], false)).await.expect("taken");
             drop(receiver);
             let mut directory = directory(root.path());
-            let (place, state) = directory.take_kept_state(1 << 20).expect("read").expect("it was kept");
+            let (path, state) = directory.take_kept_state(1 << 20).expect("read").expect("it was kept");
             let mut batch = Batch::default();
             damage(&mut batch);
             state.write(batch).expect("written");
-            directory.keep_state(place).expect("kept");
+            directory.keep_state(path).expect("kept");
             drop((state, directory));
 
             let receiver = life(root.path());

@@ -15,14 +15,14 @@ use super::snapshot::{Pinned, SnapshotData};
 /// In the tests a small state is many chunks, too.
 const CHUNK: usize = if cfg!(test) { 1 << 10 } else { 512 << 10 };
 const PAUSE: Duration = Duration::from_millis(100);
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Attempts in a row that bring the other side nothing. After them openraft decides anew whom it sends what.
 const VAIN_ATTEMPTS: u32 = 10;
-/// One that has begun to receive and does not answer any more may be starting again, and has a part of this picture: so long
-/// it is waited for. Another picture would begin anew. The picture's records stay on this disk meanwhile.
+/// One that has begun to receive and does not respond any more may be starting again, and has a part of this snapshot: so long
+/// it is waited for. Another snapshot would begin anew. The snapshot's records stay on this disk meanwhile.
 const AWAY: Duration = Duration::from_secs(60);
 
-/// Sends the picture that `head` describes until it is installed. `picture` is its number, once used in this process.
+/// Sends the snapshot that `head` describes until it is installed. `picture` is its number, once used in this process.
 pub async fn send(
     mut client: RaftClient<PeerChannel>,
     head: wire::SnapshotHead,
@@ -43,25 +43,25 @@ pub async fn send(
                 }
                 go_on(&mut client, head.clone(), data.clone(), begun).await
             }
-            Err(refusal) if is_away(&refusal) && heard.is_some_and(|heard| heard.elapsed() < AWAY) => {
+            Err(rejection) if is_away(&rejection) && heard.is_some_and(|heard| heard.elapsed() < AWAY) => {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            Err(refusal) => Err(refusal),
+            Err(rejection) => Err(rejection),
         };
-        let Err(refusal) = outcome else { return outcome };
+        let Err(rejection) = outcome else { return outcome };
         vain += 1;
-        tracing::info!(error = %refusal, records = reached, "a snapshot transfer was interrupted");
+        tracing::info!(error = %rejection, records = reached, "a snapshot transfer was interrupted");
         if vain >= VAIN_ATTEMPTS {
-            return Err(refusal);
+            return Err(rejection);
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Nobody answers there, or nobody who could tell.
-fn is_away(refusal: &Status) -> bool {
-    matches!(refusal.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
+fn is_away(rejection: &Status) -> bool {
+    matches!(rejection.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
 }
 
 async fn begin(
@@ -69,7 +69,7 @@ async fn begin(
     request: wire::BeginSnapshotRequest,
 ) -> Result<wire::BeginSnapshotResponse, Status> {
     let mut request = tonic::Request::new(request);
-    request.set_timeout(ANSWER);
+    request.set_timeout(RESPONSE_TIMEOUT);
     Ok(client.begin_snapshot(request).await?.into_inner())
 }
 
@@ -80,7 +80,7 @@ async fn go_on(
     begun: wire::BeginSnapshotResponse,
 ) -> Result<wire::SnapshotResponse, Status> {
     let head = wire::SnapshotHead { ticket: begun.ticket, ..head };
-    let SnapshotData::Picture(pinned) = data else {
+    let SnapshotData::Own(pinned) = data else {
         return Err(Status::internal("a received snapshot is not sent on"));
     };
     let chunks = chunks(Some(head), begun.records, *pinned);

@@ -8,6 +8,8 @@
 //!
 //! A member that has lost its log has lost its vote, and must never take part under its old ID again. Damaged data is removed only
 //! when its replacement is verified.
+//!
+//! A member that has lost its log gets a new ID, because under the old one it could vote twice.
 
 mod comparison;
 mod copy;

@@ -1,4 +1,4 @@
-//! gRPC over the simulated network: tonic's client on one side and the peer door on the other, and between them the
+//! gRPC over the simulated network: tonic's client on one side and the peer listener on the other, and between them the
 //! frames of their bodies.
 
 use std::future::{Future, poll_fn};
@@ -17,7 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tower::util::BoxCloneSyncService;
 
-use super::net::{Arrival, CONNECT_MILLIS, Door, Id, Inlet, KEEP_ALIVE_MILLIS, Net};
+use super::net::{Arrival, CONNECT_MILLIS, Id, Inlet, KEEP_ALIVE_MILLIS, Net, Server};
 use super::trace::digest;
 use crate::raft::{Connect, PeerChannel};
 
@@ -120,9 +120,9 @@ fn timeout_of(headers: &http::HeaderMap) -> Option<Duration> {
     })
 }
 
-/// The way to the peer: opens a call there, and its answer goes into `answers`.
-fn way(net: &Net, own: Id, peer: Id, answers: mpsc::UnboundedSender<Item>) -> Inlet<Item> {
-    let told = answers.clone();
+/// The way to the peer: opens a call there, and its response goes into `responses`.
+fn way(net: &Net, own: Id, peer: Id, responses: mpsc::UnboundedSender<Item>) -> Inlet<Item> {
+    let told = responses.clone();
     let back = Inlet::new(net, (own, peer, own), KEEP_ALIVE_MILLIS, move |_, arrival| {
         // Whoever asked may have gone.
         let _ = told.send(match arrival {
@@ -131,39 +131,39 @@ fn way(net: &Net, own: Id, peer: Id, answers: mpsc::UnboundedSender<Item>) -> In
         });
     });
     let mut back = Some(back);
-    let mut door: Option<mpsc::UnboundedSender<Item>> = None;
+    let mut server: Option<mpsc::UnboundedSender<Item>> = None;
     Inlet::new(net, (own, own, peer), CONNECT_MILLIS.max(KEEP_ALIVE_MILLIS), move |net, arrival| match arrival {
         Arrival::Parcel(Item::Open(head)) => {
-            // Nobody listens: the answer's end of the stream breaks when it is dropped.
+            // Nobody listens: the response's end of the stream breaks when it is dropped.
             let Some(back) = back.take() else { return };
-            let Some(Door { runtime, service }) = net.door(peer) else { return };
+            let Some(Server { runtime, service }) = net.server(peer) else { return };
             let (sender, items) = mpsc::unbounded_channel();
-            door = Some(sender);
+            server = Some(sender);
             runtime.spawn(serve(net.clone(), peer, service, head, items, back));
         }
         Arrival::Parcel(item) => {
-            if let Some(door) = &door {
-                // The door may have had enough.
-                let _ = door.send(item);
+            if let Some(server) = &server {
+                // The server may have stopped reading.
+                let _ = server.send(item);
             }
         }
         Arrival::Broken => {
-            if let Some(door) = &door {
-                let _ = door.send(Item::Broken);
+            if let Some(server) = &server {
+                let _ = server.send(Item::Broken);
             }
-            let _ = answers.send(Item::Broken);
+            let _ = responses.send(Item::Broken);
         }
     })
 }
 
 /// What a member says that is of interest for the run.
-fn note(net: &Net, own: Id, path: &str, answer: &[u8]) {
+fn note(net: &Net, own: Id, path: &str, reply: &[u8]) {
     if path.ends_with("/Vote") && !net.is_dark(own) {
-        let vote = wire::VoteResponse::decode(answer).ok().and_then(|response| response.vote);
+        let vote = wire::VoteResponse::decode(reply).ok().and_then(|response| response.vote);
         vote.into_iter().for_each(|vote| net.promised(own, vote));
     }
     if path.ends_with("/BeginSnapshot")
-        && wire::BeginSnapshotResponse::decode(answer).is_ok_and(|begun| begun.records > 0)
+        && wire::BeginSnapshotResponse::decode(reply).is_ok_and(|begun| begun.records > 0)
     {
         net.has_resumed(own);
     }
@@ -172,7 +172,7 @@ fn note(net: &Net, own: Id, path: &str, answer: &[u8]) {
 async fn serve(
     net: Net,
     own: Id,
-    mut service: keelson_wire::raft::raft_server::RaftServer<crate::raft::PeerDoor>,
+    mut service: keelson_wire::raft::raft_server::RaftServer<crate::raft::PeerService>,
     head: http::request::Parts,
     items: mpsc::UnboundedReceiver<Item>,
     back: Inlet<Item>,
@@ -205,8 +205,8 @@ impl Repeat {
     fn send(self, net: &Net, own: Id, peer: Id) {
         let delay = net.draw(1, 3_000);
         net.later(delay, move |net| {
-            let (answers, _nobody) = mpsc::unbounded_channel();
-            let way = way(net, own, peer, answers);
+            let (responses, _nobody) = mpsc::unbounded_channel();
+            let way = way(net, own, peer, responses);
             way.send(Item::Open(self.head), 4);
             for frame in self.frames {
                 let digest = digest(&frame);
@@ -271,8 +271,8 @@ impl Service<http::Request<Body>> for Carrier {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let Self { net, own, peer } = self.clone();
         let timeout = timeout_of(request.headers());
-        let (answers, mut items) = mpsc::unbounded_channel();
-        let way = way(&net, own, peer, answers);
+        let (responses, mut items) = mpsc::unbounded_channel();
+        let way = way(&net, own, peer, responses);
         let sending = Aborted(tokio::spawn(send(net, own, peer, request, way)));
         Box::pin(async move {
             let head = async {

@@ -1,4 +1,4 @@
-//! The store's history, taken from whichever member showed a revision first: what watches and lists are judged by.
+//! The store's history, taken from whichever member showed a revision first: what watches and lists are checked by.
 //!
 //! The members' states are compared with each other elsewhere, so one member's word is enough.
 
@@ -74,7 +74,7 @@ impl Chronicle {
     }
 
     /// What a range held at a revision.
-    pub fn picture(&self, range: &KeyRange, at: i64) -> BTreeMap<Bytes, KeyValue> {
+    pub fn contents(&self, range: &KeyRange, at: i64) -> BTreeMap<Bytes, KeyValue> {
         let inside = self.records.iter().filter(|(key, _)| range.contains(key));
         let newest = inside.filter_map(|(key, records)| {
             let newest = records.iter().rev().find(|kv| kv.mod_revision <= at)?;

@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use super::evidence::{Acknowledged, SharedHistory};
 use super::leases::{SHORT_SECONDS, Told};
 use super::net::Net;
-use crate::doors::Requests;
+use crate::listeners::Requests;
 
 const KEYS: u64 = 8;
 /// The longest pause between two requests of one client.
@@ -147,7 +147,7 @@ impl Client {
         self.history.lock().leases.revoking(id);
         let outcome = self.requests.propose(Change::LeaseRevoke(LeaseRevokeRequest { id })).await;
         // There is no such lease: that was seen in the log's order, too.
-        if outcome.as_ref().err().is_none_or(|refusal| refusal.code() == Code::NotFound) {
+        if outcome.as_ref().err().is_none_or(|rejection| rejection.code() == Code::NotFound) {
             self.history.lock().told.push(Told::Revoked { id });
         }
         outcome.map(drop)

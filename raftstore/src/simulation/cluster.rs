@@ -17,7 +17,7 @@ use super::net::{Id, Net};
 use super::plan::{Plan, Report, Violation};
 use super::runtime::{disarm, plant, seed_chance, set_current};
 use super::watchers::{self, Session, SharedWatcher};
-use crate::doors::Requests;
+use crate::listeners::Requests;
 use crate::raft::Peer;
 
 /// A client that watches is without a stream for so long at most.
@@ -84,7 +84,7 @@ impl Cluster {
             net: Net::new(random.random(), plan.loud),
             history: Arc::default(),
             clients_ended: Arc::new(AtomicBool::new(false)),
-            judge_votes: plan.judge_votes,
+            check_votes: plan.check_votes,
         };
         let watchers = watchers::all(&mut random);
         let stand = |watcher| Stand { watcher, session: None, resume_at: 0 };
@@ -153,7 +153,7 @@ impl Cluster {
             }
         }
         let violation = self.surroundings.history.lock().violation.take();
-        let broken = || self.net().broken_promise().filter(|_| self.plan.judge_votes);
+        let broken = || self.net().broken_promise().filter(|_| self.plan.check_votes);
         violation.or_else(broken).map_or(Ok(()), Err)
     }
 
@@ -215,9 +215,9 @@ impl Cluster {
         told.iter().try_for_each(|told| history.leases.told(told))
     }
 
-    /// Judges what watches were shown.
+    /// Checks what watches were shown.
     fn hear(&mut self) -> Outcome {
-        self.stands.iter().try_for_each(|stand| stand.watcher.lock().judge(&self.evidence.chronicle))
+        self.stands.iter().try_for_each(|stand| stand.watcher.lock().check(&self.evidence.chronicle))
     }
 
     /// Clients that watch and have lost their streams go to some member that takes part.
@@ -266,7 +266,7 @@ impl Cluster {
         net.say(&format!("member {id} ends, power lost: {power}"));
         net.darken(id);
         member.process = None;
-        net.close_door(id);
+        net.stop_listening(id);
         member.disk.crash(power, &mut self.random);
         member.stopped = None;
         member.down_until = down_until;

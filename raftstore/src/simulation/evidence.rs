@@ -34,7 +34,7 @@ pub struct History {
     pub reads: u64,
     pub unknown: u64,
     pub leases: Leases,
-    /// Of leases, and not judged yet.
+    /// Of leases, and not checked yet.
     pub told: Vec<Told>,
     pub violation: Option<String>,
 }

@@ -15,7 +15,7 @@ pub const SHORT_SECONDS: i64 = 100;
 /// A step of the run, at both ends.
 const EXACTNESS: u64 = 2;
 
-/// What a client was told. It is judged after the entries of the same moment.
+/// What a client was told. It is checked after the entries of the same moment.
 #[derive(Debug)]
 pub enum Told {
     /// The lease lives, from when that was asked for.
@@ -103,7 +103,7 @@ impl Leases {
         self.news.push(format!("lease {id} has ended, by a client: {is_revoked}"));
         self.ended += u64::from(!is_revoked);
         let life = self.lives[&id].len() - 1;
-        self.judge(id, life)
+        self.check(id, life)
     }
 
     fn renewed(&mut self, id: i64, asked: u64) -> Outcome {
@@ -112,10 +112,10 @@ impl Leases {
         let mut meant =
             lives.iter_mut().enumerate().rev().filter(|(_, life)| life.ended.is_none_or(|ended| ended >= asked));
         match (meant.next(), meant.next()) {
-            (Some((place, life)), None) => {
+            (Some((index, life)), None) => {
                 life.since = life.since.max(asked);
                 self.news.push(format!("lease {id} is renewed from {asked} on"));
-                self.judge(id, place)
+                self.check(id, index)
             }
             // It was granted anew meanwhile.
             (Some(_), Some(_)) => Ok(()),
@@ -124,8 +124,8 @@ impl Leases {
         }
     }
 
-    fn judge(&self, id: i64, place: usize) -> Outcome {
-        let life = &self.lives[&id][place];
+    fn check(&self, id: i64, index: usize) -> Outcome {
+        let life = &self.lives[&id][index];
         let Some(ended) = life.ended.filter(|_| !life.is_revoked && !self.is_torn) else { return Ok(()) };
         let mut jumped: BTreeMap<Id, u64> = BTreeMap::new();
         for (at, member, millis) in &self.jumps {

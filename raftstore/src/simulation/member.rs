@@ -19,15 +19,15 @@ use tokio::time::Instant;
 use super::carrier;
 use super::clients::Client;
 use super::evidence::{Evidence, SharedHistory};
-use super::net::{Door, Id, Net};
+use super::net::{Id, Net, Server};
 use crate::disk::memory::MemoryStates;
-use crate::doors::Requests;
 use crate::housekeeping::{Housekeeper, Retention};
 use crate::journal::Journal;
 use crate::journal::power::PowerDirectory;
-use crate::leases::{Keeper, Leases};
+use crate::leases::{Expirer, Leases};
+use crate::listeners::Requests;
 use crate::mvcc::Limits;
-use crate::raft::{Consensus, Dialer, Log, LogWriter, Machine, Peer, PeerDoor, Settings, vote_to_wire};
+use crate::raft::{Consensus, Dialer, Log, LogWriter, Machine, Peer, PeerService, Settings, vote_to_wire};
 use crate::watch::Hub;
 
 /// Small, so that there are many and they come and go.
@@ -91,7 +91,7 @@ pub struct Surroundings {
     pub history: SharedHistory,
     pub clients_ended: Arc<AtomicBool>,
     /// Whether a forgotten vote is looked for, on the disk and in what the others are told, or only what comes of it.
-    pub judge_votes: bool,
+    pub check_votes: bool,
 }
 
 /// What a member has come to while it starts.
@@ -123,9 +123,9 @@ impl Process {
         let start = runtime.block_on(async { Instant::now() });
         let progress = Arc::new(Mutex::new(Progress::default()));
         let (disk, surroundings, told) = (disk.clone(), surroundings.clone(), progress.clone());
-        let door = runtime.handle().clone();
+        let server = runtime.handle().clone();
         runtime.spawn(async move {
-            if let Err(cause) = begin(id, disk, surroundings, founders, seed, door, &told).await {
+            if let Err(cause) = begin(id, disk, surroundings, founders, seed, server, &told).await {
                 told.lock().failure.get_or_insert(cause);
             }
         });
@@ -186,7 +186,7 @@ async fn begin(
     let log = Log::written_by(journal, |journal, progress| Ok(LogWriter::simulated(journal, progress, disk_time)));
     let log = log.map_err(|error| error.to_string())?;
     let kept = log.clone().read_vote().await.map_err(|error| error.to_string())?;
-    if surroundings.judge_votes {
+    if surroundings.check_votes {
         Evidence::vote(id, kept.as_ref().map(vote_to_wire), net.promise(id))?;
     }
     let is_new = log.is_empty();
@@ -201,14 +201,14 @@ async fn begin(
     let dialer = Dialer::by(CLUSTER, carrier::connect(net, id));
     let consensus = Consensus::start(settings, log, machine, dialer).await.map_err(|error| error.to_string())?;
     let leases = Leases::new(consensus.clone());
-    net.open_door(id, Door { runtime, service: PeerDoor::service(consensus.clone(), leases.clone()) });
+    net.listen(id, Server { runtime, service: PeerService::service(consensus.clone(), leases.clone()) });
     if let Some(founders) = founders.filter(|_| is_new) {
         consensus.initialize(founders).await.map_err(|error| error.to_string())?;
     }
     let limits = Limits { max_txn_ops: 128, max_request_bytes: 1 << 20 };
     let requests = Arc::new(Requests::new(consensus.clone(), leases.clone(), limits));
     progress.lock().requests = Some(requests.clone());
-    tokio::spawn(play(Keeper::new(leases)));
+    tokio::spawn(play(Expirer::new(leases)));
     tokio::spawn(play(Housekeeper::new(consensus.clone(), Retention::Everything, CHECKPOINT_ENTRIES)));
     consensus.recovered().await.map_err(|error| error.to_string())?;
     progress.lock().is_ready = true;

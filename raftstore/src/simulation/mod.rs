@@ -1,7 +1,7 @@
 //! Members of the store in one process, with a scheduler, a network, disks and clocks that come from a seed.
 //!
 //! What is simulated is this crate's own code, and openraft: `Consensus`, the log and its journal, the state machine with
-//! its snapshots, tonic's client and the peer door, the requests of clients, their watches, the leases and the
+//! its snapshots, tonic's client and the peer listener, the requests of clients, their watches, the leases and the
 //! housekeeping. Replaced are
 //!
 //! | What | By what | Where |
@@ -25,7 +25,7 @@
 //! - a member with power fails at nothing;
 //! - a read that is linearizable sees what anybody was told before it began;
 //! - a watch is shown each change in its range once, in order, all of a revision together, from where it began; progress
-//!   is honest; a list is the picture of its revision; only a compaction ends a watch, and a list and its watch add up to
+//!   is honest; a list is the contents of its revision; only a compaction ends a watch, and a list and its watch add up to
 //!   the state ([`sightings`], against [`chronicle`]);
 //! - no lease ends before its time after the last renewal that somebody was told of ([`leases`]);
 //! - at the end every acknowledged change is there.

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::trace::Trace;
-use crate::raft::PeerDoor;
+use crate::raft::PeerService;
 
 pub type Id = u64;
 
@@ -50,11 +50,11 @@ pub const FAIR: Weather = Weather { delay: (1, 2), loss: 0.0, breaks: 0.0, repea
 /// How a run begins.
 const CALM: Weather = Weather { tears: 0.4, ..FAIR };
 
-/// A member that answers.
+/// A member that responds.
 #[derive(Clone)]
-pub struct Door {
+pub struct Server {
     pub runtime: tokio::runtime::Handle,
-    pub service: RaftServer<PeerDoor>,
+    pub service: RaftServer<PeerService>,
 }
 
 #[derive(Clone)]
@@ -74,7 +74,7 @@ struct State {
     cut: BTreeMap<(Id, Id), u64>,
     /// Ways that were cut, by who dialed, and until when nothing comes through yet.
     late: BTreeMap<Way, u64>,
-    doors: BTreeMap<Id, Door>,
+    servers: BTreeMap<Id, Server>,
     /// Their power is off: nothing that they still do leaves them.
     dark: BTreeSet<Id>,
     /// Streams of dark members that wait to be broken, by their numbers.
@@ -101,7 +101,7 @@ impl Net {
             events: BTreeMap::new(),
             cut: BTreeMap::new(),
             late: BTreeMap::new(),
-            doors: BTreeMap::new(),
+            servers: BTreeMap::new(),
             dark: BTreeSet::new(),
             severed: BTreeMap::new(),
             pipes: 0,
@@ -148,16 +148,16 @@ impl Net {
         state.cut = cut.into_iter().map(since).collect();
     }
 
-    pub fn open_door(&self, id: Id, door: Door) {
-        self.0.lock().doors.insert(id, door);
+    pub fn listen(&self, id: Id, server: Server) {
+        self.0.lock().servers.insert(id, server);
     }
 
     /// The member has ended, and its streams break: in the order of their making, for a runtime drops its tasks in an
     /// order that depends on how many tasks there were before in this process.
-    pub fn close_door(&self, id: Id) {
-        let door = self.0.lock().doors.remove(&id);
+    pub fn stop_listening(&self, id: Id) {
+        let server = self.0.lock().servers.remove(&id);
         // What it holds may have something to say when it goes.
-        drop(door);
+        drop(server);
         let severed = {
             let mut state = self.0.lock();
             state.dark.remove(&id);
@@ -170,8 +170,8 @@ impl Net {
         severed.into_values().for_each(|(_, sever)| sever(self));
     }
 
-    pub fn door(&self, id: Id) -> Option<Door> {
-        self.0.lock().doors.get(&id).cloned()
+    pub fn server(&self, id: Id) -> Option<Server> {
+        self.0.lock().servers.get(&id).cloned()
     }
 
     pub fn darken(&self, id: Id) {
@@ -315,7 +315,7 @@ struct Pipe<T> {
     last: u64,
     /// What waits here was held up.
     is_held: bool,
-    patience: u64,
+    timeout: u64,
     sink: Option<Sink<T>>,
 }
 
@@ -327,14 +327,14 @@ pub struct Inlet<T: Send + 'static> {
 }
 
 impl<T: Send + 'static> Inlet<T> {
-    pub fn new(net: &Net, way: Way, patience: u64, sink: impl FnMut(&Net, Arrival<T>) + Send + 'static) -> Self {
+    pub fn new(net: &Net, way: Way, timeout: u64, sink: impl FnMut(&Net, Arrival<T>) + Send + 'static) -> Self {
         let number = {
             let mut state = net.0.lock();
             state.pipes += 1;
             state.pipes
         };
         let sink: Option<Sink<T>> = Some(Box::new(sink));
-        let pipe = Pipe { number, way, parcels: VecDeque::new(), last: 0, is_held: false, patience, sink };
+        let pipe = Pipe { number, way, parcels: VecDeque::new(), last: 0, is_held: false, timeout, sink };
         Self { net: net.clone(), pipe: Arc::new(Mutex::new(pipe)), finished: false }
     }
 
@@ -377,8 +377,8 @@ fn put<T: Send + 'static>(net: &Net, shared: &Arc<Mutex<Pipe<T>>>, arrival: Arri
     pipe.last = at;
     let sent = state.now;
     pipe.parcels.push_back((at, sent, if breaks { Arrival::Broken } else { arrival }));
-    let pumped = shared.clone();
-    state.schedule(at, Box::new(move |net| pump(net, &pumped)));
+    let delivered = shared.clone();
+    state.schedule(at, Box::new(move |net| deliver(net, &delivered)));
 }
 
 impl<T: Send + 'static> Drop for Inlet<T> {
@@ -389,7 +389,7 @@ impl<T: Send + 'static> Drop for Inlet<T> {
     }
 }
 
-fn pump<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
+fn deliver<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
     loop {
         let (mut sink, arrival) = {
             let mut pipe_guard = pipe.lock();
@@ -404,9 +404,9 @@ fn pump<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
             let mut arrival = None;
             if state.holds_up(this.way, sent) {
                 this.is_held = true;
-                if now - sent < this.patience {
+                if now - sent < this.timeout {
                     let held = pipe.clone();
-                    state.schedule(now + HELD_MILLIS, Box::new(move |net| pump(net, &held)));
+                    state.schedule(now + HELD_MILLIS, Box::new(move |net| deliver(net, &held)));
                     return;
                 }
                 arrival = Some(Arrival::Broken);
@@ -418,7 +418,7 @@ fn pump<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
             {
                 next.0 = now + state.random.random_range(1..=AGAIN_MILLIS);
                 let (at, again) = (next.0, pipe.clone());
-                state.schedule(at, Box::new(move |net| pump(net, &again)));
+                state.schedule(at, Box::new(move |net| deliver(net, &again)));
             }
             let Some(sink) = this.sink.take() else { return };
             let Some(arrival) = arrival else { return };

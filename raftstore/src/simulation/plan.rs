@@ -10,8 +10,8 @@ pub struct Plan {
     /// Simulated time with faults.
     pub millis: u64,
     pub bug: Option<Bug>,
-    /// See [`Surroundings::judge_votes`].
-    pub judge_votes: bool,
+    /// See [`Surroundings::check_votes`].
+    pub check_votes: bool,
     /// Nothing but slow disks, and all power cut at once.
     pub power_cuts_only: bool,
     pub loud: bool,
@@ -21,7 +21,7 @@ impl Plan {
     /// What the seed alone decides.
     pub fn of(seed: u64) -> Self {
         let members = if seed.is_multiple_of(3) { 5 } else { 3 };
-        Self { seed, members, millis: 20_000, bug: None, judge_votes: true, power_cuts_only: false, loud: false }
+        Self { seed, members, millis: 20_000, bug: None, check_votes: true, power_cuts_only: false, loud: false }
     }
 }
 
@@ -45,7 +45,7 @@ pub struct Report {
     pub leases_ended: u64,
     pub renewals: u64,
     pub watched: Counts,
-    /// The history was compacted, or the log was purged, before it was seen: a part of the run was not judged.
+    /// The history was compacted, or the log was purged, before it was seen: a part of the run was not checked.
     pub is_torn: bool,
     pub last_index: u64,
     /// Simulated time from the healing to the rest.

@@ -58,7 +58,7 @@ impl Cluster {
                 && self.have_ended(leader)
             {
                 self.report.rest_millis = spent;
-                return self.judge(leader);
+                return self.check(leader);
             }
         }
     }
@@ -121,7 +121,7 @@ impl Cluster {
         lines.join("\n")
     }
 
-    fn judge(&mut self, leader: Id) -> Outcome {
+    fn check(&mut self, leader: Id) -> Outcome {
         let state = self.state(leader).ok_or("the leader has gone")?;
         let history = self.surroundings.history.lock();
         Evidence::whole(&history, &state)?;

@@ -1,7 +1,7 @@
-//! What one watch was shown, judged by the store's history as it comes in.
+//! What one watch was shown, checked by the store's history as it comes in.
 //!
 //! Every change in its range once, in order, all changes of a revision together, from where it began; a list is the
-//! picture of its revision; a progress message means that everything up to it was shown; only a compaction ends a watch.
+//! contents of its revision; a progress message means that everything up to it was shown; only a compaction ends a watch.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub enum Seen {
     Created {
         start: i64,
     },
-    /// `more`: a part of an answer.
+    /// `more`: a part of a response.
     Events {
         events: Vec<Event>,
         more: bool,
@@ -58,7 +58,7 @@ pub struct Sightings {
     pub must_list: bool,
     /// What the lists and the events add up to.
     cache: BTreeMap<Bytes, KeyValue>,
-    /// Parts of an answer.
+    /// Parts of a response.
     parts: Vec<Event>,
     pub counts: Counts,
 }
@@ -77,7 +77,7 @@ impl Sightings {
         }
     }
 
-    /// `revision` is the answer's own, in its header. The chronicle has it.
+    /// `revision` is the response's own, in its header. The chronicle has it.
     pub fn take(&mut self, seen: Seen, revision: i64, chronicle: &Chronicle) -> Outcome {
         let outcome = match seen {
             Seen::Listed { kvs, floor } => self.listed(kvs, floor, revision, chronicle),
@@ -112,7 +112,7 @@ impl Sightings {
             return Err(format!("a linearizable list saw revision {revision} after {floor} was known"));
         }
         let listed: BTreeMap<Bytes, KeyValue> = kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
-        let expected = chronicle.picture(&self.range, revision);
+        let expected = chronicle.contents(&self.range, revision);
         if listed != expected {
             return Err(format!("a list at revision {revision} was {listed:?} instead of {expected:?}"));
         }
@@ -129,7 +129,7 @@ impl Sightings {
         if start != self.next {
             // From the next revision on, or from an earlier one once more.
             self.next = start;
-            self.cache = chronicle.picture(&self.range, start - 1);
+            self.cache = chronicle.contents(&self.range, start - 1);
         }
         Ok(())
     }
@@ -145,8 +145,8 @@ impl Sightings {
             return Err(format!("an event of revision {last} in an answer of {revision}"));
         }
         let expected: Vec<&Event> = chronicle.events(&self.range, self.next, last).collect();
-        for place in 0..expected.len().max(events.len()) {
-            let (shown, due) = (events.get(place), expected.get(place).copied());
+        for index in 0..expected.len().max(events.len()) {
+            let (shown, due) = (events.get(index), expected.get(index).copied());
             if !self.fits(shown, due, chronicle) {
                 let next = self.next;
                 return Err(format!("from revision {next} on it was shown {shown:?} where {due:?} was due"));

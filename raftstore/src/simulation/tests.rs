@@ -12,7 +12,7 @@ use super::cluster::{Cluster, run};
 use super::plan::{Plan, Report, Violation};
 use super::runtime::seed_chance;
 use crate::failpoints::Bug;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 fn hold(plan: Plan) -> Report {
     match run(plan) {
@@ -22,8 +22,8 @@ fn hold(plan: Plan) -> Report {
 }
 
 /// The first seed that finds the planted bug, and what it finds.
-fn found(bug: Bug, judge_votes: bool, seeds: std::ops::Range<u64>) -> Option<Violation> {
-    seeds.into_iter().find_map(|seed| run(Plan { bug: Some(bug), judge_votes, ..Plan::of(seed) }).err())
+fn found(bug: Bug, check_votes: bool, seeds: std::ops::Range<u64>) -> Option<Violation> {
+    seeds.into_iter().find_map(|seed| run(Plan { bug: Some(bug), check_votes, ..Plan::of(seed) }).err())
 }
 
 fn survive(seed: u64) -> Report {
@@ -51,7 +51,7 @@ fn five_members_survive() {
 
 /// Which seed shows what is another matter after each change of the store; a few together show all of it.
 #[test]
-fn a_few_seeds_show_all_that_is_judged() {
+fn a_few_seeds_show_all_that_is_checked() {
     let mut reports = Vec::new();
     for seed in 5..15 {
         reports.push(survive(seed));
@@ -122,13 +122,13 @@ fn what_one_leader_decided_does_not_reach_the_next() {
         cluster.step().expect("all is well");
     }
     for (may, done) in told.lock().iter() {
-        assert_eq!(*done, if *may { Ok(()) } else { Err(Refusal::LeaderChanged) });
+        assert_eq!(*done, if *may { Ok(()) } else { Err(Rejection::LeaderChanged) });
     }
 }
 
-/// What a follower acknowledges late, of what was sent to it before a cut, is no answer to what was asked since.
+/// What a follower acknowledges late, of what was sent to it before a cut, is no response to what was asked since.
 #[test]
-fn a_leader_that_was_replaced_behind_a_cut_answers_no_read() {
+fn a_leader_that_was_replaced_behind_a_cut_serves_no_read() {
     let mut replaced = 0;
     // The first eight did, by openraft's own look at who follows.
     for seed in [15, 18, 26, 41, 56, 64, 65, 73, 0, 1] {
@@ -266,10 +266,10 @@ fn many_seeds() {
         assert!(failed.is_empty(), "{} seeds failed: {failed:?}", failed.len());
         return;
     }
-    let (bug, judge_votes) = match std::env::var("RAFTSTORE_PLANT").as_deref() {
+    let (bug, check_votes) = match std::env::var("RAFTSTORE_PLANT").as_deref() {
         Err(_) => (None, true),
         Ok("lost-vote") => (Some(Bug::LostVote), true),
-        Ok("lost-vote-unjudged") => (Some(Bug::LostVote), false),
+        Ok("lost-vote-unchecked") => (Some(Bug::LostVote), false),
         Ok("ack-before-sync") => (Some(Bug::AckBeforeSync), true),
         Ok("stale-read") => (Some(Bug::StaleRead), true),
         Ok("watch-skips") => (Some(Bug::WatchSkips), true),
@@ -279,7 +279,7 @@ fn many_seeds() {
     let mut failed = Vec::new();
     let power_cuts_only = std::env::var_os("RAFTSTORE_POWER_CUTS").is_some();
     for seed in seeds {
-        let plan = Plan { loud, bug, judge_votes, power_cuts_only, ..Plan::of(seed) };
+        let plan = Plan { loud, bug, check_votes, power_cuts_only, ..Plan::of(seed) };
         match run(plan) {
             Ok(report) => eprintln!("seed {seed}: {report:?}"),
             Err(violation) => {

@@ -1,6 +1,6 @@
 //! Clients that watch: each has a stream on some member, and takes another when it ends.
 //!
-//! What they are told waits in an inbox until the store's history is known so far, and is judged then. A client goes on
+//! What they are told waits in an inbox until the store's history is known so far, and is checked then. A client goes on
 //! behind the last revision that it was told of; told that this is compacted, it lists, and watches from there.
 
 use std::collections::VecDeque;
@@ -21,9 +21,9 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use super::chronicle::Chronicle;
 use super::evidence::SharedHistory;
 use super::sightings::{Counts, Seen, Sightings};
-use crate::doors::Requests;
+use crate::listeners::Requests;
 use crate::mvcc::KeyRange;
-use crate::watch::{Settings, WatchStream, answer_channel};
+use crate::watch::{Settings, WatchStream, response_channel};
 
 /// Key and end of each watch. Those of one client share its stream.
 const CLIENTS: [&[(&str, &str)]; 4] = [
@@ -34,7 +34,7 @@ const CLIENTS: [&[(&str, &str)]; 4] = [
 ];
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(400);
 /// How long a client may take nothing, and how long some take nothing.
-const PATIENCE: Duration = Duration::from_millis(1_000);
+const TIMEOUT: Duration = Duration::from_millis(1_000);
 const STALL: Duration = Duration::from_millis(1_500);
 /// Smaller than some values.
 const FRAGMENT_BYTES: usize = 400;
@@ -55,9 +55,9 @@ pub type SharedWatcher = Arc<Mutex<Watcher>>;
 /// The clients of a run.
 pub fn all(random: &mut StdRng) -> Vec<SharedWatcher> {
     let watcher = |(number, spans): (usize, &&[(&str, &str)])| {
-        let watches = spans.iter().enumerate().map(|(place, (key, end))| {
+        let watches = spans.iter().enumerate().map(|(index, (key, end))| {
             let range = KeyRange::new(Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(end.as_bytes()));
-            Sightings::new(format!("{number}.{place}"), range, random.random_bool(0.5), random.random_bool(0.5))
+            Sightings::new(format!("{number}.{index}"), range, random.random_bool(0.5), random.random_bool(0.5))
         });
         let watches = watches.collect();
         Arc::new(Mutex::new(Watcher { watches, inbox: VecDeque::new(), is_attached: false, failure: None }))
@@ -66,8 +66,8 @@ pub fn all(random: &mut StdRng) -> Vec<SharedWatcher> {
 }
 
 impl Watcher {
-    /// Judges what has come in, as far as the history is known.
-    pub fn judge(&mut self, chronicle: &Chronicle) -> Result<(), String> {
+    /// Checks what has come in, as far as the history is known.
+    pub fn check(&mut self, chronicle: &Chronicle) -> Result<(), String> {
         if chronicle.is_torn {
             self.inbox.clear();
             return Ok(());
@@ -75,8 +75,8 @@ impl Watcher {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        while let Some((place, revision, seen)) = self.inbox.pop_front_if(|(_, at, _)| *at <= chronicle.revision) {
-            self.watches[place].take(seen, revision, chronicle)?;
+        while let Some((index, revision, seen)) = self.inbox.pop_front_if(|(_, at, _)| *at <= chronicle.revision) {
+            self.watches[index].take(seen, revision, chronicle)?;
         }
         Ok(())
     }
@@ -147,23 +147,23 @@ impl Session {
         async move {
             let _attached = attached;
             let (asks, asked) = mpsc::unbounded_channel();
-            let (answers, mut told) = answer_channel(PATIENCE);
+            let (responses, mut told) = response_channel(TIMEOUT);
             let header = requests.clone();
             let settings = Settings {
                 progress_interval: PROGRESS_INTERVAL,
-                patience: PATIENCE,
+                timeout: TIMEOUT,
                 fragment_bytes: FRAGMENT_BYTES,
-                is_patient: false,
+                knows_own_changes: false,
                 header: Arc::new(move |revision| header.header(revision)),
             };
             let asked = UnboundedReceiverStream::new(asked);
-            tokio::spawn(WatchStream::run(requests.machine().clone(), settings, asked, answers));
+            tokio::spawn(WatchStream::run(requests.machine().clone(), settings, asked, responses));
             let starts = vec![(0, false); watcher.lock().watches.len()];
             let random = StdRng::seed_from_u64(seed);
             let mut session = Self { requests, watcher, history, ended, random, asks, starts };
-            for place in 0..session.starts.len() {
-                let must_list = session.watcher.lock().watches[place].must_list;
-                if session.begin(place, must_list).await.is_err() {
+            for index in 0..session.starts.len() {
+                let must_list = session.watcher.lock().watches[index].must_list;
+                if session.begin(index, must_list).await.is_err() {
                     return;
                 }
             }
@@ -176,10 +176,10 @@ impl Session {
     }
 
     /// Lists, if it must, and asks for a watch from there.
-    async fn begin(&mut self, place: usize, must_list: bool) -> Result<(), tonic::Status> {
+    async fn begin(&mut self, index: usize, must_list: bool) -> Result<(), tonic::Status> {
         let (range, prev_kv, next) = {
             let watcher = self.watcher.lock();
-            let watch = &watcher.watches[place];
+            let watch = &watcher.watches[index];
             (watch.range.clone(), watch.wants_previous, watch.next)
         };
         let (key, range_end) = match range {
@@ -188,13 +188,13 @@ impl Session {
             KeyRange::From(key) => (key, Bytes::from_static(&[0])),
         };
         let start_revision = if must_list {
-            self.list(place, key.clone(), range_end.clone()).await? + 1
+            self.list(index, key.clone(), range_end.clone()).await? + 1
         } else if next > BACK && self.random.random_bool(0.1) {
             next - self.random.random_range(1..BACK)
         } else {
             next
         };
-        self.starts[place] = (start_revision, false);
+        self.starts[index] = (start_revision, false);
         let create = WatchCreateRequest {
             key,
             range_end,
@@ -202,56 +202,56 @@ impl Session {
             prev_kv,
             progress_notify: self.random.random_bool(0.5),
             fragment: self.random.random_bool(0.5),
-            watch_id: place as i64 + 1,
+            watch_id: index as i64 + 1,
             ..WatchCreateRequest::default()
         };
         self.ask(RequestUnion::CreateRequest(create));
         Ok(())
     }
 
-    async fn list(&mut self, place: usize, key: Bytes, range_end: Bytes) -> Result<i64, tonic::Status> {
+    async fn list(&mut self, index: usize, key: Bytes, range_end: Bytes) -> Result<i64, tonic::Status> {
         let serializable = self.random.random_bool(0.5);
         let floor = if serializable { 0 } else { self.history.lock().known };
         let request = RangeRequest { key, range_end, serializable, ..RangeRequest::default() };
         let response = self.requests.range(&request).await?;
         let revision = response.header.map_or(0, |header| header.revision);
-        self.tell(place, revision, Seen::Listed { kvs: response.kvs, floor });
+        self.tell(index, revision, Seen::Listed { kvs: response.kvs, floor });
         Ok(revision)
     }
 
     fn ask(&self, request: RequestUnion) {
-        // A stream that has ended is seen by its answers.
+        // A stream that has ended is seen by its responses.
         let _ = self.asks.send(Ok(WatchRequest { request_union: Some(request) }));
     }
 
-    fn tell(&self, place: usize, revision: i64, seen: Seen) {
-        self.watcher.lock().inbox.push_back((place, revision, seen));
+    fn tell(&self, index: usize, revision: i64, seen: Seen) {
+        self.watcher.lock().inbox.push_back((index, revision, seen));
     }
 
     async fn take(&mut self, response: WatchResponse) -> Result<(), tonic::Status> {
         let revision = response.header.map_or(0, |header| header.revision);
-        let place = usize::try_from(response.watch_id - 1).ok().filter(|place| *place < self.starts.len());
-        match place {
-            Some(place) if response.created => {
-                self.starts[place].1 = true;
-                self.tell(place, revision, Seen::Created { start: self.starts[place].0 });
+        let index = usize::try_from(response.watch_id - 1).ok().filter(|index| *index < self.starts.len());
+        match index {
+            Some(index) if response.created => {
+                self.starts[index].1 = true;
+                self.tell(index, revision, Seen::Created { start: self.starts[index].0 });
             }
-            Some(place) if response.canceled => {
+            Some(index) if response.canceled => {
                 let compacted = response.compact_revision;
-                self.starts[place].1 = false;
-                self.tell(place, revision, Seen::Cancelled { compacted, reason: response.cancel_reason });
-                return self.begin(place, true).await;
+                self.starts[index].1 = false;
+                self.tell(index, revision, Seen::Cancelled { compacted, reason: response.cancel_reason });
+                return self.begin(index, true).await;
             }
-            Some(place) if response.events.is_empty() => self.tell(place, revision, Seen::Progress),
-            Some(place) => {
-                self.tell(place, revision, Seen::Events { events: response.events, more: response.fragment });
+            Some(index) if response.events.is_empty() => self.tell(index, revision, Seen::Progress),
+            Some(index) => {
+                self.tell(index, revision, Seen::Events { events: response.events, more: response.fragment });
             }
             None if response.created || response.canceled => {
                 self.watcher.lock().failure.get_or_insert(format!("a watch was refused: {}", response.cancel_reason));
             }
             None => {
-                let standing = (0..self.starts.len()).filter(|place| self.starts[*place].1);
-                standing.for_each(|place| self.tell(place, revision, Seen::Progress));
+                let standing = (0..self.starts.len()).filter(|index| self.starts[*index].1);
+                standing.for_each(|index| self.tell(index, revision, Seen::Progress));
             }
         }
         Ok(())

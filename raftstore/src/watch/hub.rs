@@ -17,7 +17,7 @@ use crate::raft::WriterPermit;
 /// The ring's bounds. What has left it is read from the database.
 const RING_BYTES: usize = 4 << 20;
 const RING_CHANGES: usize = 16 << 10;
-/// By so much a watch follows that tells its client what it knows. What the client does with the answer takes less, and needs
+/// By so much a watch follows that tells its client what it knows. What the client does with the response takes less, and needs
 /// the processors.
 const LATER: Duration = Duration::from_millis(3);
 
@@ -29,7 +29,7 @@ const NEWS: u8 = 2;
 pub struct Hub {
     inner: Mutex<Inner>,
     next_stream: AtomicU64,
-    /// Transactions under way whose clients know of the changes from the answers.
+    /// Transactions under way whose clients know of the changes from the responses.
     knowing: AtomicUsize,
     pub streams: Gauge,
     pub watches: Gauge,
@@ -58,10 +58,10 @@ pub struct Bell {
     rung: AtomicU8,
     notify: Notify,
     /// Its client knows of its own changes.
-    is_patient: bool,
+    knows_own_changes: bool,
 }
 
-/// A transaction whose client knows of the change from the answer, for as long as it is under way.
+/// A transaction whose client knows of the change from the response, for as long as it is under way.
 pub struct Knowing<'h>(&'h Hub);
 
 impl Drop for Knowing<'_> {
@@ -131,7 +131,7 @@ impl Hub {
                 let Some(kv) = &event.event.kv else { continue };
                 for stream in inner.interest.of(&kv.key) {
                     let Some(bell) = inner.streams.get(&stream) else { continue };
-                    if is_known && bell.is_patient {
+                    if is_known && bell.knows_own_changes {
                         if bell.claim(WHAT_IS_KNOWN) {
                             inner.due_later.push(bell.clone());
                         }
@@ -152,7 +152,7 @@ impl Hub {
         }
     }
 
-    /// Whether these changes are one of one key that was asked for by a client that knows of it from the answer. Such clients
+    /// Whether these changes are one of one key that was asked for by a client that knows of it from the response. Such clients
     /// know only of what is alone: after a moment of silence, with no other transaction under way. A second API server at this
     /// store, which is here only while its own is gone, hears of it as late.
     fn is_known(&self, before: Option<Instant>, changes: &[Arc<Change>]) -> bool {
@@ -194,7 +194,7 @@ impl Hub {
     /// The changes from revision `first` on, as many as weigh about `limit` bytes.
     pub fn take(&self, first: i64, limit: usize) -> Taken {
         let inner = self.inner.lock();
-        // Whoever asks has seen a picture that reaches as far as it asks; pictures become visible before the ring grows.
+        // Whoever asks has seen a view that reaches as far as it asks; views become visible before the ring grows.
         if first > inner.revision {
             return Taken::NotHere;
         }
@@ -212,10 +212,10 @@ impl Hub {
         Taken::Changes(changes)
     }
 
-    /// A patient stream's client knows of its own changes from their answers.
-    pub fn join(&self, is_patient: bool) -> (u64, Arc<Bell>) {
+    /// Such a stream's client knows of its own changes from their responses.
+    pub fn join(&self, knows_own_changes: bool) -> (u64, Arc<Bell>) {
         let id = self.next_stream.fetch_add(1, Ordering::Relaxed);
-        let bell = Arc::new(Bell { is_patient, ..Bell::default() });
+        let bell = Arc::new(Bell { knows_own_changes, ..Bell::default() });
         self.inner.lock().streams.insert(id, bell.clone());
         self.streams.inc();
         (id, bell)
@@ -277,9 +277,9 @@ mod tests {
             let event = ChangeEvent { event: Event { kv: Some(kv), ..Default::default() }, previous: None };
             vec![Arc::new(Change { revision, events: vec![event] })]
         };
-        let (patient, its_bell) = hub.join(true);
+        let (accepting, its_bell) = hub.join(true);
         let (other, others_bell) = hub.join(false);
-        for stream in [patient, other] {
+        for stream in [accepting, other] {
             hub.inner.lock().interest.add(&KeyRange::new("a".into(), "b".into()), stream);
         }
         let publish = async |revision| {

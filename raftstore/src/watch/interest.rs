@@ -26,8 +26,8 @@ impl<Id: Copy + PartialEq> Interest<Id> {
     /// Removes one mention of `id` for this range.
     pub fn remove(&mut self, range: &KeyRange, id: Id) {
         let take = |ids: &mut Vec<Id>| {
-            if let Some(place) = ids.iter().position(|other| *other == id) {
-                ids.swap_remove(place);
+            if let Some(index) = ids.iter().position(|other| *other == id) {
+                ids.swap_remove(index);
             }
             ids.is_empty()
         };

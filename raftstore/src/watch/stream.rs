@@ -15,13 +15,13 @@ use keelson_wire::mvccpb::Event;
 use prost::Message as _;
 use tonic::Status;
 
-use super::answers::{Answers, Closed};
 use super::feed::{Watcher, changes};
 use super::hub::Bell;
 use super::interest::Interest;
+use super::responses::{Closed, Responses};
 use crate::mvcc::{KeyRange, MAX_RESPONSE_HINT, State};
 use crate::raft::Machine;
-use crate::refusal::Refusal;
+use crate::rejection::Rejection;
 
 /// Watches on one stream.
 const MAX_WATCHES: usize = 50_000;
@@ -32,13 +32,13 @@ const NO_WATCH: i64 = -1;
 pub struct Settings {
     /// How often a quiet watch that asked for it is told how far it is.
     pub progress_interval: Duration,
-    /// A client that takes no answer for this time is given up.
-    pub patience: Duration,
-    /// Fragments of answers for watches that want them are not larger.
+    /// A client that takes no response for this time is given up.
+    pub timeout: Duration,
+    /// Fragments of responses for watches that want them are not larger.
     pub fragment_bytes: usize,
     pub header: Arc<dyn Fn(i64) -> ResponseHeader + Send + Sync>,
-    /// The client knows of its own changes from their answers.
-    pub is_patient: bool,
+    /// The client knows of its own changes from their responses.
+    pub knows_own_changes: bool,
 }
 
 /// Why a stream ended.
@@ -61,7 +61,7 @@ enum Turn {
 pub struct WatchStream {
     machine: Arc<Machine>,
     settings: Settings,
-    answers: Answers,
+    responses: Responses,
     id: u64,
     bell: Arc<Bell>,
     watchers: BTreeMap<i64, Watcher>,
@@ -80,14 +80,14 @@ impl WatchStream {
         machine: Arc<Machine>,
         settings: Settings,
         mut requests: impl Stream<Item = Result<WatchRequest, Status>> + Unpin,
-        answers: Answers,
+        responses: Responses,
     ) {
-        let (id, bell) = machine.hub().join(settings.is_patient);
+        let (id, bell) = machine.hub().join(settings.knows_own_changes);
         let cursor = machine.revision();
         let mut stream = Self {
             machine,
             settings,
-            answers,
+            responses,
             id,
             bell: bell.clone(),
             watchers: BTreeMap::new(),
@@ -133,7 +133,7 @@ impl WatchStream {
                 }
                 Err(Ended::Disk(error)) => {
                     tracing::error!(%error, "a watch cannot read the history");
-                    let _ = stream.answers.send(Err(Status::internal(error.to_string()))).await;
+                    let _ = stream.responses.send(Err(Status::internal(error.to_string()))).await;
                     return;
                 }
             }
@@ -156,7 +156,7 @@ impl WatchStream {
         // As in etcd: no key means from the first key on.
         let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
         let range = KeyRange::new(key, request.range_end.clone());
-        let refusal = match &range {
+        let rejection = match &range {
             KeyRange::Span(start, end) if start >= end => Some("mvcc: watcher range is empty"),
             _ if self.watchers.contains_key(&request.watch_id) && request.watch_id != 0 => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream")
@@ -164,7 +164,7 @@ impl WatchStream {
             _ if self.watchers.len() >= MAX_WATCHES => Some("etcdserver: too many watches on the stream"),
             _ => None,
         };
-        if let Some(reason) = refusal {
+        if let Some(reason) = rejection {
             let response = WatchResponse {
                 watch_id: NO_WATCH,
                 created: true,
@@ -203,7 +203,7 @@ impl WatchStream {
         let response = WatchResponse { watch_id, created: true, ..self.response(now) };
         self.send(response).await?;
         if start > 0 && start < compacted {
-            return self.cancel(watch_id, compacted, &Refusal::Compacted.to_string()).await;
+            return self.cancel(watch_id, compacted, &Rejection::Compacted.to_string()).await;
         }
         self.advance().await
     }
@@ -303,7 +303,7 @@ impl WatchStream {
             return Ok(());
         };
         if watcher.next < state.compacted {
-            return self.cancel(watch_id, state.compacted, &Refusal::Compacted.to_string()).await;
+            return self.cancel(watch_id, state.compacted, &Rejection::Compacted.to_string()).await;
         }
         let batch = changes(self.machine.hub(), state, watcher.next, self.cursor, MAX_RESPONSE_HINT)?;
         if self.machine.compacted() > watcher.next {
@@ -334,7 +334,7 @@ impl WatchStream {
             .map(|(id, _)| *id)
             .collect();
         for watch_id in lost {
-            self.cancel(watch_id, state.compacted, &Refusal::Compacted.to_string()).await?;
+            self.cancel(watch_id, state.compacted, &Rejection::Compacted.to_string()).await?;
         }
         self.cursor = state.compacted - 1;
         Ok(())
@@ -376,7 +376,7 @@ impl WatchStream {
 
     /// Waits while the client does not read, for a while.
     async fn send(&self, response: WatchResponse) -> Result<(), Ended> {
-        self.answers.send(Ok(response)).await.map_err(Ended::Closed)
+        self.responses.send(Ok(response)).await.map_err(Ended::Closed)
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use crate::harness::{Cluster, Member, PATIENCE, get, own_loopback, put};
+use crate::harness::{Cluster, Member, TIMEOUT, get, own_loopback, put};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// An empty SETTINGS frame.
@@ -27,7 +27,7 @@ async fn is_ended(stream: &mut TcpStream, within: Duration) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_http2_is_ended_at_both_doors_and_the_member_goes_on() {
+async fn what_is_not_http2_is_ended_at_both_listeners_and_the_member_goes_on() {
     let mut cluster = Cluster::started(1);
     let mut kv = cluster.members[0].kv().await;
     let frame = |kind: u8, payload: &[u8]| {
@@ -50,7 +50,7 @@ async fn what_is_not_http2_is_ended_at_both_doors_and_the_member_goes_on() {
             let mut stream = TcpStream::connect(address).await.expect("connected");
             // It may have hung up before all of it was sent.
             let _ = stream.write_all(bytes).await;
-            assert!(is_ended(&mut stream, PATIENCE).await, "{name} at {address} goes on");
+            assert!(is_ended(&mut stream, TIMEOUT).await, "{name} at {address} goes on");
         }
         kv.put(put("k", *name)).await.unwrap_or_else(|error| panic!("after {name}: {error}"));
     }
@@ -58,7 +58,7 @@ async fn what_is_not_http2_is_ended_at_both_doors_and_the_member_goes_on() {
     let mut silent = TcpStream::connect(client_address(&cluster.members[0])).await.expect("connected");
     let mut slow = TcpStream::connect(cluster.members[0].peer_address()).await.expect("connected");
     slow.write_all(&PREFACE[..10]).await.expect("half a preface");
-    assert_eq!(tokio::join!(is_ended(&mut silent, PATIENCE), is_ended(&mut slow, PATIENCE)), (true, true));
+    assert_eq!(tokio::join!(is_ended(&mut silent, TIMEOUT), is_ended(&mut slow, TIMEOUT)), (true, true));
     assert!(cluster.members[0].stop(), "it ends in order");
 }
 

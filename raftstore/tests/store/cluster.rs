@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 use crate::harness::{Cluster, Member, get, prefix, put};
 
-/// Writes numbers in order to a key of its own, to whichever member answers; remembers what was acknowledged.
+/// Writes numbers in order to a key of its own, to whichever member responds; remembers what was acknowledged.
 async fn write(urls: Vec<String>, key: String, acknowledged: Arc<Mutex<BTreeMap<String, u64>>>, stop: Arc<AtomicBool>) {
     let mut number = 0_u64;
     let mut turn = key.len();
@@ -69,7 +69,7 @@ async fn killed_leaders_lose_nothing_that_was_acknowledged() {
         for (key, number) in acknowledged.iter() {
             let found = kv.range(get(key)).await.expect("read").into_inner();
             let value: u64 = String::from_utf8_lossy(&found.kvs[0].value).parse().expect("a number");
-            // A write whose answer was lost may have been made after the last one that was acknowledged.
+            // A write whose response was lost may have been made after the last one that was acknowledged.
             assert!(value >= *number, "{} has {value} of {key}, but {number} was acknowledged", member.name);
         }
     }

@@ -28,10 +28,10 @@ fn value(number: usize) -> Vec<u8> {
 /// With a log that no longer begins at its first entry, so that no state can be built from it.
 async fn filled(members: usize) -> Cluster {
     let mut cluster = Cluster::new(members);
-    let metrics = |place: usize| std::net::SocketAddr::from((crate::harness::own_loopback(), 9_000 + place as u16));
-    for (place, member) in cluster.members.iter_mut().enumerate() {
+    let metrics = |index: usize| std::net::SocketAddr::from((crate::harness::own_loopback(), 9_000 + index as u16));
+    for (index, member) in cluster.members.iter_mut().enumerate() {
         member.flags.extend(["--snapshot-count=50", "--snapshot-catchup-entries=20"].map(str::to_owned));
-        member.flags.push(format!("--listen-metrics-urls=http://{}", metrics(place)));
+        member.flags.push(format!("--listen-metrics-urls=http://{}", metrics(index)));
         member.start();
     }
     cluster.ready().await;
@@ -41,8 +41,8 @@ async fn filled(members: usize) -> Cluster {
         harness_wait(move || async move { kv.clone().put(put(&format!("/k{number:03}"), value(number))).await.is_ok() })
     };
     futures::future::join_all((0..KEYS).map(stored)).await;
-    for place in 0..members {
-        harness_wait(|| async { Member::metric(metrics(place), "keelson_raftstore_log_purged").await > Some(0.0) })
+    for index in 0..members {
+        harness_wait(|| async { Member::metric(metrics(index), "keelson_raftstore_log_purged").await > Some(0.0) })
             .await;
     }
     kv.put(put("last", "acknowledged")).await.expect("put");

@@ -34,7 +34,7 @@ async fn a_killed_member_has_everything_again() {
     assert!(cluster.members[0].stop());
 }
 
-/// Counts, by strace, the barriers on the log's file between the answers: a single client gets no answer without one.
+/// Counts, by strace, the barriers on the log's file between the responses: a single client gets no response without one.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_acknowledged_without_a_durability_barrier() {
     let mut cluster = Cluster::new(1);

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tonic::transport::Channel;
 
 /// A bound for what should take far less: a machine under load is slow, a hang is longer.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A loopback address that is this process' alone. A port found free on 127.0.0.1 may be the source port of somebody's
 /// connection by the time it is bound (source addresses are 127.0.0.1), or be found by a second process too.
@@ -131,7 +131,7 @@ impl Member {
             if let Some(status) = process.try_wait().expect("a child") {
                 break status;
             }
-            assert!(started.elapsed() < PATIENCE, "{} does not end", self.name);
+            assert!(started.elapsed() < TIMEOUT, "{} does not end", self.name);
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
         assert!(!status.success(), "{} ended well", self.name);
@@ -154,7 +154,7 @@ impl Member {
                 self.process = None;
                 return false;
             }
-            assert!(started.elapsed() < PATIENCE, "{} neither serves nor ends\n{}", self.name, self.log());
+            assert!(started.elapsed() < TIMEOUT, "{} neither serves nor ends\n{}", self.name, self.log());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         true
@@ -171,7 +171,7 @@ impl Member {
         maintenance.status(etcd::StatusRequest {}).await.expect("a status").into_inner().raft_term
     }
 
-    /// Connects as soon as the door is open.
+    /// Connects as soon as the port is open.
     pub async fn channel(&self) -> Channel {
         let endpoint = Channel::from_shared(self.client_url()).expect("a URL");
         let started = Instant::now();
@@ -179,7 +179,7 @@ impl Member {
             match endpoint.connect().await {
                 Ok(channel) => return channel,
                 Err(error) => {
-                    assert!(started.elapsed() < PATIENCE, "{} does not answer: {error}\n{}", self.name, self.log());
+                    assert!(started.elapsed() < TIMEOUT, "{} does not answer: {error}\n{}", self.name, self.log());
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
@@ -232,7 +232,7 @@ impl Cluster {
         self.ready().await;
         let started = Instant::now();
         loop {
-            for (place, member) in self.members.iter().enumerate() {
+            for (index, member) in self.members.iter().enumerate() {
                 if member.process.is_none() {
                     continue;
                 }
@@ -241,11 +241,11 @@ impl Cluster {
                 if let Ok(status) = maintenance.status(etcd::StatusRequest {}).await {
                     let status = status.into_inner();
                     if status.header.is_some_and(|header| header.member_id == status.leader) {
-                        return place;
+                        return index;
                     }
                 }
             }
-            assert!(started.elapsed() < PATIENCE, "nobody leads");
+            assert!(started.elapsed() < TIMEOUT, "nobody leads");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

@@ -162,15 +162,15 @@ async fn election(program: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_health_check_is_answered() {
+async fn a_health_check_gets_a_response() {
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_check_response::ServingStatus;
     use tonic_health::pb::health_client::HealthClient;
     let cluster = Cluster::started(1);
     let mut health = HealthClient::new(cluster.members[0].channel().await);
     let all = HealthCheckRequest { service: String::new() };
-    let answer = health.check(all).await.expect("an answer").into_inner();
-    assert_eq!(answer.status(), ServingStatus::Serving);
+    let response = health.check(all).await.expect("an answer").into_inner();
+    assert_eq!(response.status(), ServingStatus::Serving);
     let unknown = HealthCheckRequest { service: "no such service".to_owned() };
     assert_eq!(health.check(unknown).await.expect_err("it is unknown").code(), tonic::Code::NotFound);
 }

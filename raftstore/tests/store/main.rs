@@ -21,7 +21,7 @@ mod watching;
 async fn harness_wait<Holds: Future<Output = bool>>(mut holds: impl FnMut() -> Holds) {
     let started = std::time::Instant::now();
     while !holds().await {
-        assert!(started.elapsed() < harness::PATIENCE, "the condition does not come to hold");
+        assert!(started.elapsed() < harness::TIMEOUT, "the condition does not come to hold");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }

@@ -23,8 +23,8 @@ async fn is_there(kv: &mut KvClient<Channel>, revision: i64) -> bool {
             assert_eq!(found.into_inner().kvs[0].mod_revision, revision);
             true
         }
-        Err(refusal) => {
-            assert_eq!(refusal.message(), "etcdserver: mvcc: required revision has been compacted");
+        Err(rejection) => {
+            assert_eq!(rejection.message(), "etcdserver: mvcc: required revision has been compacted");
             false
         }
     }
@@ -89,7 +89,7 @@ async fn a_time_of_history_is_kept_and_older_goes_whoever_leads() {
     let (mut has_gone, mut was_kept) = (false, 0);
     let started = Instant::now();
     while !has_gone {
-        assert!(started.elapsed() < crate::harness::PATIENCE, "what is old is kept");
+        assert!(started.elapsed() < crate::harness::TIMEOUT, "what is old is kept");
         let leader = cluster.leader().await;
         let next = (leader + 1) % 3;
         let mut maintenance = etcd::maintenance_client::MaintenanceClient::new(cluster.members[leader].channel().await);

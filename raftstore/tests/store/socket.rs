@@ -1,4 +1,4 @@
-//! A client door that is a file.
+//! A client listener that is a file.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio_util::codec::Framed;
 use tonic::transport::Endpoint;
 
-use crate::harness::{Cluster, PATIENCE, get, put};
+use crate::harness::{Cluster, TIMEOUT, get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_socket_is_its_owners_and_is_taken_over_from_a_member_that_was_killed() {
@@ -29,7 +29,7 @@ async fn a_socket_is_its_owners_and_is_taken_over_from_a_member_that_was_killed(
         loop {
             match Endpoint::from_shared(url.clone()).expect("a URL").connect().await {
                 Ok(channel) => return KvClient::new(channel),
-                Err(error) => assert!(started.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(started.elapsed() < TIMEOUT, "{error}"),
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -58,9 +58,9 @@ async fn a_socket_is_its_owners_and_is_taken_over_from_a_member_that_was_killed(
 async fn line_to(socket: &Path) -> Framed<UnixStream, Messages<PipelineRequest, PipelineResponse>> {
     let mut stream = UnixStream::connect(socket).await.expect("a socket");
     stream.write_all(PREFACE).await.expect("sent");
-    let mut answer = [0; PREFACE.len()];
-    stream.read_exact(&mut answer).await.expect("greeted");
-    assert_eq!(&answer, PREFACE);
+    let mut response = [0; PREFACE.len()];
+    stream.read_exact(&mut response).await.expect("greeted");
+    assert_eq!(&response, PREFACE);
     Framed::new(stream, Messages::up_to(1 << 20))
 }
 

@@ -8,7 +8,7 @@ use keelson_wire::raft::{AppendRequest, IdentifyRequest, ProposeRequest, Vote, V
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 
-use crate::harness::{Cluster, Member, PATIENCE, get, own_loopback, put};
+use crate::harness::{Cluster, Member, TIMEOUT, get, own_loopback, put};
 
 struct Authority {
     pem: String,
@@ -43,7 +43,7 @@ impl Authority {
     }
 }
 
-/// Both doors by TLS, with these files (CA, certificate, key). The URLs of clients and of peers.
+/// Both listeners by TLS, with these files (CA, certificate, key). The URLs of clients and of peers.
 fn secure(member: &mut Member, clients: &[String; 3], peers: &[String; 3]) -> (String, String) {
     let url = |port: u16| format!("https://{}:{port}", own_loopback());
     let (client_url, peer_url) = (url(member.client_port), url(member.peer_port));
@@ -63,11 +63,11 @@ fn secure(member: &mut Member, clients: &[String; 3], peers: &[String; 3]) -> (S
     (client_url, peer_url)
 }
 
-/// As soon as the door is open.
+/// As soon as the port is open.
 async fn first_put(kv: &mut KvClient<Channel>) {
     let started = std::time::Instant::now();
     while let Err(status) = kv.put(put("a", "1")).await {
-        assert!(started.elapsed() < PATIENCE, "{status}");
+        assert!(started.elapsed() < TIMEOUT, "{status}");
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
 }
@@ -103,7 +103,7 @@ async fn only_the_names_on_the_list_come_in() {
     assert_eq!(api.range(get("a")).await.expect("read").into_inner().count, 1);
 }
 
-/// Clients and peers have CAs of their own, and a certificate of the one is worth nothing at the other's door.
+/// Clients and peers have CAs of their own, and a certificate of the one is worth nothing at the other's listener.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_authorities_and_another_clusters_peer() {
     let mut cluster = Cluster::new(1);
@@ -127,9 +127,9 @@ async fn two_authorities_and_another_clusters_peer() {
     let mut kv = KvClient::new(connect(&client_url, &clients, &clients));
     first_put(&mut kv).await;
     let mut wrong = KvClient::new(connect(&client_url, &clients, &peers));
-    wrong.range(get("a")).await.expect_err("a peer's certificate at the clients' door");
+    wrong.range(get("a")).await.expect_err("a peer's certificate at the clients' listener");
     let mut wrong = RaftClient::new(connect(&peer_url, &peers, &clients));
-    wrong.identify(IdentifyRequest { asker: 0 }).await.expect_err("a client's certificate at the peers' door");
+    wrong.identify(IdentifyRequest { asker: 0 }).await.expect_err("a client's certificate at the peers' listener");
 
     let mut peer = RaftClient::new(connect(&peer_url, &peers, &peers));
     let own = peer.identify(IdentifyRequest { asker: 0 }).await.expect("it says who it is").into_inner();
@@ -146,7 +146,7 @@ async fn two_authorities_and_another_clusters_peer() {
     refused(peer.pre_vote(ask).await.expect_err("a pre-vote"));
     refused(peer.propose(ProposeRequest { cluster_id: other, ..Default::default() }).await.expect_err("a proposal"));
     let append = AppendRequest { cluster_id: other, target: id, vote, ..Default::default() };
-    let mut answers = peer.append(futures::stream::iter([append])).await.expect("a stream").into_inner();
-    assert!(!matches!(answers.message().await, Ok(Some(_))), "an append of another cluster is answered");
+    let mut responses = peer.append(futures::stream::iter([append])).await.expect("a stream").into_inner();
+    assert!(!matches!(responses.message().await, Ok(Some(_))), "an append of another cluster is answered");
     assert_eq!(kv.put(put("a", "2")).await.expect("it still leads").into_inner().header.expect("a header").revision, 3);
 }

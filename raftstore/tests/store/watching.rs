@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::harness::{Cluster, Member, PATIENCE, put};
+use crate::harness::{Cluster, Member, TIMEOUT, put};
 
 struct Watching {
     requests: mpsc::Sender<etcd::WatchRequest>,
@@ -30,7 +30,7 @@ impl Watching {
         self.requests.send(etcd::WatchRequest { request_union: Some(request) }).await.expect("asked");
     }
 
-    /// One watch of each key, asked for without waiting for the answers.
+    /// One watch of each key, asked for without waiting for the responses.
     async fn create(&mut self, keys: Vec<String>) {
         let (requests, count) = (self.requests.clone(), keys.len());
         tokio::spawn(async move {
@@ -46,7 +46,7 @@ impl Watching {
     }
 
     async fn next(&mut self) -> etcd::WatchResponse {
-        let next = tokio::time::timeout(PATIENCE, self.responses.message()).await.expect("in time");
+        let next = tokio::time::timeout(TIMEOUT, self.responses.message()).await.expect("in time");
         next.expect("no error").expect("not ended")
     }
 }
@@ -143,7 +143,7 @@ async fn a_watch_that_is_not_read_holds_up_nobody_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pipeline_answers_every_call_by_its_id() {
+async fn the_pipeline_responds_to_every_call_by_its_id() {
     let cluster = Cluster::started(1);
     let mut store = StoreClient::new(cluster.members[0].channel().await);
     let put_call = |id: u64| Call { id, request: Some(Asked::Put(put(&format!("k{id}"), "v"))), ..Call::default() };
@@ -155,13 +155,13 @@ async fn the_pipeline_answers_every_call_by_its_id() {
     let mut answered = BTreeMap::new();
     while answered.len() < 101 {
         let response = responses.message().await.expect("no error").expect("not ended");
-        answered.extend(response.answers.into_iter().map(|answer| (answer.id, answer.response)));
+        answered.extend(response.answers.into_iter().map(|reply| (reply.id, reply.response)));
     }
     let Some(Some(answer::Response::Failure(failure))) = answered.remove(&200) else { panic!("no key was taken") };
     assert_eq!(failure.message, "etcdserver: key is not provided");
     let mut revisions: Vec<i64> = answered
         .into_values()
-        .map(|answer| match answer {
+        .map(|reply| match reply {
             Some(answer::Response::Put(put)) => put.header.expect("a header").revision,
             other => panic!("{other:?}"),
         })
@@ -200,7 +200,7 @@ async fn ten_thousand_watches_of_one_connection_each_see_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_takes_no_answers_is_given_up_with_a_reason_and_can_go_on_behind_them() {
+async fn who_takes_no_responses_is_given_up_with_a_reason_and_can_go_on_behind_them() {
     let mut cluster = Cluster::new(1);
     cluster.members[0].flags.push("--watch-stall-timeout=100ms".to_owned());
     cluster.members[0].start();

@@ -148,9 +148,9 @@ impl Simulation {
                 };
                 (best(&choices, first).map(|node| node.name().to_owned()).unwrap_or_default(), equals, Vec::new())
             }
-            Err(refusals) => match make_room(&self.cluster, pod, &refusals) {
+            Err(rejections) => match make_room(&self.cluster, pod, &rejections) {
                 Ok(candidate) => (candidate.node, 0, candidate.victims),
-                Err(_) => return Outcome::Unfit(refusals.summary(nodes).1),
+                Err(_) => return Outcome::Unfit(rejections.summary(nodes).1),
             },
         };
         // An extender may be slow, and may count what it is asked.

@@ -6,15 +6,15 @@ use keelson_objects::quantity::Quantity;
 use keelson_questions::scheduler::{Verdict, Verdicts};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
-use crate::decide::{Refusals, survey};
+use crate::decide::{Rejections, survey};
 use crate::filters::{Plugin, Rejection, devices, tolerates};
 
 const MOST_NODES: usize = 10;
 
 pub(super) fn of(cluster: &ClusterState, pod: &PodInfo) -> Verdicts {
-    let Err(Refusals::ByNodes(mut all)) = survey(cluster, pod, 0) else { return Verdicts::default() };
+    let Err(Rejections::ByNodes(mut all)) = survey(cluster, pod, 0) else { return Verdicts::default() };
     // Filters run in the order of their plugins, so a later one has seen a node that comes closer.
-    all.sort_by_key(|(node, refusal)| (Reverse(refusal.plugin), node.requested.milli_cpu - node.allocatable.milli_cpu));
+    all.sort_by_key(|(node, refused)| (Reverse(refused.plugin), node.requested.milli_cpu - node.allocatable.milli_cpu));
     let nodes = all.iter().take(MOST_NODES).map(|(node, rejection)| verdict(pod, node, rejection)).collect();
     Verdicts { nodes, omitted: all.len().saturating_sub(MOST_NODES) }
 }

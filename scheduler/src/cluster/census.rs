@@ -1,6 +1,6 @@
 //! Tallies that follow every change, so that no decision walks over all pods.
 //!
-//! Pods of one workload ask the same questions. The first one pays for a walk; the answer is then kept current for as long
+//! Pods of one workload ask the same questions. The first one pays for a walk; the result is then kept current for as long
 //! as it is among the last that were asked for.
 
 use std::collections::{BTreeMap, HashMap};
@@ -38,7 +38,7 @@ impl Census {
     ) -> Arc<Tally> {
         let mut asked = self.asked.lock();
         let tally = match asked.iter().rposition(|kept| kept.topology == topology && kept.subject == subject) {
-            Some(place) => asked.remove(place),
+            Some(index) => asked.remove(index),
             None => self.walk(Tally::new(subject, topology), nodes, namespaces),
         };
         if asked.len() == KEPT {

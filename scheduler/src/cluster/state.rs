@@ -21,7 +21,7 @@ pub enum NodeChange {
 }
 
 /// Where a pod is counted.
-struct Place {
+struct Location {
     node: String,
     pod: Arc<PodInfo>,
     assumed: bool,
@@ -31,7 +31,7 @@ struct Place {
 #[derive(Default)]
 pub struct ClusterState {
     nodes: BTreeMap<String, NodeInfo>,
-    places: HashMap<ObjectKey, Place>,
+    locations: HashMap<ObjectKey, Location>,
     namespaces: Namespaces,
     census: Census,
     /// On how many nodes each image is.
@@ -192,8 +192,8 @@ impl ClusterState {
 
     pub fn set_node(&mut self, node: Arc<Node>) -> NodeChange {
         let name = node.metadata.name.clone().unwrap_or_default();
-        if let Err(place) = self.names.binary_search(&name) {
-            self.names.insert(place, name.clone());
+        if let Err(index) = self.names.binary_search(&name) {
+            self.names.insert(index, name.clone());
         }
         let info = self.nodes.entry(name).or_default();
         let change = match &info.node {
@@ -220,8 +220,8 @@ impl ClusterState {
     /// The node is gone; its pods are still counted on it until they are gone, too.
     pub fn remove_node(&mut self, name: &str) {
         let Some(info) = self.nodes.get_mut(name) else { return };
-        let Ok(place) = self.names.binary_search_by(|other| other.as_str().cmp(name)) else { return };
-        self.names.remove(place);
+        let Ok(index) = self.names.binary_search_by(|other| other.as_str().cmp(name)) else { return };
+        self.names.remove(index);
         self.census.shift_node(info, -1, &self.namespaces);
         info.node = None;
         info.domains.clear();
@@ -237,12 +237,12 @@ impl ClusterState {
     /// became free.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>) -> Option<String> {
         let node = pod.node_name()?.to_owned();
-        let freed = match self.places.get(&pod.key) {
-            Some(place) if place.node != node || place.pod.uid() != pod.uid() => self.remove_pod(&pod.key.clone()),
+        let freed = match self.locations.get(&pod.key) {
+            Some(index) if index.node != node || index.pod.uid() != pod.uid() => self.remove_pod(&pod.key.clone()),
             _ => None,
         };
-        let place = Place { node: node.clone(), pod: pod.clone(), assumed: false };
-        self.places.insert(pod.key.clone(), place);
+        let index = Location { node: node.clone(), pod: pod.clone(), assumed: false };
+        self.locations.insert(pod.key.clone(), index);
         // Somebody else may have bound it.
         let promised = self.end_nomination(&pod.key);
         let before = self.count(pod.clone(), &node);
@@ -252,16 +252,16 @@ impl ClusterState {
 
     /// Counts a pod on the node that it was just given. Gives the node back on which room is no longer kept for it.
     pub fn assume(&mut self, pod: Arc<PodInfo>, node: &str) -> Option<String> {
-        let place = Place { node: node.to_owned(), pod: pod.clone(), assumed: true };
+        let index = Location { node: node.to_owned(), pod: pod.clone(), assumed: true };
         let promised = self.end_nomination(&pod.key);
-        self.places.insert(pod.key.clone(), place);
+        self.locations.insert(pod.key.clone(), index);
         self.count(pod, node);
         promised
     }
 
     /// Whether the pod (with this uid) was given a node and is not seen bound yet.
     pub fn is_assumed(&self, key: &ObjectKey, uid: &str) -> bool {
-        self.places.get(key).is_some_and(|place| place.assumed && place.pod.uid() == uid)
+        self.locations.get(key).is_some_and(|index| index.assumed && index.pod.uid() == uid)
     }
 
     /// The binding did not come about.
@@ -271,15 +271,15 @@ impl ClusterState {
 
     /// Forgets an earlier pod of the same name; the node that it was counted on.
     pub fn remove_predecessor(&mut self, key: &ObjectKey, uid: &str) -> Option<String> {
-        let is_other = self.places.get(key).is_some_and(|place| place.pod.uid() != uid);
+        let is_other = self.locations.get(key).is_some_and(|index| index.pod.uid() != uid);
         if is_other { self.remove_pod(key) } else { None }
     }
 
     /// The pod is gone or finished; the node that it was counted on, or that room was kept on for it.
     pub fn remove_pod(&mut self, key: &ObjectKey) -> Option<String> {
         let promised = self.end_nomination(key);
-        let Some(place) = self.places.remove(key) else { return promised };
-        if let Some(info) = self.nodes.get_mut(&place.node) {
+        let Some(index) = self.locations.remove(key) else { return promised };
+        if let Some(info) = self.nodes.get_mut(&index.node) {
             let pod = info.remove_pod(key);
             pod.iter().for_each(|pod| self.census.shift_pod(pod, info, -1, &self.namespaces));
             for (claim, _) in pod.iter().flat_map(|pod| &pod.claims) {
@@ -293,10 +293,10 @@ impl ClusterState {
             pod.iter().for_each(|pod| uncount(&mut self.priorities, pod.priority));
             self.pod_changes.extend(PodChange::between(pod, None));
             if info.is_void() {
-                self.nodes.remove(&place.node);
+                self.nodes.remove(&index.node);
             }
         }
-        Some(place.node)
+        Some(index.node)
     }
 }
 

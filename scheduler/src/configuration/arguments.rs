@@ -50,10 +50,10 @@ pub(super) fn heed(profile: &mut Profile, plugin: &str, field: &str, value: &Val
         ("PodTopologySpread", "defaultConstraints") => {
             let constraints = Vec::<TopologySpreadConstraint>::deserialize(value)?;
             for constraint in &constraints {
-                let wish = (constraint.topology_key.clone(), i64::from(constraint.max_skew));
-                profile.default_spread.get_or_insert_default().push(wish);
+                let preference = (constraint.topology_key.clone(), i64::from(constraint.max_skew));
+                profile.default_spread.get_or_insert_default().push(preference);
             }
-            // One that is required counts as a wish.
+            // One that is required counts as a preference.
             return Ok(constraints.iter().all(|constraint| constraint.when_unsatisfiable == "ScheduleAnyway"));
         }
         _ => return Ok(false),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::{ClusterState, NodeInfo};
-use crate::filters::{Plugin, Refusal, Rejection};
+use crate::filters::{Plugin, Rejection, SharedRejection};
 
 /// Why a pod has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,48 +30,48 @@ const NO_NODES: &str = "no nodes available to schedule pods";
 
 /// What an [`Unfit`] says, with nothing copied for each node.
 #[derive(Debug)]
-pub(crate) enum Refusals<'a> {
+pub(crate) enum Rejections<'a> {
     /// No node was looked at.
     Everywhere(Rejection),
-    ByNodes(Vec<(&'a NodeInfo, Refusal)>),
+    ByNodes(Vec<(&'a NodeInfo, SharedRejection)>),
 }
 
-impl<'a> Refusals<'a> {
+impl<'a> Rejections<'a> {
     /// Nodes that have gone meanwhile are left out.
-    pub fn of(cluster: &'a ClusterState, rejections: impl Iterator<Item = (String, Rejection)>) -> Refusals<'a> {
+    pub fn of(cluster: &'a ClusterState, rejections: impl Iterator<Item = (String, Rejection)>) -> Rejections<'a> {
         let known = rejections.filter_map(|(name, rejection)| Some((cluster.node(&name)?, Cow::Owned(rejection))));
-        Refusals::ByNodes(known.collect())
+        Rejections::ByNodes(known.collect())
     }
 
     pub fn unfit(&self, cluster: &ClusterState) -> Unfit {
         let named = |node: &NodeInfo, rejection: &Rejection| (node.name().to_owned(), rejection.clone());
         let rejections = match self {
-            Refusals::Everywhere(rejection) => cluster.nodes().map(|node| named(node, rejection)).collect(),
-            Refusals::ByNodes(all) => all.iter().map(|(node, refusal)| named(node, refusal)).collect(),
+            Rejections::Everywhere(rejection) => cluster.nodes().map(|node| named(node, rejection)).collect(),
+            Rejections::ByNodes(all) => all.iter().map(|(node, refused)| named(node, refused)).collect(),
         };
         Unfit { rejections, nodes: cluster.node_count() }
     }
 
     /// The nodes that may do without some of their pods.
     pub fn resolvable(&self) -> impl Iterator<Item = &'a NodeInfo> {
-        let all = if let Refusals::ByNodes(all) = self { &all[..] } else { &[] };
-        all.iter().filter(|(_, refusal)| refusal.resolvable).map(|(node, _)| *node)
+        let all = if let Rejections::ByNodes(all) = self { &all[..] } else { &[] };
+        all.iter().filter(|(_, rejection)| rejection.resolvable).map(|(node, _)| *node)
     }
 
     /// The plugins that refused, and upstream's text without the part on preemption.
     pub fn summary(&self, nodes: usize) -> (BTreeSet<Plugin>, String) {
         let mut plugins = BTreeSet::new();
         let message = match self {
-            Refusals::Everywhere(rejection) => {
+            Rejections::Everywhere(rejection) => {
                 plugins.insert(rejection.plugin);
                 format!("0/{nodes} nodes are available: {}.", rejection.reasons.join(", "))
             }
-            Refusals::ByNodes(all) => {
+            Rejections::ByNodes(all) => {
                 let mut reasons = Reasons::default();
                 for same in all.chunk_by(|(_, one), (_, next)| std::ptr::eq(&**one, &**next)) {
-                    let (_, refusal) = &same[0];
-                    plugins.insert(refusal.plugin);
-                    refusal.reasons.iter().for_each(|reason| reasons.add(reason, same.len()));
+                    let (_, refused) = &same[0];
+                    plugins.insert(refused.plugin);
+                    refused.reasons.iter().for_each(|reason| reasons.add(reason, same.len()));
                 }
                 reasons.histogram(nodes)
             }

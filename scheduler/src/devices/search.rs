@@ -120,16 +120,16 @@ impl<'a> Search<'a> {
             return self.satisfy(index + 1);
         }
         let claim = self.requests[index].claim;
-        for place in first..(candidates.devices.len() + 1).saturating_sub(count) {
+        for position in first..(candidates.devices.len() + 1).saturating_sub(count) {
             self.spend(1 + self.picks.len() as u64)?;
-            let pick = Pick { claim, alternative, candidate: candidates.devices[place].clone() };
+            let pick = Pick { claim, alternative, candidate: candidates.devices[position].clone() };
             if self.is_free(&pick)
                 && self.meets_constraints(&pick)
                 && self.has_capacity(&pick)
                 && self.has_counters(&pick)
             {
                 self.picks.push(pick);
-                if self.pick(index, alternative, candidates, place + 1, count - 1)? {
+                if self.pick(index, alternative, candidates, position + 1, count - 1)? {
                     return Ok(true);
                 }
                 self.picks.pop();

@@ -1,7 +1,7 @@
 //! Extenders: servers beside the scheduler that have a say in where pods go, asked by HTTP as upstream asks them
 //! (`k8s.io/kube-scheduler/extender/v1`).
 //!
-//! They are asked about the nodes that do and their answers come as mail, so that no decision waits for them.
+//! They are asked about the nodes that do and their responses come as mail, so that no decision waits for them.
 
 mod preemption;
 mod wire;
@@ -19,7 +19,7 @@ use crate::filters::{Plugin, Rejection};
 pub(crate) use preemption::vet;
 use wire::{Tls, member};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Extenders give up to 10, plugins up to 100.
 const SCALE: i64 = 10;
 
@@ -82,8 +82,8 @@ impl Extender {
         let arguments = json!({
             "PodName": &*pod.key.name, "PodNamespace": &*pod.key.namespace, "PodUID": pod.uid(), "Node": node,
         });
-        let answer = self.ask(&self.bind_verb, &arguments).await?;
-        match member(&answer, "Error").as_str() {
+        let response = self.ask(&self.bind_verb, &arguments).await?;
+        match member(&response, "Error").as_str() {
             None | Some("") => Ok(()),
             Some(why) => Err(why.to_owned()),
         }
@@ -100,8 +100,8 @@ impl Extender {
     }
 
     async fn prioritize(&self, pod: &Value, choices: &mut [Choice]) -> Result<(), String> {
-        let answer = self.ask(&self.prioritize_verb, &self.arguments(pod, choices)).await?;
-        for one in answer.as_array().into_iter().flatten() {
+        let response = self.ask(&self.prioritize_verb, &self.arguments(pod, choices)).await?;
+        for one in response.as_array().into_iter().flatten() {
             let (host, score) = (member(one, "Host").as_str(), member(one, "Score").as_i64().unwrap_or_default());
             if let Some((_, sum)) = choices.iter_mut().find(|(node, _)| Some(name(node)) == host) {
                 *sum = sum.saturating_add(score.saturating_mul(self.weight).saturating_mul(SCALE));
@@ -121,11 +121,11 @@ impl Extender {
 
     async fn ask(&self, verb: &str, arguments: &Value) -> Result<Value, String> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
-        let patience = crate::options::duration(&self.http_timeout).unwrap_or(PATIENCE);
+        let timeout = crate::options::duration(&self.http_timeout).unwrap_or(TIMEOUT);
         let asking = wire::post(&url, &self.tls_config, self.enable_https, arguments);
-        let answer =
-            tokio::time::timeout(patience, asking).await.unwrap_or_else(|_| Err("the request timed out".into()));
-        match answer.map_err(|error| format!("Post {url:?}: {error}"))? {
+        let response =
+            tokio::time::timeout(timeout, asking).await.unwrap_or_else(|_| Err("the request timed out".into()));
+        match response.map_err(|error| format!("Post {url:?}: {error}"))? {
             (200, body) => serde_json::from_slice(&body).map_err(|error| format!("Post {url:?}: {error}")),
             (code, _) => Err(format!("failed {verb} with extender at URL {url}, code {code}")),
         }
@@ -135,10 +135,10 @@ impl Extender {
 /// Those of a configuration in the order in which they are asked: those that may be passed over come last.
 pub(crate) fn checked(mut extenders: Vec<Extender>) -> Result<Vec<Extender>, String> {
     let is_weightless = |extender: &Extender| !extender.prioritize_verb.is_empty() && extender.weight <= 0;
-    if let Some(place) = extenders.iter().position(is_weightless) {
-        let weight = extenders[place].weight;
+    if let Some(index) = extenders.iter().position(is_weightless) {
+        let weight = extenders[index].weight;
         return Err(format!(
-            "extenders[{place}].weight: Invalid value: {weight}: must have a positive weight applied to it"
+            "extenders[{index}].weight: Invalid value: {weight}: must have a positive weight applied to it"
         ));
     }
     if let binders @ 2.. = extenders.iter().filter(|extender| extender.binds()).count() {
@@ -163,8 +163,8 @@ pub async fn advise(
         if choices.is_empty() {
             break;
         }
-        let answer = extender.ask(&extender.filter_verb, &extender.arguments(object, &choices)).await;
-        if let Err(error) = answer.and_then(|answer| filter(&answer, &mut choices, &mut advice)) {
+        let response = extender.ask(&extender.filter_verb, &extender.arguments(object, &choices)).await;
+        if let Err(error) = response.and_then(|response| filter(&response, &mut choices, &mut advice)) {
             extender.excuse(pod, error)?;
         }
     }
@@ -197,12 +197,12 @@ fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn filter(answer: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Result<(), String> {
-    if let Some(why) = member(answer, "Error").as_str().filter(|why| !why.is_empty()) {
+fn filter(response: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Result<(), String> {
+    if let Some(why) = member(response, "Error").as_str().filter(|why| !why.is_empty()) {
         return Err(why.to_owned());
     }
-    let names = member(answer, "NodeNames").as_array();
-    let nodes = member(member(answer, "Nodes"), "items").as_array();
+    let names = member(response, "NodeNames").as_array();
+    let nodes = member(member(response, "Nodes"), "items").as_array();
     let is_left = |node: &Node| match (names, nodes) {
         (Some(names), _) => names.iter().any(|left| left.as_str() == Some(name(node))),
         (None, Some(nodes)) => {
@@ -212,7 +212,7 @@ fn filter(answer: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Res
     };
     let failed = [("FailedAndUnresolvableNodes", false), ("FailedNodes", true)];
     for (node, _) in choices.extract_if(.., |(node, _)| !is_left(node)) {
-        let said = |(list, resolvable)| Some((member(answer, list).get(name(&node))?.as_str()?, resolvable));
+        let said = |(list, resolvable)| Some((member(response, list).get(name(&node))?.as_str()?, resolvable));
         let (why, resolvable) =
             failed.into_iter().find_map(said).unwrap_or(("node(s) were turned down by an extender", false));
         advice.rejections.push((name(&node).to_owned(), Rejection::new(Plugin::Extender, why, resolvable)));
@@ -227,12 +227,12 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 
     /// Answers each request in turn, and says what was asked.
-    async fn server(answers: Vec<Value>) -> (u16, tokio::task::JoinHandle<Vec<String>>) {
+    async fn server(responses: Vec<Value>) -> (u16, tokio::task::JoinHandle<Vec<String>>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a socket");
         let port = listener.local_addr().expect("an address").port();
         let serving = tokio::spawn(async move {
             let mut asked = Vec::new();
-            for answer in answers {
+            for response in responses {
                 let (stream, _) = listener.accept().await.expect("a caller");
                 let mut stream = tokio::io::BufReader::new(stream);
                 let mut head = String::new();
@@ -243,9 +243,9 @@ mod tests {
                 let length: usize = length.and_then(|length| length.parse().ok()).expect("a length");
                 stream.read_exact(&mut vec![0; length]).await.expect("a body");
                 asked.push(head.lines().next().unwrap_or_default().to_owned());
-                let body = answer.to_string();
-                let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-                stream.write_all(answer.as_bytes()).await.expect("written");
+                let body = response.to_string();
+                let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                stream.write_all(response.as_bytes()).await.expect("written");
             }
             asked
         });
@@ -254,11 +254,11 @@ mod tests {
 
     #[tokio::test]
     async fn an_extender_leaves_some_nodes_and_likes_one_best() {
-        let answers = vec![
+        let responses = vec![
             json!({"nodeNames": ["a", "b"], "failedNodes": {"c": "too far"}, "error": ""}),
             json!([{"host": "a", "score": 1}, {"host": "b", "score": 7}]),
         ];
-        let (port, serving) = server(answers).await;
+        let (port, serving) = server(responses).await;
         let extender: Extender = serde_json::from_value(json!({
             "urlPrefix": format!("http://127.0.0.1:{port}/x/"), "filterVerb": "filter", "prioritizeVerb": "prioritize",
             "weight": 2, "nodeCacheCapable": true,

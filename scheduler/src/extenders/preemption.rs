@@ -50,11 +50,11 @@ async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[
     Ok(json!({"Pod": pod, list: nodes}))
 }
 
-fn revised(extender: &Extender, answer: &Value, offers: &[Offer]) -> Result<Vec<Offer>, String> {
+fn revised(extender: &Extender, response: &Value, offers: &[Offer]) -> Result<Vec<Offer>, String> {
     let mut left = Vec::new();
     for offer in offers {
         let node = &offer.candidate.node;
-        let Some(said) = member(answer, "NodeNameToMetaVictims").get(node) else { continue };
+        let Some(said) = member(response, "NodeNameToMetaVictims").get(node) else { continue };
         let resident = |victim: &Value| {
             let uid = member(victim, "UID").as_str().unwrap_or_default();
             offer.residents.iter().find(|pod| pod.uid() == uid).cloned().ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! One request to an extender, and its answer.
+//! One request to an extender, and its response.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl Tls {
     }
 }
 
-/// The code and the body of the answer. As upstream has it, `enable_https` without a CA takes whoever answers.
+/// The code and the body of the response. As upstream has it, `enable_https` without a CA takes whoever responds.
 pub(super) async fn post(url: &str, tls: &Tls, enable_https: bool, body: &Value) -> Result<(u16, Bytes), BoxError> {
     let uri: Uri = url.parse()?;
     let host = without_brackets(uri.host().ok_or("the URL has no host")?);

@@ -17,7 +17,7 @@ pub mod volumes;
 
 pub use node_affinity::matches_term;
 pub use rejection::{Plugin, Rejection};
-pub(crate) use rejection::{Refusal, Verdict};
+pub(crate) use rejection::{SharedRejection, Verdict};
 pub use taints::tolerates;
 pub(crate) use trial::Trial;
 pub use volume_limits::filter as attachable;
@@ -85,7 +85,7 @@ pub fn filter(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(),
 }
 
 /// The first of all plugins that rejects the node.
-pub(crate) fn judge(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Verdict {
+pub(crate) fn evaluate(cluster: &ClusterState, prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Verdict {
     among_nominated(prepared.local.iter().copied(), pod, node)?;
     if !pod.claims.is_empty() {
         storage(cluster, prepared, pod, node).map_err(Cow::Owned)?;
@@ -144,7 +144,7 @@ pub(crate) fn has_room(pod: &PodInfo, node: &NodeInfo) -> bool {
 fn among_nominated(mut filters: impl Iterator<Item = Local>, pod: &PodInfo, node: &NodeInfo) -> Verdict {
     match filters.try_for_each(|filter| filter(pod, node)) {
         verdict if node.nominated_before(pod).next().is_none() => verdict,
-        Err(refusal) if refusal.plugin < Plugin::NodePorts => Err(refusal),
+        Err(rejection) if rejection.plugin < Plugin::NodePorts => Err(rejection),
         _ => Trial::new(pod, node).has_room(),
     }
 }

@@ -36,9 +36,9 @@ impl Rejection {
 }
 
 /// A pod that fits nowhere is refused by thousands of nodes for a few reasons, so the usual ones are made once.
-pub(crate) type Refusal = Cow<'static, Rejection>;
+pub(crate) type SharedRejection = Cow<'static, Rejection>;
 
-pub(crate) type Verdict = Result<(), Refusal>;
+pub(crate) type Verdict = Result<(), SharedRejection>;
 
 /// The verdict of a rejection that is always the same, from the arguments of [`Rejection::new`].
 macro_rules! refuse {

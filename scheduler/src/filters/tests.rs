@@ -6,11 +6,11 @@ use crate::testing::{cluster, labelled_pod, node, place, pod};
 fn verdict(cluster: &ClusterState, pod: &PodInfo, node: &str) -> Result<(), String> {
     let prepared = prepare(cluster, pod);
     let node = cluster.node(node).expect("a node");
-    judge(cluster, &prepared, pod, node).map_err(|rejection| rejection.reasons.join(", "))
+    evaluate(cluster, &prepared, pod, node).map_err(|rejection| rejection.reasons.join(", "))
 }
 
 #[test]
-fn a_node_is_judged_by_itself() {
+fn a_node_is_evaluated_by_itself() {
     const UNMATCHED: &str = "node(s) didn't match Pod's node affinity/selector";
     let affinity = |expression: Value| {
         json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":

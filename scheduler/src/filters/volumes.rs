@@ -97,18 +97,18 @@ pub(super) fn filter(prepared: &Prepared, cluster: &ClusterState, node: &NodeInf
     if prepared.bound.is_empty() && prepared.waiting.is_empty() {
         return Ok(());
     }
-    judge(prepared, cluster, node).map(drop).map_err(|why| Rejection::new(Plugin::VolumeBinding, why, false))
+    evaluate(prepared, cluster, node).map(drop).map_err(|why| Rejection::new(Plugin::VolumeBinding, why, false))
 }
 
 /// What the pod needs on a node that does.
 pub fn plan(cluster: &ClusterState, pod: &PodInfo, node: &str) -> Plan {
     let prepared = if pod.claims.is_empty() { None } else { prepare(cluster, pod).ok() };
     let node = cluster.node(node);
-    let plan = prepared.zip(node).and_then(|(prepared, node)| judge(&prepared, cluster, node).ok());
+    let plan = prepared.zip(node).and_then(|(prepared, node)| evaluate(&prepared, cluster, node).ok());
     plan.unwrap_or_default()
 }
 
-fn judge(prepared: &Prepared, cluster: &ClusterState, node: &NodeInfo) -> Result<Plan, &'static str> {
+fn evaluate(prepared: &Prepared, cluster: &ClusterState, node: &NodeInfo) -> Result<Plan, &'static str> {
     for volume in &prepared.bound {
         let volume = volume.as_ref().ok_or(LOST)?;
         if !is_reachable(volume, |key| node.label(key)) {

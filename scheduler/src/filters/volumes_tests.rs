@@ -43,7 +43,7 @@ fn verdict(cluster: &ClusterState, pod: &PodInfo, node: &str) -> String {
         Ok(prepared) => prepared,
         Err(rejection) => return rejection.reasons.join(", "),
     };
-    match judge(&prepared, cluster, cluster.node(node).expect("a node")) {
+    match evaluate(&prepared, cluster, cluster.node(node).expect("a node")) {
         Err(why) => why.to_owned(),
         Ok(plan) => {
             let bound = plan.bindings.iter().map(|(_, volume)| volume.metadata.name.clone().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Even spreading where it is wished for but not required.
+//! Even spreading where it is preferred but not required.
 //!
 //! A pod without constraints of its own is spread, with those of its controller, over hosts and zones: upstream's
 //! default constraints (skew 3 over hosts, 5 over zones).
@@ -11,44 +11,49 @@ use crate::cluster::{ClusterState, Counts, NodeInfo, PodInfo, Subject, Tally};
 const HOST: &str = "kubernetes.io/hostname";
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// One wish: the pods to spread, and the skew that is fine.
-struct Wish {
+/// One preference: the pods to spread, and the skew that is allowed.
+struct Preference {
     tally: Arc<Tally>,
     max_skew: i64,
 }
 
-fn wishes(cluster: &ClusterState, pod: &PodInfo) -> Vec<Wish> {
-    let wish = |subject, key: &str, max_skew| Wish { tally: cluster.tally(subject, key), max_skew };
+fn preferences(cluster: &ClusterState, pod: &PodInfo) -> Vec<Preference> {
+    let preference = |subject, key: &str, max_skew| Preference { tally: cluster.tally(subject, key), max_skew };
     if !pod.spread.is_empty() {
         let soft = pod.spread.iter().filter(|constraint| !constraint.required);
-        return soft.map(|soft| wish(Subject::spread(pod, soft), &soft.topology_key, soft.max_skew)).collect();
+        return soft.map(|soft| preference(Subject::spread(pod, soft), &soft.topology_key, soft.max_skew)).collect();
     }
     let Some(controller) = pod.controller() else { return Vec::new() };
     let siblings = Subject::Siblings(controller.to_owned());
     match &pod.profile().default_spread {
-        Some(given) => given.iter().map(|(key, skew)| wish(siblings.clone(), key, *skew)).collect(),
-        None => vec![wish(siblings.clone(), HOST, 3), wish(siblings, ZONE, 5)],
+        Some(given) => given.iter().map(|(key, skew)| preference(siblings.clone(), key, *skew)).collect(),
+        None => vec![preference(siblings.clone(), HOST, 3), preference(siblings, ZONE, 5)],
     }
 }
 
 /// `None` if nothing is to be spread.
 pub(super) fn scores(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
-    let wishes = wishes(cluster, pod);
-    if wishes.is_empty() {
+    let preferences = preferences(cluster, pod);
+    if preferences.is_empty() {
         return None;
     }
     let explicit = !pod.spread.is_empty() || pod.profile().default_spread.is_some();
     // With explicit constraints a node without one of the labels gets nothing; the defaults skip what it lacks.
-    let ignored = |node: &NodeInfo| explicit && wishes.iter().any(|wish| node.domain(wish.tally.topology).is_none());
+    let ignored = |node: &NodeInfo| {
+        explicit && preferences.iter().any(|preference| node.domain(preference.tally.topology).is_none())
+    };
     let mut sums = vec![0.0; nodes.len()];
-    for wish in &wishes {
+    for preference in &preferences {
         let mut at_choice = Counts::default();
-        nodes.iter().filter_map(|node| node.domain(wish.tally.topology)).for_each(|domain| at_choice.add(domain, 1));
+        nodes
+            .iter()
+            .filter_map(|node| node.domain(preference.tally.topology))
+            .for_each(|domain| at_choice.add(domain, 1));
         // Few domains weigh less than many: a skew over thousands of hosts says little.
         let weight = (at_choice.domains() as f64 + 2.0).ln();
         for (sum, node) in sums.iter_mut().zip(nodes) {
-            if let Some(count) = wish.tally.at(node) {
-                *sum += count as f64 * weight + (wish.max_skew - 1) as f64;
+            if let Some(count) = preference.tally.at(node) {
+                *sum += count as f64 * weight + (preference.max_skew - 1) as f64;
             }
         }
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::placing::{Failure, dice};
 use super::{Mail, Scheduler};
 use crate::cluster::PodInfo;
-use crate::decide::{Refusals, best, refusals_with, still_does, survey};
+use crate::decide::{Rejections, best, rejections_with, still_does, survey};
 use crate::extenders::Advice;
 use crate::filters::Plugin;
 use crate::hints::Changes;
@@ -34,7 +34,7 @@ impl Line {
     }
 }
 
-pub(crate) enum Answer {
+pub(crate) enum Reply {
     Nodes(Advice),
     /// For a pod that fits nowhere.
     Victims(Failure),
@@ -47,7 +47,7 @@ enum Next {
 }
 
 impl Scheduler {
-    /// Takes the first pod of the line, unless an answer is awaited. True if another could be taken now.
+    /// Takes the first pod of the line, unless a response is awaited. True if another could be taken now.
     pub(super) fn consult_next(&mut self) -> bool {
         if !self.line.is_asking
             && let Some((_, (pod, attempts))) = self.line.waiting.pop_first()
@@ -67,38 +67,38 @@ impl Scheduler {
         let start = self.next_start(&pod);
         let choices = match survey(&self.cluster, &pod, start) {
             Ok(choices) => choices,
-            Err(refusals) => {
-                let next = self.after(&pod, &refusals);
+            Err(rejections) => {
+                let next = self.after(&pod, &rejections);
                 return self.follow(pod, attempts, next);
             }
         };
         let nodes = choices.into_iter().filter_map(|(node, score)| Some((node.node.clone()?, score))).collect();
         let (outcomes, extenders, asking) = (self.outcomes.clone(), self.extenders.clone(), pod.clone());
-        self.ask(pod, attempts, async move { outcomes.advice(&extenders, &asking, nodes).await.map(Answer::Nodes) });
+        self.ask(pod, attempts, async move { outcomes.advice(&extenders, &asking, nodes).await.map(Reply::Nodes) });
     }
 
     fn ask(
         &mut self,
         pod: Arc<PodInfo>,
         attempts: u32,
-        asking: impl Future<Output = Result<Answer, String>> + Send + 'static,
+        asking: impl Future<Output = Result<Reply, String>> + Send + 'static,
     ) {
         self.line.is_asking = true;
         let news = self.turns.news.clone();
         tokio::spawn(async move {
             // All other pods of extenders wait for this message.
-            let answer = keelson_process::supervision::caught("extender-call", asking).await.flatten();
+            let response = keelson_process::supervision::caught("extender-call", asking).await.flatten();
             // A closed channel means that the process ends.
-            let _ = news.send(Mail::Answered { pod, attempts, answer });
+            let _ = news.send(Mail::Answered { pod, attempts, response });
         });
     }
 
-    fn after(&self, pod: &PodInfo, refusals: &Refusals<'_>) -> Next {
+    fn after(&self, pod: &PodInfo, rejections: &Rejections<'_>) -> Next {
         if !self.extenders.iter().any(|extender| extender.preempts() && extender.is_concerned(pod)) {
-            return Next::Leave(Failure::of(&self.cluster, pod, refusals));
+            return Next::Leave(Failure::of(&self.cluster, pod, rejections));
         }
-        let (mut plugins, message) = refusals.summary(self.cluster.node_count());
-        match preempt::offers(&self.cluster, pod, refusals) {
+        let (mut plugins, message) = rejections.summary(self.cluster.node_count());
+        match preempt::offers(&self.cluster, pod, rejections) {
             Err(why) => Next::Leave(Failure { plugins, message, room: Err(why) }),
             Ok(offers) => {
                 plugins.insert(Plugin::Extender);
@@ -121,7 +121,7 @@ impl Scheduler {
                 let (outcomes, extenders, asking) = (self.outcomes.clone(), self.extenders.clone(), pod.clone());
                 self.ask(pod, attempts, async move {
                     let best = preempt::best_of(outcomes.vetted(&extenders, &asking, offers).await?);
-                    Ok(Answer::Victims(Failure { room: best.map_or(failure.room, Ok), ..failure }))
+                    Ok(Reply::Victims(Failure { room: best.map_or(failure.room, Ok), ..failure }))
                 });
             }
         }
@@ -131,14 +131,14 @@ impl Scheduler {
         &mut self,
         pod: &PodInfo,
         attempts: u32,
-        answer: Result<Answer, String>,
+        response: Result<Reply, String>,
         changes: &mut Changes,
     ) {
         self.line.is_asking = false;
         let Some(pod) = self.still_waiting(pod) else { return };
-        match answer {
-            Ok(Answer::Nodes(advice)) => self.advised(pod, attempts, advice, changes),
-            Ok(Answer::Victims(failure)) => self.follow(pod, attempts, Next::Leave(failure)),
+        match response {
+            Ok(Reply::Nodes(advice)) => self.advised(pod, attempts, advice, changes),
+            Ok(Reply::Victims(failure)) => self.follow(pod, attempts, Next::Leave(failure)),
             Err(why) => {
                 self.counts.failed(&pod, "error", self.queue.began(&pod.key));
                 self.outcomes.extenders_failed(pod.clone(), why);
@@ -157,7 +157,7 @@ impl Scheduler {
                 self.outcomes.end_nomination(pod.clone());
                 return self.queue.failed(pod, attempts, Instant::now());
             }
-            let next = self.after(&pod, &refusals_with(&self.cluster, &pod, rejections));
+            let next = self.after(&pod, &rejections_with(&self.cluster, &pod, rejections));
             return self.follow(pod, attempts, next);
         }
         // Others were placed meanwhile.

@@ -149,8 +149,8 @@ impl Scheduler {
         if !claims.is_empty() {
             let prepared = filters::prepare(cluster, pod);
             let lacks_only_claims = |node: &_| {
-                filters::judge(cluster, &prepared, pod, node)
-                    .is_err_and(|refusal| refusal.reasons == [devices::NOT_AVAILABLE])
+                filters::evaluate(cluster, &prepared, pod, node)
+                    .is_err_and(|rejection| rejection.reasons == [devices::NOT_AVAILABLE])
             };
             for node in cluster.nodes().filter(|node| lacks_only_claims(node)) {
                 if let Some(claim) = claims.iter().find(|claim| !devices::is_available_on(claim, node)) {

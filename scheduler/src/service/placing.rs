@@ -9,7 +9,7 @@ use tracing::Span;
 
 use super::{Mail, Scheduler};
 use crate::cluster::{ClusterState, PodInfo};
-use crate::decide::{Refusals, best, enough_by, survey};
+use crate::decide::{Rejections, best, enough_by, survey};
 use crate::filters::{Plugin, volumes};
 use crate::hints::Changes;
 use crate::preempt::{Candidate, make_room};
@@ -27,10 +27,10 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub(super) fn of(cluster: &ClusterState, pod: &PodInfo, refusals: &Refusals<'_>) -> Failure {
-        let (plugins, message) = refusals.summary(cluster.node_count());
+    pub(super) fn of(cluster: &ClusterState, pod: &PodInfo, rejections: &Rejections<'_>) -> Failure {
+        let (plugins, message) = rejections.summary(cluster.node_count());
         let began = Instant::now();
-        let room = make_room(cluster, pod, refusals);
+        let room = make_room(cluster, pod, rejections);
         metrics::step("PostFilter", pod, if room.is_ok() { "Success" } else { "Unschedulable" }, began);
         Failure { plugins, message, room }
     }
@@ -48,8 +48,8 @@ impl Scheduler {
                 let Some(node) = best(&choices, dice) else { return };
                 self.place(pod, attempts, node.name().to_owned(), span, changes);
             }
-            Err(refusals) => {
-                let failure = Failure::of(&self.cluster, &pod, &refusals);
+            Err(rejections) => {
+                let failure = Failure::of(&self.cluster, &pod, &rejections);
                 keelson_process::telemetry::mark_failed(&span, &failure.message);
                 self.leave(pod, failure);
                 spent = started.elapsed();

@@ -1,4 +1,7 @@
 //! The cluster as a scheduler would see it that started now.
+//!
+//! It is built from the caches and not copied from the actor, so scheduling never waits for a plan, and a scheduler that does not
+//! lead can reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -103,7 +103,7 @@ async fn timed(
     let (body, start) = (body.to_string(), Instant::now());
     match connection.attempt(method, path, content_type, body).await? {
         (..300, _) => Ok(start.elapsed()),
-        (code, answer) => Err(format!("{path}: {code} {}", String::from_utf8_lossy(&answer)).into()),
+        (code, response) => Err(format!("{path}: {code} {}", String::from_utf8_lossy(&response)).into()),
     }
 }
 

@@ -34,7 +34,7 @@ fn config_map(name: &str) -> Bytes {
         .into()
 }
 
-/// The objects stay: how many they are is the answer.
+/// The objects stay: how many they are is the response.
 pub async fn create_and_get(server: &Server, seconds: u64, table: &mut Table) -> Result<u64> {
     const PATH: &str = "/api/v1/namespaces/bench-api/configmaps";
     let mut connection = namespace(server, "bench-api").await?;
@@ -101,7 +101,7 @@ pub async fn watch(server: &Server, directory: &Path, table: &mut Table) -> Resu
     const WATCHERS: usize = 100;
     const EVENTS: usize = 200;
     const PAUSE: Duration = Duration::from_millis(50);
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
     const PATH: &str = "/api/v1/namespaces/bench-watch/configmaps";
     let mut connection = namespace(server, "bench-watch").await?;
     let list: Value = serde_json::from_slice(&connection.call(Method::GET, PATH, Bytes::new()).await?)?;
@@ -112,7 +112,7 @@ pub async fn watch(server: &Server, directory: &Path, table: &mut Table) -> Resu
     for _ in 0..WATCHERS {
         let watcher = wires.open(server)?;
         wires.send(watcher, &Method::GET, &watched, b"")?;
-        wires.succeed(watcher, PATIENCE)?;
+        wires.succeed(watcher, TIMEOUT)?;
     }
     let writer = wires.open(server)?;
     let mut delays = Vec::with_capacity(WATCHERS * EVENTS);
@@ -122,26 +122,26 @@ pub async fn watch(server: &Server, directory: &Path, table: &mut Table) -> Resu
             r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"e{count}"}},"data":{{"sent":"{sent}"}}}}"#
         );
         wires.send(writer, &Method::POST, PATH, object.as_bytes())?;
-        let mut until = Instant::now() + PATIENCE;
-        let mut is_answered = false;
+        let mut until = Instant::now() + TIMEOUT;
+        let mut gets_response = false;
         while Instant::now() < until {
-            wires.wait(until, |place, bytes| {
-                if place != writer {
+            wires.wait(until, |id, bytes| {
+                if id != writer {
                     return arrivals(bytes, &mut delays);
                 }
-                if !is_answered && find(bytes, END_OF_HEAD).is_some() {
+                if !gets_response && find(bytes, END_OF_HEAD).is_some() {
                     succeeded(bytes)?;
-                    is_answered = true;
+                    gets_response = true;
                     until = Instant::now() + PAUSE;
                 }
                 Ok(0)
             })?;
         }
-        if !is_answered {
+        if !gets_response {
             return Err("the server does not answer".into());
         }
     }
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while delays.len() < WATCHERS * EVENTS {
         if Instant::now() > until {
             return Err(format!("only {} events came", delays.len()).into());

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::table::Table;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ pub fn measure(table: &mut Table) -> Result<()> {
     machines[0].up()?;
     machines[1..].iter().try_for_each(|machine| machine.join(&machines[0], "server").map(drop))?;
     let api = machines[0].cluster.kubectl()?.api;
-    let servers = machines.each_ref().map(|machine| api.at(&format!("{}:6443", machine.address), PATIENCE));
+    let servers = machines.each_ref().map(|machine| api.at(&format!("{}:6443", machine.address), TIMEOUT));
     let (new, mut writes) = (Installed::new()?, Writes::default());
     let started = Instant::now();
     std::thread::scope(|scope| {

@@ -10,7 +10,7 @@ use keelson_chaos::{Error, Result, cluster, quick, run, upstream};
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let outcome = if options.quick { quick::run(options.verbose) } else { judged(&options) };
+    let outcome = if options.quick { quick::run(options.verbose) } else { checked(&options) };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
 }
 
 /// Whether the run came out as it should.
-fn judged(options: &Options) -> Result<bool> {
+fn checked(options: &Options) -> Result<bool> {
     let summary = begin(options)?;
     println!("{summary}");
     if options.expect.is_empty() {

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
+use crate::checker::Kind;
 use crate::faults::FaultKind;
-use crate::judge::Kind;
 
-/// Breaks a cluster of real raftstore processes in every way it knows, and judges what its clients saw.
+/// Breaks a cluster of real raftstore processes in every way it knows, and checks what its clients saw.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "chaos")]
 pub struct Options {
-    /// Seconds of faults; they go by in rounds, and each round is judged
+    /// Seconds of faults; they go by in rounds, and each round is checked
     #[arg(long, default_value_t = 60)]
     pub seconds: u64,
     /// Seconds of a round, at most

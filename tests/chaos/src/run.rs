@@ -1,4 +1,4 @@
-//! A run: a cluster, and round after round of load, faults, healing and judgement.
+//! A run: a cluster, and round after round of load, faults, healing and checks.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::checker::{Beginning, Evidence, Kind, Violation, check};
 use crate::clients::{Client, Compactor, Generator, Habit, Load, Pulse, Watcher, all_keys};
 use crate::cluster::{Cluster, Operator};
 use crate::faults::{Executor, Monitor, schedule};
 use crate::history::{Clock, Recorder, Revision, Span, Watching};
-use crate::judge::{Beginning, Evidence, Kind, Violation, judge};
 use crate::options::Options;
 use crate::plan::Plan;
 use crate::summary::Summary;
@@ -67,7 +67,7 @@ pub async fn run(options: &Options, plan: Plan, directory: &Path) -> Result<Summ
         (0..plan.clients).map(|number| Generator::new(number, StdRng::from_rng(&mut dice))).collect();
     let readers = plan.clients..plan.clients + plan.members as u32;
     generators.extend(readers.map(|number| Generator::reader(number, StdRng::from_rng(&mut dice))));
-    let followers = (0..urls.len()).map(|place| tokio::spawn(monitor.clone().follow(place))).collect();
+    let followers = (0..urls.len()).map(|index| tokio::spawn(monitor.clone().follow(index))).collect();
     let mut run = Run {
         executor: Executor::new(cluster, monitor.clone(), pulse.clone(), options.verbose),
         summary: Summary::new(plan.seed),
@@ -157,8 +157,8 @@ impl Run {
         let compacted = self.asked.load(Ordering::Acquire);
         let beginning = std::mem::take(&mut self.beginning);
         let evidence = Evidence { beginning, operations, watchings, end, compacted };
-        let judged = tokio::task::spawn_blocking(move || judge(&evidence)).await;
-        let verdict = judged.map_err(|error| Error::tried("judge", "a round", error))?;
+        let checked = tokio::task::spawn_blocking(move || check(&evidence)).await;
+        let verdict = checked.map_err(|error| Error::tried("checker", "a round", error))?;
         self.summary.undecided += verdict.undecided;
         self.summary.violations.extend(verdict.violations);
         self.summary.rounds += 1;
@@ -199,11 +199,11 @@ impl Run {
             ("live", Habit::Live, all_keys()),
         ];
         let mut watchers = Vec::new();
-        for (place, (name, habit, span)) in table.into_iter().enumerate() {
-            let is_auditor = place == 0;
+        for (index, (name, habit, span)) in table.into_iter().enumerate() {
+            let is_auditor = index == 0;
             let watcher = Watcher {
                 name: name.to_owned(),
-                number: 1_000 + place as u32,
+                number: 1_000 + index as u32,
                 habit,
                 span,
                 load: load.clone(),
@@ -249,7 +249,7 @@ impl Run {
     /// All members hold the same at one revision.
     fn compare(&mut self, end: Revision, hashes: &[(u32, Revision)]) {
         // Hashes of histories that are compacted differently differ. The compactor has stopped, but a compaction may
-        // still come through whose answer was lost.
+        // still come through whose response was lost.
         let comparable = hashes.windows(2).all(|pair| pair[0].1 == pair[1].1);
         if comparable && hashes.windows(2).any(|pair| pair[0].0 != pair[1].0) {
             let text = format!("hashes at revision {end}: {hashes:x?}");

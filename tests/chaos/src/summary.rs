@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::checker::Violation;
 use crate::history::{Operation, Outcome, Watching};
-use crate::judge::Violation;
 
 /// Broken promises that are printed.
 const MAX_PRINTED: usize = 20;

@@ -39,17 +39,17 @@ async fn serve(request: Request<Incoming>) -> Result<Response<tonic::body::Body>
     let body = request.into_body().collect().await?.to_bytes();
     let texts: String = body.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' }).collect();
     println!("{method} {texts}");
-    let answer = match answer(&method, &body[5..]) {
-        Ok(answer) => answer,
+    let reply = match respond(&method, &body[5..]) {
+        Ok(reply) => reply,
         Err(error) => {
             println!("refused: {error}");
             return Ok(tonic::Status::failed_precondition(error.to_string()).into_http());
         }
     };
-    response(&answer)
+    response(&reply)
 }
 
-fn answer(method: &str, request: &[u8]) -> Result<Vec<u8>> {
+fn respond(method: &str, request: &[u8]) -> Result<Vec<u8>> {
     let text = |number| String::from_utf8_lossy(field(request, number).unwrap_or_default()).into_owned();
     let disk = format!("/disks/{}", text(1));
     let node = std::env::var("NODE")?;

@@ -15,10 +15,10 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::Result;
 use super::command::TIMEOUT;
-use super::http::{Answer, begin, exchange};
+use super::http::{Reply, begin, exchange};
 
 /// Where the objects stand that tests look at: a kind as kubectl takes it, its API, and whether it lives in namespaces.
-const PLACES: [(&str, &str, bool); 12] = [
+const RESOURCES: [(&str, &str, bool); 12] = [
     ("configmap", "/api/v1", true),
     ("deployment", "/apis/apps/v1", true),
     ("endpointslice", "/apis/discovery.k8s.io/v1", true),
@@ -38,7 +38,7 @@ const PLACES: [(&str, &str, bool); 12] = [
 pub struct Api {
     pub address: String,
     tls: Arc<ClientConfig>,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
 }
 
 impl Api {
@@ -51,23 +51,23 @@ impl Api {
         Ok(Self {
             address: server.ok_or("a kubeconfig names a server")?.to_owned(),
             tls: Arc::new(files.client_config()?),
-            patience: None,
+            timeout: None,
         })
     }
 
     /// Another server of the same cluster, which may hang: it is given up after so long.
-    pub fn at(&self, address: &str, patience: Duration) -> Self {
-        Self { address: address.to_owned(), patience: Some(patience), ..self.clone() }
+    pub fn at(&self, address: &str, timeout: Duration) -> Self {
+        Self { address: address.to_owned(), timeout: Some(timeout), ..self.clone() }
     }
 
     pub fn connect(&self) -> Result<StreamOwned<ClientConnection, TcpStream>> {
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host).to_owned();
         let tls = ClientConnection::new(self.tls.clone(), ServerName::try_from(host)?)?;
-        let stream = match self.patience {
-            Some(patience) => TcpStream::connect_timeout(&self.address.parse()?, patience)?,
+        let stream = match self.timeout {
+            Some(timeout) => TcpStream::connect_timeout(&self.address.parse()?, timeout)?,
             None => TcpStream::connect(&self.address)?,
         };
-        stream.set_read_timeout(self.patience.or(Some(TIMEOUT)))?;
+        stream.set_read_timeout(self.timeout.or(Some(TIMEOUT)))?;
         stream.set_nodelay(true)?;
         Ok(StreamOwned::new(tls, stream))
     }
@@ -80,12 +80,14 @@ impl Api {
         Ok(TlsConnector::from(Arc::new(tls)).connect(stream.peer_addr()?.ip().into(), stream).await?)
     }
 
-    /// What a GET answers, in the words of `kubectl get`: `pod web`, `pods --selector=app=web`.
+    /// The response to a GET, in the words of `kubectl get`: `pod web`, `pods --selector=app=web`.
     pub fn get(&self, namespace: &str, what: &str) -> Result<Value> {
         let mut words = what.split_whitespace();
         let kind = words.next().unwrap_or_default().trim_end_matches('s');
-        let (_, api, is_namespaced) =
-            PLACES.iter().find(|place| place.0 == kind).ok_or_else(|| format!("{kind} is not among the PLACES"))?;
+        let (_, api, is_namespaced) = RESOURCES
+            .iter()
+            .find(|resource| resource.0 == kind)
+            .ok_or_else(|| format!("{kind} is not among the PLACES"))?;
         let mut path =
             if *is_namespaced { format!("{api}/namespaces/{namespace}/{kind}s") } else { format!("{api}/{kind}s") };
         for word in words {
@@ -98,14 +100,14 @@ impl Api {
         self.call("GET", &path, None)
     }
 
-    /// Any request. Returns the head of its answer, whatever the code, and the body as it comes.
+    /// Any request. Returns the head of its response, whatever the code, and the body as it comes.
     pub fn begin(
         &self,
         method: &str,
         path: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Result<(Answer, impl Read + use<>)> {
+    ) -> Result<(Reply, impl Read + use<>)> {
         begin(self.connect()?, method, path, &[&[("Host", self.address.as_str())], headers].concat(), body)
     }
 
@@ -114,10 +116,10 @@ impl Api {
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let body = body.map(Value::to_string).unwrap_or_default();
         let headers = [("Host", self.address.as_str()), ("Accept", "application/json"), ("Content-Type", kind)];
-        let answer = exchange(self.connect()?, method, path, &headers, body.as_bytes())?;
-        if answer.code < 300 {
-            return Ok(serde_json::from_slice(&answer.body)?);
+        let response = exchange(self.connect()?, method, path, &headers, body.as_bytes())?;
+        if response.code < 300 {
+            return Ok(serde_json::from_slice(&response.body)?);
         }
-        Err(format!("{method} {path}: {} {}", answer.code, String::from_utf8_lossy(&answer.body)).into())
+        Err(format!("{method} {path}: {} {}", response.code, String::from_utf8_lossy(&response.body)).into())
     }
 }

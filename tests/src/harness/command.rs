@@ -37,7 +37,7 @@ pub fn program(name: &str) -> Result<PathBuf> {
     }
 }
 
-/// Runs a program to its end; any exit code is an answer.
+/// Runs a program to its end; any exit code is a response.
 pub fn run<Word: AsRef<OsStr>>(program: impl AsRef<OsStr>, arguments: &[Word], input: Option<&str>) -> Result<Output> {
     run_within(TIMEOUT, program.as_ref(), arguments, input)
 }

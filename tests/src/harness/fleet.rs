@@ -24,28 +24,28 @@ const BOOT: &str = concat!(
 );
 
 /// The namespaces, kept by a process that does nothing.
-struct Place {
-    keeper: Background,
+struct Namespaces {
+    holder: Background,
     group: String,
     /// As /proc names the namespace. The open file keeps another one from getting that name.
     network: PathBuf,
     _network: File,
 }
 
-impl Place {
-    fn new(name: &str) -> Result<Place> {
+impl Namespaces {
+    fn new(name: &str) -> Result<Namespaces> {
         // Scenarios that run side by side give their machines the same names.
         static MADE: AtomicUsize = AtomicUsize::new(0);
         let group = format!("keelson-e2e-{}-{}-{name}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
         let words = ["--net", "--uts", "--mount", "--propagation", "private", "sh", "-c", BOOT, name, &group];
-        let keeper = Background::start("unshare", &words)?;
-        keeper.until("ready")?;
-        let link = format!("/proc/{}/ns/net", keeper.pid());
-        Ok(Place { network: std::fs::read_link(&link)?, _network: File::open(link)?, keeper, group })
+        let holder = Background::start("unshare", &words)?;
+        holder.until("ready")?;
+        let link = format!("/proc/{}/ns/net", holder.pid());
+        Ok(Namespaces { network: std::fs::read_link(&link)?, _network: File::open(link)?, holder, group })
     }
 
     fn namespace(&self, kind: &str) -> PathBuf {
-        PathBuf::from(format!("/proc/{}/ns/{kind}", self.keeper.pid()))
+        PathBuf::from(format!("/proc/{}/ns/{kind}", self.holder.pid()))
     }
 
     fn within<Seen: Send>(&self, work: impl FnOnce() -> Result<Seen> + Send) -> Result<Seen> {
@@ -80,7 +80,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Namespaces {
     fn drop(&mut self) {
         if let Err(error) = self.end() {
             eprintln!("{}: {error}", self.group);
@@ -105,13 +105,13 @@ fn ip(words: &str) -> Result<()> {
 }
 
 pub struct Fleet {
-    wire: Place,
+    wire: Namespaces,
     machines: AtomicU8,
 }
 
 impl Fleet {
     pub fn new() -> Result<Fleet> {
-        let wire = Place::new("wire")?;
+        let wire = Namespaces::new("wire")?;
         wire.within(|| {
             ip("link add wire type bridge")?;
             ip(&format!("addr add {WIRE}/24 dev wire"))?;
@@ -131,30 +131,30 @@ impl Fleet {
         let directory = scratch_directory()?;
         let cluster = Cluster::at(directory.path())?;
         let address = format!("198.18.0.{number}");
-        let place = Some(self.plug(name, &address)?);
-        Ok(Machine { name: name.to_owned(), address, cluster, place, _directory: directory })
+        let namespaces = Some(self.plug(name, &address)?);
+        Ok(Machine { name: name.to_owned(), address, cluster, namespaces, _directory: directory })
     }
 
-    fn plug(&self, name: &str, address: &str) -> Result<Place> {
-        let place = Place::new(name)?;
-        let pid = place.keeper.pid();
+    fn plug(&self, name: &str, address: &str) -> Result<Namespaces> {
+        let namespaces = Namespaces::new(name)?;
+        let pid = namespaces.holder.pid();
         self.wire.within(|| {
             // The kernel may not have got round to that of the machine's last life.
             let _ = ip(&format!("link delete to-{name}"));
             ip(&format!("link add to-{name} type veth peer name eth0 netns {pid}"))?;
             ip(&format!("link set to-{name} master wire up"))
         })?;
-        place.within(|| {
+        namespaces.within(|| {
             ip(&format!("addr add {address}/24 dev eth0"))?;
             ip("link set eth0 up")?;
             ip(&format!("route add default via {WIRE}"))
         })?;
-        Ok(place)
+        Ok(namespaces)
     }
 
     /// The machine starts again after a [power cut](Machine::power_cut), with the files that it had.
     pub fn boot(&self, machine: &mut Machine) -> Result<()> {
-        machine.place = Some(self.plug(&machine.name, &machine.address)?);
+        machine.namespaces = Some(self.plug(&machine.name, &machine.address)?);
         Ok(())
     }
 }
@@ -165,13 +165,13 @@ pub struct Machine {
     pub address: String,
     pub cluster: Cluster,
     /// None: it is off.
-    place: Option<Place>,
+    namespaces: Option<Namespaces>,
     _directory: tempfile::TempDir,
 }
 
 impl Machine {
     pub fn within<Seen: Send>(&self, work: impl FnOnce() -> Result<Seen> + Send) -> Result<Seen> {
-        self.place.as_ref().ok_or("the machine is off")?.within(work)
+        self.namespaces.as_ref().ok_or("the machine is off")?.within(work)
     }
 
     /// Runs a keelson subcommand on the machine and demands success; answers what it printed.
@@ -250,12 +250,12 @@ impl Machine {
     /// Kills all that runs on it, for work that still borrows the machine. A [power cut](Machine::power_cut) has to follow.
     #[doc(hidden)]
     pub fn halt(&self) -> Result<()> {
-        self.place.as_ref().ok_or("the machine is off")?.end()
+        self.namespaces.as_ref().ok_or("the machine is off")?.end()
     }
 
     /// Its files stay, but for those that no start of a machine outlives.
     pub fn power_cut(&mut self) -> Result<()> {
-        self.place = None;
+        self.namespaces = None;
         let runtime = self.cluster.root().join("run");
         if runtime.exists() { Ok(std::fs::remove_dir_all(runtime)?) } else { Ok(()) }
     }

@@ -4,40 +4,40 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 
 use super::Result;
 
-pub struct Answer {
+pub struct Reply {
     pub code: u16,
     /// The names in lower case.
     headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Reply {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 }
 
-/// Sends the request and reads the whole answer.
+/// Sends the request and reads the whole response.
 pub fn exchange(
     stream: impl Read + Write,
     method: &str,
     target: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Result<Answer> {
-    let (mut answer, mut rest) = begin(stream, method, target, headers, body)?;
-    rest.read_to_end(&mut answer.body)?;
-    Ok(answer)
+) -> Result<Reply> {
+    let (mut response, mut rest) = begin(stream, method, target, headers, body)?;
+    rest.read_to_end(&mut response.body)?;
+    Ok(response)
 }
 
-/// Sends the request and reads the head of the answer. Its body is left to be read.
+/// Sends the request and reads the head of the response. Its body is left to be read.
 pub fn begin<Stream: Read + Write>(
     mut stream: Stream,
     method: &str,
     target: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> Result<(Answer, Body<Stream>)> {
+) -> Result<(Reply, Body<Stream>)> {
     let mut request = format!("{method} {target} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
     for (name, value) in headers {
         request.push_str(&format!("{name}: {value}\r\n"));
@@ -54,17 +54,17 @@ pub fn begin<Stream: Read + Write>(
         Ok(line.trim_end().to_owned())
     };
     let code = line()?.split(' ').nth(1).ok_or("an answer has a code")?.parse()?;
-    let mut answer = Answer { code, headers: Vec::new(), body: Vec::new() };
+    let mut response = Reply { code, headers: Vec::new(), body: Vec::new() };
     while let Some((name, value)) = line()?.split_once(':') {
-        answer.headers.push((name.to_lowercase(), value.trim().to_owned()));
+        response.headers.push((name.to_lowercase(), value.trim().to_owned()));
     }
-    let has_chunks = answer.header("transfer-encoding") == Some("chunked");
+    let has_chunks = response.header("transfer-encoding") == Some("chunked");
     let left = if has_chunks || method == "HEAD" {
         0
     } else {
-        answer.header("content-length").ok_or("an answer tells its length")?.parse()?
+        response.header("content-length").ok_or("an answer tells its length")?.parse()?
     };
-    Ok((answer, Body { reader, left, has_chunks }))
+    Ok((response, Body { reader, left, has_chunks }))
 }
 
 pub struct Body<Stream> {

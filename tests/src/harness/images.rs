@@ -89,7 +89,7 @@ pub fn self_checking(text: &str) -> Result<Image> {
     Image::new(root.finish()?, json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }))
 }
 
-/// The program [`peer`](../../bin/peer.rs) beside a busybox: it tells who answers, and whom it saw.
+/// The program [`peer`](../../bin/peer.rs) beside a busybox: it tells who responds, and whom it saw.
 pub fn peer() -> Result<Image> {
     let mut root = Root::new();
     root.busybox()?;
@@ -145,7 +145,7 @@ pub fn redis() -> Result<Image> {
     Image::new(root.finish()?, json!({ "Cmd": ["redis-server"], "Env": ["PATH=/usr/bin:/bin"] }))
 }
 
-/// Debian's nginx on port 80, which answers with `greeting`.
+/// Debian's nginx on port 80, which responds with `greeting`.
 pub fn nginx(greeting: &str) -> Result<Image> {
     let mut root = Root::new();
     root.program(Path::new("/usr/sbin/nginx"), "usr/sbin/nginx")?;

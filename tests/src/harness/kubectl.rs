@@ -49,7 +49,7 @@ impl Kubectl {
         Self { namespace: namespace.to_owned(), ..self.clone() }
     }
 
-    /// Runs kubectl with words that are separated by blanks; any exit code is an answer.
+    /// Runs kubectl with words that are separated by blanks; any exit code is a response.
     pub fn attempt(&self, words: &str, input: Option<&str>) -> Result<Output> {
         let words: Vec<&str> = words.split_whitespace().collect();
         self.attempt_words(&words, input)
@@ -61,9 +61,9 @@ impl Kubectl {
     }
 
     fn arguments(&self, words: &[&str]) -> Vec<String> {
-        let place =
+        let location =
             ["--kubeconfig", &self.kubeconfig.display().to_string(), "--namespace", &self.namespace].map(str::to_owned);
-        self.first.iter().cloned().chain(place).chain(words.iter().map(|&word| word.to_owned())).collect()
+        self.first.iter().cloned().chain(location).chain(words.iter().map(|&word| word.to_owned())).collect()
     }
 
     /// A kubectl that runs on: a watch, a followed log, a forwarded port.

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::http::{Answer, exchange};
+use super::http::{Reply, exchange};
 use super::images::{Image, MANIFEST_TYPE, digest};
 use super::{Result, eventually, run};
 
@@ -74,16 +74,16 @@ impl Registry {
         Ok(format!("{}/{name}:{tag}", self.address))
     }
 
-    /// One request, and the answer if it has this code.
-    fn demand(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8], code: u16) -> Result<Answer> {
+    /// One request, and the response if it has this code.
+    fn demand(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8], code: u16) -> Result<Reply> {
         let credentials = format!("Basic {}", STANDARD.encode(format!("{USER}:{PASSWORD}")));
         let own = [("Host", self.address.as_str()), ("Authorization", &credentials)];
-        let answer = exchange(TcpStream::connect(&self.address)?, method, target, &[&own, headers].concat(), body)?;
-        if answer.code == code {
-            return Ok(answer);
+        let response = exchange(TcpStream::connect(&self.address)?, method, target, &[&own, headers].concat(), body)?;
+        if response.code == code {
+            return Ok(response);
         }
-        let said = String::from_utf8_lossy(&answer.body);
-        Err(format!("the registry answered {method} {target} with {}: {said}", answer.code).into())
+        let said = String::from_utf8_lossy(&response.body);
+        Err(format!("the registry answered {method} {target} with {}: {said}", response.code).into())
     }
 }
 

@@ -69,8 +69,8 @@ impl Root {
     }
 
     /// A program of this machine at a place of its own, with every library that the loader would load for it.
-    pub fn program(&mut self, path: &Path, place: &str) -> Result<()> {
-        self.file(place, &fs::read(path)?, 0o755)?;
+    pub fn program(&mut self, path: &Path, location: &str) -> Result<()> {
+        self.file(location, &fs::read(path)?, 0o755)?;
         let listed = run("ldd", &[path], None)?.stdout;
         for library in listed.lines().filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/'))) {
             self.copy(Path::new(library))?;
@@ -80,9 +80,9 @@ impl Root {
 
     /// A library of this machine, at the same place; several programs may want it.
     fn copy(&mut self, path: &Path) -> Result<()> {
-        let place = path.strip_prefix("/")?;
-        if self.made.insert(place.to_owned()) {
-            self.file(place.to_str().ok_or("library paths are text")?, &fs::read(path)?, 0o755)?;
+        let location = path.strip_prefix("/")?;
+        if self.made.insert(location.to_owned()) {
+            self.file(location.to_str().ok_or("library paths are text")?, &fs::read(path)?, 0o755)?;
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ pub fn is_timeout(cause: &str) -> bool {
     (cause.contains(RAN_OUT) || cause.contains("timed out waiting for the condition")) && !cause.contains("panicked at")
 }
 
-/// Asks until the answer is Ok; the last refusal is the failure.
+/// Asks until the result is Ok, and fails with the last error.
 pub fn eventually<Seen>(what: &str, ask: impl FnMut() -> Result<Seen>) -> Result<Seen> {
     eventually_within(LIMIT, what, ask)
 }

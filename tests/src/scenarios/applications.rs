@@ -83,8 +83,8 @@ fn guestbook(world: &World) -> Result<()> {
     let port = kubectl.run("get service front --output=jsonpath={.spec.ports[0].nodePort}")?;
     let page = |node: &str, query: &str| -> Result<String> {
         let address = format!("http://{node}:{port}/cgi-bin/guestbook?{query}");
-        let answer = run("busybox", &["wget", "-q", "-O", "-", &address], None)?;
-        if answer.succeeded() { Ok(answer.stdout) } else { Err(answer.stderr.into()) }
+        let response = run("busybox", &["wget", "-q", "-O", "-", &address], None)?;
+        if response.succeeded() { Ok(response.stdout) } else { Err(response.stderr.into()) }
     };
     let nodes = nodes(&kubectl)?;
     eventually("a guest signs", || {
@@ -145,8 +145,8 @@ fn shop(world: &World) -> Result<()> {
         if address.is_empty() { Err("none yet".into()) } else { Ok(address) }
     })?;
     eventually("it is reached from outside", || {
-        let answer = run("busybox", &["wget", "-q", "-O", "-", &format!("http://{address}:8088/cart")], None)?;
-        if answer.stdout.contains("cart-") { Ok(()) } else { Err(format!("{answer:?}").into()) }
+        let response = run("busybox", &["wget", "-q", "-O", "-", &format!("http://{address}:8088/cart")], None)?;
+        if response.stdout.contains("cart-") { Ok(()) } else { Err(format!("{response:?}").into()) }
     })?;
     kubectl.run("delete deployment,service --all").map(drop)
 }

@@ -17,7 +17,7 @@ pub enum Asker<'a> {
 }
 
 #[derive(Debug)]
-pub struct Answer {
+pub struct Reply {
     /// The host name of the pod that answered.
     pub who: String,
     /// The address that it saw the question come from.
@@ -25,25 +25,25 @@ pub struct Answer {
 }
 
 impl World {
-    /// So many answers from `HOST:PORT`, each over a connection of its own; `protocol` is `tcp` or `udp`.
-    pub fn ask(&self, asker: &Asker, protocol: &str, target: &str, times: usize) -> Result<Vec<Answer>> {
+    /// So many responses from `HOST:PORT`, each over a connection of its own; `protocol` is `tcp` or `udp`.
+    pub fn ask(&self, asker: &Asker, protocol: &str, target: &str, times: usize) -> Result<Vec<Reply>> {
         let output = self.peer(asker, &["ask", protocol, target, &times.to_string()])?;
         if !output.succeeded() {
             return Err(format!("{target}: {}", output.stderr).into());
         }
-        let answer = |line: &str| {
+        let response = |line: &str| {
             let (who, client) = line.split_once(' ')?;
-            Some(Answer { who: who.to_owned(), client: client.to_owned() })
+            Some(Reply { who: who.to_owned(), client: client.to_owned() })
         };
-        output.stdout.lines().map(|line| answer(line).ok_or_else(|| line.to_owned().into())).collect()
+        output.stdout.lines().map(|line| response(line).ok_or_else(|| line.to_owned().into())).collect()
     }
 
-    /// Asks until those, and nobody else, were seen to answer.
+    /// Asks until those, and nobody else, were seen to respond.
     pub fn answered_by(&self, asker: &Asker, protocol: &str, target: &str, wanted: &BTreeSet<String>) -> Result<()> {
         const ENOUGH_TO_MEET_ALL: usize = 40;
         eventually(&format!("{target} is answered by {wanted:?}"), || {
-            let answers = self.ask(asker, protocol, target, ENOUGH_TO_MEET_ALL)?;
-            let seen: BTreeSet<String> = answers.into_iter().map(|answer| answer.who).collect();
+            let responses = self.ask(asker, protocol, target, ENOUGH_TO_MEET_ALL)?;
+            let seen: BTreeSet<String> = responses.into_iter().map(|response| response.who).collect();
             if seen == *wanted { Ok(()) } else { Err(format!("{seen:?} answered").into()) }
         })
     }

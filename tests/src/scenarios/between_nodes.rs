@@ -43,8 +43,8 @@ struct Pair<'a> {
 
 impl Pair<'_> {
     fn start(&self, name: &str, node: &str) -> Result<()> {
-        let (image, place) = (self.world.image("peer:1")?, json!({ "spec": { "nodeName": node } }));
-        self.kubectl.run(&format!("run {name} --image={image} --overrides={place}"))?;
+        let (image, location) = (self.world.image("peer:1")?, json!({ "spec": { "nodeName": node } }));
+        self.kubectl.run(&format!("run {name} --image={image} --overrides={location}"))?;
         self.kubectl.run(&format!("wait --for=condition=Ready pod/{name} --timeout=120s")).map(drop)
     }
 
@@ -74,9 +74,9 @@ impl Pair<'_> {
         signal("apiserver", Signal::SIGSTOP)?;
         signal("nodeagent-node-1", Signal::SIGKILL)?;
         let found = self.addresses_of("server");
-        let answers = self.world.ask(&Asker::Node(1), "tcp", &format!("{address}:80"), 1);
+        let responses = self.world.ask(&Asker::Node(1), "tcp", &format!("{address}:80"), 1);
         signal("apiserver", Signal::SIGCONT)?;
-        assert_eq!((found?.trim(), answers?[0].who.as_str()), (address.as_str(), "server"));
+        assert_eq!((found?.trim(), responses?[0].who.as_str()), (address.as_str(), "server"));
         self.is_served()
     }
 

@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::World;
-use super::walk::{name_of, pods_of};
+use super::readme::{name_of, pods_of};
 use crate::harness::{Kubectl, Result, Scenario, eventually};
 
 pub const SCENARIOS: [Scenario<World>; 2] = [

@@ -69,11 +69,11 @@ fn in_the_nodes_network(world: &World) -> Result<()> {
     let made = service(&kubectl, "host", &json!({ "selector": { "app": "host" }, "ports": ports }))?;
     let target = format!("{}:80", text(&made, "/spec/clusterIP")?);
     // The pod has its node's hostname, also where nodes share a machine.
-    let answers = BTreeSet::from([kubectl.run("get pod host --output=jsonpath={.spec.nodeName}")?]);
+    let responses = BTreeSet::from([kubectl.run("get pod host --output=jsonpath={.spec.nodeName}")?]);
     for asker in [Asker::Pod(&kubectl, "other"), Asker::Pod(&kubectl, "host"), Asker::Node(1), Asker::Node(2)] {
-        world.answered_by(&asker, "tcp", &target, &answers)?;
+        world.answered_by(&asker, "tcp", &target, &responses)?;
     }
-    world.answered_by(&Asker::Pod(&kubectl, "host"), "tcp", "host:80", &answers)?;
+    world.answered_by(&Asker::Pod(&kubectl, "host"), "tcp", "host:80", &responses)?;
     assert_eq!(text(&kubectl.get("pod host")?, "/status/podIP")?, node);
     // Who may write EndpointSlices leads nobody to what only the node itself may reach.
     for address in ["127.0.0.1", "169.254.169.254"] {

@@ -32,9 +32,9 @@ pub fn python(world: &World) -> Result<()> {
     kubectl.run("create role reader --verb=list,watch --resource=pods")?;
     kubectl.run("create rolebinding reader --role=reader --serviceaccount=in-cluster:reader")?;
     // Debian's interpreter and its packages, as they are installed on this machine.
-    let places = ["usr", "lib", "lib64"];
-    let volumes = places.map(|name| json!({ "name": name, "hostPath": { "path": format!("/{name}") } }));
-    let mounts = places.map(|name| json!({ "name": name, "mountPath": format!("/{name}"), "readOnly": true }));
+    let directories = ["usr", "lib", "lib64"];
+    let volumes = directories.map(|name| json!({ "name": name, "hostPath": { "path": format!("/{name}") } }));
+    let mounts = directories.map(|name| json!({ "name": name, "mountPath": format!("/{name}"), "readOnly": true }));
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "client" }, "spec": {
         "serviceAccountName": "reader", "restartPolicy": "Never", "imagePullSecrets": [{ "name": "pull" }], "volumes": volumes,
         "containers": [{ "name": "python", "image": world.image("busybox:1")?, "volumeMounts": mounts,

@@ -38,12 +38,12 @@ fn story(world: &mut World) -> Result<()> {
             let own = [server.to_owned(), format!("--token={token}"), format!("--name={name}")];
             second.keelson("join", &[&own[..], &for_disk].concat())
         };
-        let refusals = [
+        let rejections = [
             (token.replace(&token[..8], "00000000"), "second", "has expired"),
             (token.replace(&token[token.len() - 8..], "00000000"), "second", "not the cluster"),
             (token.to_owned(), "node-1", "has a node node-1 already"),
         ];
-        for (token, name, why) in refusals {
+        for (token, name, why) in rejections {
             let refused = join(&token, name).err().map(|error| error.to_string()).unwrap_or_default();
             assert!(refused.contains(why), "{name}: {refused}");
         }

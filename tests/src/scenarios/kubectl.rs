@@ -200,7 +200,7 @@ fn rollouts(world: &World, kubectl: &Kubectl) -> Result<()> {
     )?;
     says("get all", &["pod/web-", "deployment.apps/web", "replicaset.apps/web-"])?;
     says("describe deployment web", &["25% max unavailable, 25% max surge", "NewReplicaSetAvailable"])?;
-    let pod = super::walk::name_of(&super::walk::pods_of(kubectl, "app=web")?[0])?;
+    let pod = super::readme::name_of(&super::readme::pods_of(kubectl, "app=web")?[0])?;
     says(&format!("describe pod {pod}"), &["QoS Class:", "Successfully assigned", "Container started"])?;
 
     says("scale deployment web --replicas=3", &["deployment.apps/web scaled"])?;
@@ -289,9 +289,9 @@ fn streams(world: &World, kubectl: &Kubectl) -> Result<()> {
     for _ in 0..2 {
         let mut stream = TcpStream::connect(("127.0.0.1", port.parse()?))?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        assert!(answer.contains("hello from version 1"), "{answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        assert!(response.contains("hello from version 1"), "{response}");
     }
     drop(forward);
 

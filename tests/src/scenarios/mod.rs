@@ -27,10 +27,12 @@ mod names;
 mod network;
 mod network_policy;
 mod one_node;
+mod operations;
 mod operator;
 mod other_plugins;
 mod pods;
 mod policies;
+mod readme;
 mod scraping;
 mod servers;
 mod services;
@@ -40,10 +42,8 @@ mod storage;
 mod store_power;
 mod tenfold;
 mod tutorial;
-mod walk;
 mod workloads;
 mod world;
-mod years;
 
 pub use world::{World, test_flags};
 
@@ -51,7 +51,7 @@ use crate::harness::Scenario;
 
 /// Every scenario: `up` makes the shared cluster and `purge` removes it.
 pub fn all() -> Vec<Scenario<World>> {
-    let mut on_the_cluster = Vec::from(walk::SCENARIOS);
+    let mut on_the_cluster = Vec::from(readme::SCENARIOS);
     on_the_cluster.extend(kubectl::SCENARIOS);
     on_the_cluster.extend(network::SCENARIOS);
     on_the_cluster.extend(network_policy::SCENARIOS);
@@ -86,7 +86,7 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.push(Scenario::apart("two-clusters-at-once", life_cycle::two_at_once));
     scenarios.push(other_plugins::SCENARIO);
     scenarios.extend(between_nodes::SCENARIOS);
-    scenarios.extend(years::SCENARIOS);
+    scenarios.extend(operations::SCENARIOS);
     scenarios.extend(history::APART);
     scenarios.extend(disks::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::World;
-use super::walk::{name_of, pods_of};
+use super::readme::{name_of, pods_of};
 use super::world::OUTSIDE;
 use crate::harness::{Kubectl, Output, Result, Scenario, eventually, run};
 
@@ -74,8 +74,8 @@ pub fn services(world: &World) -> Result<()> {
         (&elsewhere, "web.named"),
     ] {
         eventually(&format!("http://{name} answers"), || {
-            let answer = asker.run(&format!("exec client -- wget -q -O - http://{name}"))?;
-            if answer == "hello from version 1\n" { Ok(()) } else { Err(answer.into()) }
+            let response = asker.run(&format!("exec client -- wget -q -O - http://{name}"))?;
+            if response == "hello from version 1\n" { Ok(()) } else { Err(response.into()) }
         })?;
     }
     let address = kubectl.run("get service web --output=jsonpath={.spec.clusterIP}")?;
@@ -84,12 +84,12 @@ pub fn services(world: &World) -> Result<()> {
     // A short name is of the pod's own namespace.
     does_not_find(&elsewhere, "web")?;
 
-    for (question, answer) in [
+    for (question, response) in [
         ("-type=srv _http._tcp.web.named.svc.cluster.local", "80 web.named.svc.cluster.local"),
         (address.as_str(), "name = web.named.svc.cluster.local"),
     ] {
         let printed = kubectl.run(&format!("exec client -- nslookup {question}"))?;
-        assert!(printed.contains(answer), "{printed}");
+        assert!(printed.contains(response), "{printed}");
     }
     for kubectl in [kubectl, elsewhere] {
         kubectl.run("delete deployment,service,pod --all")?;

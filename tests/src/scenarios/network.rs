@@ -1,7 +1,7 @@
 //! Pods reach each other, also across nodes.
 
 use super::World;
-use super::walk::{name_of, pods_of};
+use super::readme::{name_of, pods_of};
 use crate::harness::{Result, Scenario, eventually};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("pods-reach-each-other-across-nodes", across_nodes)];
@@ -15,8 +15,8 @@ fn across_nodes(world: &World) -> Result<()> {
     for from in &pods {
         for to in &pods {
             let address = to["status"]["podIP"].as_str().ok_or("a running pod has an address")?;
-            let answer = kubectl.run(&format!("exec {} -- wget -q -O - http://{address}/", name_of(from)?))?;
-            assert_eq!(answer.trim(), "hello from version 1");
+            let response = kubectl.run(&format!("exec {} -- wget -q -O - http://{address}/", name_of(from)?))?;
+            assert_eq!(response.trim(), "hello from version 1");
             let client = from["status"]["podIP"].as_str().ok_or("a running pod has an address")?;
             eventually(&format!("{address} sees {client} by its own address"), || {
                 let log = kubectl.run(&format!("logs {}", name_of(to)?))?;

@@ -5,7 +5,7 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::World;
-use super::walk::name_of;
+use super::readme::name_of;
 use crate::harness::{Kubectl, Result, Scenario, eventually};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("network-policies", who_reaches_whom)];
@@ -50,8 +50,8 @@ fn who_reaches_whom(world: &World) -> Result<()> {
         in_x.run("delete networkpolicies --all")?;
     }
 
-    services_are_judged_by_their_pods(&peers)?;
-    the_first_packet_is_judged(world, &peers)?;
+    services_are_checked_by_their_pods(&peers)?;
+    the_first_packet_meets_the_policies(world, &peers)?;
     for peer in &peers {
         peer.kubectl.run(&format!("delete pod {} --wait=false", pod_of(&peer.name)))?;
     }
@@ -175,14 +175,14 @@ fn row(from: &Peer, peers: &[Peer], case: &Case) -> Result<String> {
         format!("timeout {seconds} wget -q -O - http://{}:{}/ 2>/dev/null &", to.address, case.port)
     };
     let script = peers.iter().map(ask).collect::<Vec<_>>().join(" ") + " wait";
-    let answers = from.kubectl.run_words(&["exec", pod_of(&from.name), "--", "sh", "-c", &script])?;
+    let responses = from.kubectl.run_words(&["exec", pod_of(&from.name), "--", "sh", "-c", &script])?;
     let row: String =
-        peers.iter().map(|to| if answers.lines().any(|line| line == to.name) { '.' } else { 'X' }).collect();
+        peers.iter().map(|to| if responses.lines().any(|line| line == to.name) { '.' } else { 'X' }).collect();
     Ok(format!("{} {row}", from.name))
 }
 
 /// Behind the address of a Service are pods, and it is they whom a policy speaks of.
-fn services_are_judged_by_their_pods(peers: &[Peer]) -> Result<()> {
+fn services_are_checked_by_their_pods(peers: &[Peer]) -> Result<()> {
     let [server, admitted, other] = [&peers[0], &peers[4], &peers[5]];
     server.kubectl.run("expose pod a --port=8080 --target-port=80")?;
     let service = server.kubectl.get("service a")?;
@@ -195,15 +195,15 @@ fn services_are_judged_by_their_pods(peers: &[Peer]) -> Result<()> {
     let script = format!("timeout 2 wget -q -O - http://{address}:8080/ 2>/dev/null || echo silence");
     for (from, expected) in [(admitted, "x/a"), (other, "silence")] {
         eventually(&format!("{} asks the Service", from.name), || {
-            let answer = from.kubectl.run_words(&["exec", pod_of(&from.name), "--", "sh", "-c", &script])?;
-            if answer.trim() == expected { Ok(()) } else { Err(answer.into()) }
+            let response = from.kubectl.run_words(&["exec", pod_of(&from.name), "--", "sh", "-c", &script])?;
+            if response.trim() == expected { Ok(()) } else { Err(response.into()) }
         })?;
     }
     server.kubectl.run("delete service/a networkpolicy/by-service").map(drop)
 }
 
 /// A pod that may not go out cannot do so in its first moment either.
-fn the_first_packet_is_judged(world: &World, peers: &[Peer]) -> Result<()> {
+fn the_first_packet_meets_the_policies(world: &World, peers: &[Peer]) -> Result<()> {
     let kubectl = &peers[0].kubectl;
     let denies = json!({"podSelector": {"matchLabels": {"first": "packet"}}, "policyTypes": ["Egress"]});
     kubectl.feed("create --filename=-", &policy("from-the-start", &denies).to_string())?;

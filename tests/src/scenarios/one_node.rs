@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{World, in_cluster, life_cycle, names, services, walk};
+use super::{World, in_cluster, life_cycle, names, readme, services};
 use crate::harness::{Collector, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, run};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("one-node-that-is-the-machine", one_node)];
@@ -35,7 +35,7 @@ fn story(world: &mut World) -> Result<()> {
     configure(world)?;
     life_cycle::up(world)?;
     configured(world)?;
-    walk::walk(world)?;
+    readme::commands(world)?;
     names::services(world)?;
     services::following(world)?;
     in_cluster::python(world)?;

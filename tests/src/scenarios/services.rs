@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::World;
 use super::asking::{Asker, nodes};
-use super::walk::{name_of, pods_of};
+use super::readme::{name_of, pods_of};
 use crate::harness::{Kubectl, Result, Scenario, eventually, run};
 
 pub const SCENARIOS: [Scenario<World>; 6] = [
@@ -67,10 +67,10 @@ fn every_side(world: &World) -> Result<()> {
             world.answered_by(&asker, "tcp", &format!("{inside}:8080"), &pods)?;
         }
     }
-    let answers = world.ask(&Asker::Pod(&kubectl, first), "tcp", &format!("{inside}:8080"), 10)?;
+    let responses = world.ask(&Asker::Pod(&kubectl, first), "tcp", &format!("{inside}:8080"), 10)?;
     let own = text(&kubectl.get(&format!("pod {first}"))?, "/status/podIP")?;
-    for answer in answers.iter().filter(|answer| answer.who != *first) {
-        assert_eq!(answer.client, own, "a pod is seen under its own address");
+    for response in responses.iter().filter(|response| response.who != *first) {
+        assert_eq!(response.client, own, "a pod is seen under its own address");
     }
     kubectl.run("delete deployment,service --all").map(drop)
 }
@@ -86,7 +86,7 @@ fn policies(world: &World) -> Result<()> {
     let sticky = format!("{}:80", text(&kubectl.get("service many")?, "/spec/clusterIP")?);
     let client = Asker::Pod(&kubectl, only);
     eventually("the Service answers", || world.ask(&client, "tcp", &sticky, 1))?;
-    let seen: BTreeSet<_> = world.ask(&client, "tcp", &sticky, 20)?.into_iter().map(|answer| answer.who).collect();
+    let seen: BTreeSet<_> = world.ask(&client, "tcp", &sticky, 20)?.into_iter().map(|response| response.who).collect();
     assert!(seen.len() == 1 && seen.is_subset(&many), "one client has one pod: {seen:?}");
 
     let ports = json!([{ "port": 80 }]);
@@ -105,13 +105,14 @@ fn policies(world: &World) -> Result<()> {
         let target = format!("{node}:{port}");
         let is_home = *node == home;
         eventually(&format!("the health check of {node} tells whether a pod is there"), || {
-            let answer = run("busybox", &["wget", "-q", "-O", "-", &format!("http://{node}:{health}/healthz")], None)?;
-            let expected = if is_home { answer.succeeded() } else { answer.stderr.contains("503") };
-            if expected { Ok(()) } else { Err(format!("{answer:?}").into()) }
+            let response =
+                run("busybox", &["wget", "-q", "-O", "-", &format!("http://{node}:{health}/healthz")], None)?;
+            let expected = if is_home { response.succeeded() } else { response.stderr.contains("503") };
+            if expected { Ok(()) } else { Err(format!("{response:?}").into()) }
         })?;
         if is_home {
-            let answer = eventually("the pod's node answers", || world.ask(&Asker::Outside, "tcp", &target, 1))?;
-            assert_eq!(answer[0].client, world.cluster.gateway()?, "the client is seen under its own address");
+            let response = eventually("the pod's node answers", || world.ask(&Asker::Outside, "tcp", &target, 1))?;
+            assert_eq!(response[0].client, world.cluster.gateway()?, "the client is seen under its own address");
             world.answered_by(&Asker::Node(number), "tcp", &inside, &one)?;
         } else {
             assert!(world.ask(&Asker::Outside, "tcp", &target, 1).is_err(), "{node} has no pod and answers");
@@ -133,12 +134,12 @@ fn forgetting(world: &World) -> Result<()> {
     let target = format!("{}:80", text(&service(&kubectl, "web", &spec)?, "/spec/clusterIP")?);
     let asker = Asker::Node(1);
     let first = eventually("the Service answers", || world.ask(&asker, "tcp", &target, 11))?;
-    assert!(first.iter().all(|answer| answer.who == first[0].who), "{first:?}");
+    assert!(first.iter().all(|response| response.who == first[0].who), "{first:?}");
     eventually("somebody else answers", || {
         // The time runs from the last connection on.
         std::thread::sleep(Duration::from_secs(3));
-        let answer = world.ask(&asker, "tcp", &target, 1)?;
-        if answer[0].who == first[0].who { Err(format!("{answer:?}").into()) } else { Ok(()) }
+        let response = world.ask(&asker, "tcp", &target, 1)?;
+        if response[0].who == first[0].who { Err(format!("{response:?}").into()) } else { Ok(()) }
     })?;
     kubectl.run("delete deployment,service --all").map(drop)
 }

@@ -104,8 +104,8 @@ fn prepare(home: &Path, machines: &[Machine]) -> Result<()> {
 impl Reader<'_> {
     fn follow(&mut self, section: &'static str) -> Result<()> {
         for step in steps(section)? {
-            if let Some(place) = step.commands.lines().next().and_then(|line| line.strip_prefix("# On ")) {
-                self.go_to(place)?;
+            if let Some(location) = step.commands.lines().next().and_then(|line| line.strip_prefix("# On ")) {
+                self.go_to(location)?;
             }
             for terminal in self.terminals.clone() {
                 let printed = if READS.iter().any(|read| step.commands.contains(read)) {
@@ -128,8 +128,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn go_to(&mut self, place: &str) -> Result<()> {
-        self.terminals = match place {
+    fn go_to(&mut self, location: &str) -> Result<()> {
+        self.terminals = match location {
             "your own computer" => vec![Terminal::OwnComputer],
             "the first machine" => vec![Terminal::Machine(0)],
             "the second and the third machine" => (1..3).map(Terminal::Machine).collect(),
@@ -139,7 +139,7 @@ impl Reader<'_> {
                 self.fleet.boot(&mut self.machines[number])?;
                 vec![Terminal::Machine(number)]
             }
-            _ => return Err(format!("the test does not know where {place:?} is").into()),
+            _ => return Err(format!("the test does not know where {location:?} is").into()),
         };
         Ok(())
     }

@@ -123,9 +123,9 @@ mod tests {
     #[test]
     fn only_the_lines_of_outcomes_are_read_as_such() {
         let read = |line| read_outcome(line, Path::new("")).map(|it| (it.name, it.verdict, it.cause));
-        assert_eq!(read("PASS walk (1.5 s)"), Some(("walk".into(), Verdict::Passed, String::new())));
-        assert_eq!(read("FAIL walk (1.5 s): a (2 s)"), Some(("walk".into(), Verdict::Failed, "a (2 s)".into())));
-        assert_eq!(read("FAIL walk (1.5 s): "), Some(("walk".into(), Verdict::Failed, String::new())));
+        assert_eq!(read("PASS readme (1.5 s)"), Some(("readme".into(), Verdict::Passed, String::new())));
+        assert_eq!(read("FAIL readme (1.5 s): a (2 s)"), Some(("readme".into(), Verdict::Failed, "a (2 s)".into())));
+        assert_eq!(read("FAIL readme (1.5 s): "), Some(("readme".into(), Verdict::Failed, String::new())));
         assert_eq!(read("seed 1 (1.5 s)"), None);
     }
 }

@@ -133,8 +133,8 @@ mod tests {
 
     #[test]
     fn a_whole_name_selects_one_scenario_with_the_cluster_that_it_needs() -> Result<()> {
-        let plan = plan("walk tutorial slow-disk")?;
-        assert_eq!(plan.scenarios, [vec!["up", "walk", "purge"], vec!["tutorial"]].map(Job::Scenarios));
+        let plan = plan("readme tutorial slow-disk")?;
+        assert_eq!(plan.scenarios, [vec!["up", "readme", "purge"], vec!["tutorial"]].map(Job::Scenarios));
         assert_eq!((plan.nextest, plan.chaos, plan.long), (None, vec![], vec![Job::Long("slow-disk")]));
         Ok(())
     }
@@ -143,8 +143,8 @@ mod tests {
     fn a_part_of_a_name_selects_tests_of_any_kind_and_a_misspelling_is_an_error() -> Result<()> {
         let found = plan("wal scheduler")?;
         assert_eq!(found.nextest.as_deref(), Some("--filterset=test(~wal) | package(=scheduler)"));
-        assert_eq!(found.scenarios, [Job::Scenarios(vec!["up", "walk", "walk-trace", "purge"])]);
-        assert!(plan("walk tutoriel").is_err_and(|error| error.to_string().contains("tutoriel")));
+        assert_eq!(found.scenarios, [Job::Scenarios(vec!["up", "readme", "readme-trace", "purge"])]);
+        assert!(plan("readme tutoriel").is_err_and(|error| error.to_string().contains("tutoriel")));
         Ok(())
     }
 
@@ -163,14 +163,14 @@ mod tests {
         let failed = |name: &str, result: Result<()>| {
             Outcome::new(name, 1.0, result.err().map(|error| error.to_string()).as_deref(), "logs".as_ref())
         };
-        let tries = second_tries(&[failed("up", Ok(())), failed("walk", wait())]);
-        assert_eq!(tries, [(1, Job::Scenarios(vec!["up", "walk", "purge"]))]);
+        let tries = second_tries(&[failed("up", Ok(())), failed("readme", wait())]);
+        assert_eq!(tries, [(1, Job::Scenarios(vec!["up", "readme", "purge"]))]);
         for other in [
             failed("tutorial", Err("a write is lost".into())),
             failed("tutorial", catching(|| panic!("{:?}", wait()))),
             failed("tests::a_walk", wait()),
         ] {
-            assert_eq!(second_tries(&[failed("walk", wait()), other]), []);
+            assert_eq!(second_tries(&[failed("readme", wait()), other]), []);
         }
     }
 }

@@ -98,11 +98,11 @@ mod tests {
     fn the_last_lines_name_a_failure_its_cause_its_logs_and_its_command() {
         let mut report = Report::default();
         assert!(!report.is_green(), "no test has run");
-        report.outcomes.push(Outcome::new("walk", 2.0, Some("no pod\n  runs"), "/logs/walk".as_ref()));
+        report.outcomes.push(Outcome::new("readme", 2.0, Some("no pod\n  runs"), "/logs/readme".as_ref()));
         report.outcomes.push(Outcome::new("purge", 1.0, None, "/logs/purge".as_ref()));
-        let walk = "walk (2.0 s)\n  cause: no pod runs\n  logs:  /logs/walk\n  alone: sudo deploy/test walk\n";
-        assert!(!report.is_green() && report.to_string().ends_with(&format!("FAIL {walk}1 passed, 1 failed")));
+        let readme = "readme (2.0 s)\n  cause: no pod runs\n  logs:  /logs/readme\n  alone: sudo deploy/test readme\n";
+        assert!(!report.is_green() && report.to_string().ends_with(&format!("FAIL {readme}1 passed, 1 failed")));
         report.outcomes[0].verdict = Verdict::Flaky;
-        assert!(report.is_green() && report.to_string().contains(&format!("FLAKY {walk}")));
+        assert!(report.is_green() && report.to_string().contains(&format!("FLAKY {readme}")));
     }
 }

@@ -15,23 +15,23 @@ use crate::{Failure, Result};
 const CALLS_PER_CONNECTION: usize = 64;
 
 /// One call on a connection of its own.
-pub async fn ask<Answer: Message + Default>(address: SocketAddr, path: &str, frame: &[u8]) -> Result<Answer> {
+pub async fn ask<Reply: Message + Default>(address: SocketAddr, path: &str, frame: &[u8]) -> Result<Reply> {
     ask_on(&mut Connection::open(address).await?, address, path, frame).await
 }
 
 /// One call on a connection that has no others.
-pub async fn ask_on<Answer: Message + Default>(
+pub async fn ask_on<Reply: Message + Default>(
     connection: &mut Connection,
     address: SocketAddr,
     path: &str,
     frame: &[u8],
-) -> Result<Answer> {
+) -> Result<Reply> {
     connection.begin(&Headers::new(address, path), frame, true);
-    let mut answer = None;
+    let mut response = None;
     loop {
         match connection.next().await? {
-            Event::Message(_, message) => answer = Some(Answer::decode(&message[5..])?),
-            Event::Ended(_) => return answer.ok_or_else(|| format!("{path} was refused").into()),
+            Event::Message(_, message) => response = Some(Reply::decode(&message[5..])?),
+            Event::Ended(_) => return response.ok_or_else(|| format!("{path} was refused").into()),
         }
     }
 }
@@ -54,8 +54,8 @@ impl Times {
 
     /// Milliseconds below which this part of the calls was.
     pub fn at(&self, part: f64) -> f64 {
-        let place = ((self.sorted.len() as f64 * part) as usize).min(self.sorted.len().saturating_sub(1));
-        self.sorted.get(place).map_or(0.0, |time| f64::from(*time) / 1e3)
+        let index = ((self.sorted.len() as f64 * part) as usize).min(self.sorted.len().saturating_sub(1));
+        self.sorted.get(index).map_or(0.0, |time| f64::from(*time) / 1e3)
     }
 }
 
@@ -125,7 +125,7 @@ async fn clients_of(
     turns: Rc<Turns>,
     clients: usize,
 ) -> Result<Vec<u32>> {
-    /// When it was begun, and whether its answer has come.
+    /// When it was begun, and whether its response has come.
     type Open = HashMap<u32, (Instant, bool)>;
     let mut open = Open::new();
     let mut times = Vec::new();

@@ -24,7 +24,7 @@ async fn put(address: SocketAddr, number: u64) -> Result<()> {
 struct Outage {
     /// To the first acknowledged put that was begun after the kill.
     first: Duration,
-    /// To the last answer of those that were begun at the moment of the kill, on each survivor.
+    /// To the last response of those that were begun at the moment of the kill, on each survivor.
     begun: Duration,
 }
 
@@ -63,7 +63,7 @@ async fn outage(cluster: &mut Cluster, leader: usize) -> Result<Outage> {
     }
 }
 
-/// Both times of so many kills: to the first acknowledged put, and to the answer of puts that were begun at the kill.
+/// Both times of so many kills: to the first acknowledged put, and to the response of puts that were begun at the kill.
 pub async fn measure(cluster: &mut Cluster, kills: usize) -> Result<(Times, Times)> {
     let started = Instant::now();
     let (mut first, mut begun) = (Vec::new(), Vec::new());

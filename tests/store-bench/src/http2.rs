@@ -2,7 +2,7 @@
 //! taken apart in two buffers, headers are encoded once, and many calls share one write and one read.
 //!
 //! As other clients do, it spells a call's headers out once a connection and names them by their places in the server's
-//! table from then on. Headers of answers are not looked at. A call went well if a whole message came before its end: a gRPC server that refuses sends none (gRPC over HTTP/2,
+//! table from then on. Headers of responses are not looked at. A call went well if a whole message came before its end: a gRPC server that refuses sends none (gRPC over HTTP/2,
 //! "Trailers-Only").
 
 use std::collections::{HashMap, VecDeque};

@@ -26,7 +26,7 @@ pub fn framed(message: &impl Message) -> Bytes {
 pub struct Template {
     pub path: &'static str,
     frame: Bytes,
-    places: Vec<usize>,
+    indices: Vec<usize>,
 }
 
 impl Template {
@@ -34,15 +34,15 @@ impl Template {
         let frame = framed(message);
         let zero = key(0);
         let is_key = |at: &usize| frame[*at..].starts_with(zero.as_bytes());
-        let places = (0..frame.len()).filter(is_key).map(|at| at + KEY.len()).collect();
-        Self { path, frame, places }
+        let indices = (0..frame.len()).filter(is_key).map(|at| at + KEY.len()).collect();
+        Self { path, frame, indices }
     }
 
     pub fn stamped(&self, number: u64) -> Bytes {
         let mut frame = BytesMut::from(&self.frame[..]);
-        for place in &self.places {
+        for index in &self.indices {
             let mut rest = number;
-            for digit in frame[*place..*place + DIGITS].iter_mut().rev() {
+            for digit in frame[*index..*index + DIGITS].iter_mut().rev() {
                 *digit = b'0' + (rest % 10) as u8;
                 rest /= 10;
             }

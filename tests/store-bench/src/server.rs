@@ -38,10 +38,11 @@ impl Cluster {
     pub async fn start(binary: &Path, count: usize, directory: &Path) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("store-bench-").tempdir_in(directory)?;
         // All are held until all are chosen.
-        let doors: Vec<TcpListener> =
+        let listeners: Vec<TcpListener> =
             (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
-        let addresses: Vec<SocketAddr> = doors.iter().map(TcpListener::local_addr).collect::<std::io::Result<_>>()?;
-        drop(doors);
+        let addresses: Vec<SocketAddr> =
+            listeners.iter().map(TcpListener::local_addr).collect::<std::io::Result<_>>()?;
+        drop(listeners);
         let founders = (0..count).map(|at| format!("member{at}=http://{}", addresses[count + at]));
         let founders = founders.collect::<Vec<_>>().join(",");
         let members = (0..count).map(|at| Member {

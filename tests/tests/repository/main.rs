@@ -1,9 +1,10 @@
-//! Checks of the repository itself: its layout, its test sandbox, and that its documentation is current.
+//! Checks of the repository itself: its layout, its public API, its words, its test sandbox, and that its documentation is current.
 
 mod commands;
 mod layout;
 mod links;
 mod sandbox;
+mod words;
 mod writes;
 
 use std::path::Path;

@@ -17,7 +17,7 @@ use super::policies::{Invocation, Objection, Policies};
 use super::seen::Asked;
 use crate::cluster::Cluster;
 use crate::expressions::{Input, Run};
-use crate::pipeline::{Attributes, Operation, Plugin, conform, place_of};
+use crate::pipeline::{Attributes, Operation, Plugin, conform, schema_node_of};
 use crate::registry::Kind;
 use mutate::{Mutation, Mutations, mutate};
 
@@ -112,7 +112,7 @@ async fn change(
     let changed = {
         let asked = Asked::new(attributes, kind).await?;
         let variables = &invocation.policy.variables;
-        asked.evaluate(parameters, |input| mutate(mutation, variables, input, place_of(kind, subresource))).await
+        asked.evaluate(parameters, |input| mutate(mutation, variables, input, schema_node_of(kind, subresource))).await
     };
     let mut changed = match changed {
         Ok(changed) => changed,

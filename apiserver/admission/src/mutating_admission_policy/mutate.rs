@@ -1,7 +1,7 @@
 //! What an object is after one mutation of a policy.
 
 use keelson_cel::{List, RUNTIME_BUDGET, Value};
-use keelson_objects::managed_fields::{Place, overlay};
+use keelson_objects::managed_fields::{SchemaNode, overlay};
 use keelson_objects::patch;
 use serde_json::Value as Json;
 
@@ -42,11 +42,16 @@ impl Rules for Mutations {
     }
 }
 
-/// `place` is how the object's fields are owned.
+/// `schema_node` is how the object's fields are owned.
 ///
 /// # Errors
 /// Why it cannot be changed so, in upstream's words.
-pub fn mutate(mutation: &Mutation, variables: &Variables, input: &Input<'_>, place: Place<'_>) -> Result<Json, String> {
+pub fn mutate(
+    mutation: &Mutation,
+    variables: &Variables,
+    input: &Input<'_>,
+    schema_node: SchemaNode<'_>,
+) -> Result<Json, String> {
     let mut run = Run::new(input, variables.iter(), RUNTIME_BUDGET);
     let value = run.evaluate(&mutation.expression).map_err(|exhausted| exhausted.to_string())??;
     let mut wrong = Vec::new();
@@ -63,7 +68,7 @@ pub fn mutate(mutation: &Mutation, variables: &Variables, input: &Input<'_>, pla
             Err(error) => Err(format!("JSON Patch: {error}")),
         };
     }
-    overlay(place, input.object, &value).map_err(|misfit| format!("error applying patch: {misfit}"))
+    overlay(schema_node, input.object, &value).map_err(|misfit| format!("error applying patch: {misfit}"))
 }
 
 /// `Object.spec.template{}` can only stand in the field `template` of an `Object.spec{}`.

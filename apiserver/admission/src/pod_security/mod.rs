@@ -39,7 +39,7 @@ const WORKLOADS: [(&str, &str, &[&str]); 8] = [
     ("batch", "jobs", &["spec", "template"]),
 ];
 
-/// The subresources of a pod that cannot change what runs in it. One that is added later is judged until it stands here.
+/// The subresources of a pod that cannot change what runs in it. Any other one is checked, also one that is added later.
 const HARMLESS: [&str; 8] = ["attach", "binding", "eviction", "exec", "log", "portforward", "proxy", "status"];
 
 #[derive(Default)]

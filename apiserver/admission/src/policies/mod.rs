@@ -1,4 +1,4 @@
-//! What validating and mutating admission policies have in common: how they are read, and which are to judge a request.
+//! What validating and mutating admission policies have in common: how they are read, and which apply to a request.
 
 mod parameters;
 mod policy;
@@ -30,17 +30,17 @@ impl<R> Default for Policies<R> {
     }
 }
 
-/// A policy is to judge a request, on the word of a binding.
+/// A policy that applies to a request through a binding.
 pub struct Invocation<R> {
     pub policy: Arc<Policy<R>>,
     pub binding: Arc<Binding>,
     /// As which the object is shown.
     pub kind: Arc<Kind>,
-    /// Each is judged by alone; null is none.
+    /// The policy is evaluated once for each. Null stands for no parameter.
     pub parameters: Vec<Value>,
 }
 
-/// What a policy has against a request, or why it cannot judge it.
+/// The validations of a policy that a request fails, or why the policy cannot be evaluated.
 pub struct Objection {
     pub policy: String,
     pub binding: Option<String>,

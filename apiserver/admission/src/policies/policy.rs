@@ -23,7 +23,7 @@ pub struct Policy<R> {
     pub name: String,
     pub(super) matcher: Matcher,
     pub(super) parameters: Option<ParameterKind>,
-    /// `failurePolicy: Ignore`: if it cannot judge a request, it has nothing against it.
+    /// `failurePolicy: Ignore`: a policy that cannot be evaluated admits the request.
     pub fails_open: bool,
     pub variables: Variables,
     pub conditions: MatchConditions,

@@ -175,9 +175,9 @@ async fn count(
     // All that was paid for is among what is counted.
     cluster.cache().reached(newest).await?;
     let objects: Vec<_> = kinds.into_iter().map(|kind| (cluster.cache().snapshot(&kind), kind)).collect();
-    let place = namespace.to_owned();
+    let own = namespace.to_owned();
     let counted = tokio::task::spawn_blocking(move || {
-        let count = |quota: Arc<Entry>| Some((recounted(&quota.value().ok()?, &place, &objects, &elsewhere)?, quota));
+        let count = |quota: Arc<Entry>| Some((recounted(&quota.value().ok()?, &own, &objects, &elsewhere)?, quota));
         quotas.into_iter().filter_map(count).collect::<Vec<_>>()
     });
     let mut is_done = true;

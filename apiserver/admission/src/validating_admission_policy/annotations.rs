@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::judge::Finding;
+use super::evaluation::Finding;
 use crate::audit::annotate;
 use crate::policies::Binding;
 

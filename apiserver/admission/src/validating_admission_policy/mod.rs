@@ -1,7 +1,7 @@
 //! ValidatingAdmissionPolicy: expressions refuse what is to be stored, or warn of it.
 
 mod annotations;
-mod judge;
+mod evaluation;
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
 use annotations::Annotations;
-use judge::{Finding, Validations, judge};
+use evaluation::{Finding, Validations, evaluate};
 
 #[derive(Default)]
 pub struct ValidatingAdmissionPolicy {
@@ -38,15 +38,15 @@ impl Plugin for ValidatingAdmissionPolicy {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
-        // The first refusal is told, after all policies have warned.
-        let mut refusal = None;
+        // The first rejection is returned, after all policies have added their warnings.
+        let mut rejection = None;
         let mut annotations = Annotations::default();
         let mut seen: Option<(Arc<Kind>, Asked<'_>)> = None;
         for found in self.policies.concerned(attributes).await {
             let invocation = match found {
                 Ok(invocation) => invocation,
                 Err(objection) => {
-                    refusal.get_or_insert_with(|| refuse(attributes, &objection, Reason::Invalid));
+                    rejection.get_or_insert_with(|| refuse(attributes, &objection, Reason::Invalid));
                     continue;
                 }
             };
@@ -56,23 +56,24 @@ impl Plugin for ValidatingAdmissionPolicy {
                 None => Asked::new(attributes, &invocation.kind).await?,
             };
             for parameters in &invocation.parameters {
-                let judgement = asked.evaluate(parameters, |input| judge(policy, input)).await;
-                for finding in &judgement.findings {
+                let evaluation = asked.evaluate(parameters, |input| evaluate(policy, input)).await;
+                for finding in &evaluation.findings {
                     if let Some(error) = act(attributes, policy, binding, finding, &mut annotations) {
-                        refusal.get_or_insert(error);
+                        rejection.get_or_insert(error);
                     }
                 }
-                for message in judgement.failures {
-                    refusal.get_or_insert_with(|| refuse(attributes, &by(policy, binding, &message), Reason::Invalid));
+                for message in evaluation.failures {
+                    rejection
+                        .get_or_insert_with(|| refuse(attributes, &by(policy, binding, &message), Reason::Invalid));
                 }
-                for (key, value) in judgement.annotations {
+                for (key, value) in evaluation.annotations {
                     annotations.add(&policy.name, &key, value);
                 }
             }
             seen = Some((invocation.kind, asked));
         }
         annotations.publish();
-        refusal.map_or(Ok(()), Err)
+        rejection.map_or(Ok(()), Err)
     }
 }
 
@@ -88,10 +89,10 @@ fn act(
     finding: &Finding,
     annotations: &mut Annotations,
 ) -> Option<StatusError> {
-    let mut refusal = None;
+    let mut rejection = None;
     for action in &binding.actions {
         match action.as_str() {
-            "Deny" => refusal = Some(refuse(attributes, &by(policy, binding, &finding.message), finding.reason)),
+            "Deny" => rejection = Some(refuse(attributes, &by(policy, binding, &finding.message), finding.reason)),
             "Warn" => attributes.warnings.push(format!(
                 "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {}",
                 policy.name, binding.name, finding.message
@@ -99,7 +100,7 @@ fn act(
             _ => annotations.add_failure(binding, finding),
         }
     }
-    refusal
+    rejection
 }
 
 fn refuse(attributes: &Attributes<'_>, objection: &Objection, reason: Reason) -> StatusError {

@@ -5,14 +5,14 @@ use std::time::Duration;
 use keelson_objects::status::StatusError;
 
 use super::hook::Hook;
-use super::review::{self, Answer};
+use super::review::{self, Reply};
 use crate::annotate;
 use crate::pipeline::Attributes;
 use crate::registry::Kind;
 
 const USER_AGENT: &str = "kube-apiserver-admission";
 
-/// Why there is no answer to go by.
+/// Why there is no response to go by.
 pub enum Failure {
     /// The webhook does not work; its failure policy says what that means.
     Unanswered(String),
@@ -20,14 +20,14 @@ pub enum Failure {
     Refused(StatusError),
 }
 
-/// Asks whether the request may go on, within `patience` at the most.
+/// Asks whether the request may go on, and waits no longer than the timeout.
 pub async fn call(
     hook: &Hook,
     attributes: &Attributes<'_>,
     kind: &Kind,
     may_change: bool,
-    patience: Duration,
-) -> Result<Answer, Failure> {
+    timeout: Duration,
+) -> Result<Reply, Failure> {
     if attributes.dry_run && hook.has_side_effects {
         return Err(Failure::Refused(review::no_dry_run(&hook.name)));
     }
@@ -39,18 +39,18 @@ pub async fn call(
     let uid = uuid::Uuid::new_v4().to_string();
     let question = review::question(attributes, kind, version, &uid).await.map_err(Failure::Refused)?;
     let began = std::time::Instant::now();
-    let body = hook.server.post(attributes.cluster, USER_AGENT, question, patience.min(hook.timeout)).await;
+    let body = hook.server.post(attributes.cluster, USER_AGENT, question, timeout.min(hook.timeout)).await;
     let body = body.map_err(|why| format!("failed to call webhook: {why}"));
-    let answer = body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
+    let response = body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
     let is_rejected =
-        answer.as_ref().map_or(!hook.fails_open, |answer| matches!(answer.verdict, review::Verdict::Denied(_)));
+        response.as_ref().map_or(!hook.fails_open, |response| matches!(response.verdict, review::Verdict::Denied(_)));
     crate::metrics::admission::webhook(&hook.name, attributes.operation.name(), may_change, is_rejected, began);
-    let answer = answer.map_err(Failure::Unanswered)?;
-    for warning in &answer.warnings {
+    let response = response.map_err(Failure::Unanswered)?;
+    for warning in &response.warnings {
         attributes.warnings.push(warning);
     }
-    for (key, value) in &answer.audit_annotations {
+    for (key, value) in &response.audit_annotations {
         annotate(&hook.name, key, || value.clone());
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -20,7 +20,7 @@ pub struct Hook {
     pub id: String,
     pub matcher: Matcher,
     pub conditions: MatchConditions,
-    /// `failurePolicy: Ignore`: if it does not answer, it has nothing against the request.
+    /// `failurePolicy: Ignore`: if it does not respond, it has nothing against the request.
     pub fails_open: bool,
     /// `reinvocationPolicy: IfNeeded`: it wants to see what others change after it.
     pub is_repeatable: bool,
@@ -57,7 +57,7 @@ impl Hook {
         }
     }
 
-    /// What it means for the request that the webhook gave no answer. `audit_key` names this call in the audit event.
+    /// What it means for the request that the webhook gave no response. `audit_key` names this call in the audit event.
     pub fn unanswered(&self, why: &str, audit_key: &str) -> Result<(), StatusError> {
         let what = format!("failed calling webhook {:?}: {why}", self.name);
         if self.fails_open {

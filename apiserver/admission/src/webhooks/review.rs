@@ -1,4 +1,4 @@
-//! AdmissionReview: what a webhook is asked, and what its answer says.
+//! AdmissionReview: what a webhook is asked, and what its response says.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use keelson_objects::status::{Reason, Status, StatusError};
@@ -12,7 +12,7 @@ use crate::registry::Kind;
 
 /// What a webhook that answered in order has said.
 #[derive(Debug, PartialEq)]
-pub struct Answer {
+pub struct Reply {
     pub warnings: Vec<String>,
     pub audit_annotations: Vec<(String, String)>,
     pub verdict: Verdict,
@@ -44,11 +44,11 @@ pub async fn question(
     Ok(serde_json::to_vec(&review).expect("a JSON value always serializes"))
 }
 
-/// Understands the answer to the question `uid`.
+/// Understands the response to the question `uid`.
 ///
 /// # Errors
 /// What is wrong with it, in upstream's words.
-pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change: bool) -> Result<Answer, String> {
+pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change: bool) -> Result<Reply, String> {
     let review = Webhook::parse(body)
         .map_err(|error| format!("failed to call webhook: couldn't get version/kind; json parse error: {error}"))?;
     let invalid = |what: String| Err(format!("received invalid webhook response: {what}"));
@@ -92,7 +92,7 @@ pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change:
         Verdict::Changed(patch.map_err(|error| format!("failed to call webhook: illegal base64 data: {error}"))?)
     };
     let annotations = response.entries("auditAnnotations");
-    Ok(Answer {
+    Ok(Reply {
         warnings: response.strings("warnings").map(str::to_owned).collect(),
         audit_annotations: annotations.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         verdict,
@@ -125,15 +125,15 @@ pub fn no_dry_run(hook: &str) -> StatusError {
 mod tests {
     use super::*;
 
-    fn answer(response: Value) -> Vec<u8> {
+    fn respond(response: Value) -> Vec<u8> {
         let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
         review.to_string().into_bytes()
     }
 
     #[test]
-    fn answers_are_understood() {
-        let read = |response: Value| understand(&answer(response), "v1", "7", "a.b.c", true);
-        let verdict = |response: Value| read(response).map(|answer| answer.verdict);
+    fn responses_are_understood() {
+        let read = |response: Value| understand(&respond(response), "v1", "7", "a.b.c", true);
+        let verdict = |response: Value| read(response).map(|reply| reply.verdict);
         assert_eq!(verdict(json!({"uid": "7", "allowed": true})), Ok(Verdict::Allowed));
         let patch = json!({"uid": "7", "allowed": true, "patchType": "JSONPatch", "patch": "W10="});
         assert_eq!(verdict(patch), Ok(Verdict::Changed(b"[]".to_vec())));
@@ -154,17 +154,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer_is_told() {
+    fn what_is_no_response_is_told() {
         let table = [
             (b"<html>".to_vec(), "failed to call webhook: couldn't get version/kind; json parse error"),
             (b"{}".to_vec(), "received invalid webhook response: webhook response was absent"),
-            (answer(json!({"uid": "8"})), r#"received invalid webhook response: expected response.uid="7", got "8""#),
+            (respond(json!({"uid": "8"})), r#"received invalid webhook response: expected response.uid="7", got "8""#),
             (
                 br#"{"response": {"uid": "7"}}"#.to_vec(),
                 "received invalid webhook response: expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got /, Kind=",
             ),
             (
-                answer(json!({"uid": "7", "patch": "W10="})),
+                respond(json!({"uid": "7", "patch": "W10="})),
                 "received invalid webhook response: validating webhook may not return response.patch",
             ),
         ];
@@ -172,7 +172,7 @@ mod tests {
             let told = understand(&body, "v1", "7", "a.b.c", false).expect_err("no answer");
             assert!(told.starts_with(expected), "{told}");
         }
-        let typeless = answer(json!({"uid": "7", "allowed": true, "patch": "W10="}));
+        let typeless = respond(json!({"uid": "7", "allowed": true, "patch": "W10="}));
         assert!(understand(&typeless, "v1", "7", "a.b.c", true).is_err());
         assert!(understand(&typeless, "v1beta1", "", "a.b.c", true).is_ok());
     }

@@ -66,9 +66,9 @@ impl Modes {
     }
 
     /// Evaluates a refused request again, for a cache that has caught up since. Webhooks are not called a second time.
-    pub(crate) fn reconsider(&self, user: &User, info: &RequestInfo<'_>, refusal: Outcome) -> Outcome {
-        let webhooks = if refusal.verdict == Verdict::NoOpinion { Webhooks::Skip } else { Webhooks::Stop };
-        self.walk(user, info, webhooks).now_or_never().flatten().filter(Outcome::is_allowed).unwrap_or(refusal)
+    pub(crate) fn reconsider(&self, user: &User, info: &RequestInfo<'_>, rejection: Outcome) -> Outcome {
+        let webhooks = if rejection.verdict == Verdict::NoOpinion { Webhooks::Skip } else { Webhooks::Stop };
+        self.walk(user, info, webhooks).now_or_never().flatten().filter(Outcome::is_allowed).unwrap_or(rejection)
     }
 
     async fn walk(&self, user: &User, info: &RequestInfo<'_>, webhooks: Webhooks) -> Option<Outcome> {

@@ -1,4 +1,4 @@
-//! The roles that every cluster begins with, for a program that judges without a cluster.
+//! The roles that every cluster begins with, for authorizing requests without a cluster.
 
 use super::policy::{self, Subject};
 use super::{Attributes, Authorizer, Decision};

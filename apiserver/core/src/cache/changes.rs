@@ -17,15 +17,15 @@ pub(super) struct Changes {
 
 impl Changes {
     /// `key` is the key below the kind's prefix, `stored` the store's value; None: deleted.
-    pub fn add(&mut self, place: &Arc<KindCache>, key: &str, stored: Option<&[u8]>, revision: i64) {
-        if !place.wants(key, stored, revision) {
+    pub fn add(&mut self, kind_cache: &Arc<KindCache>, key: &str, stored: Option<&[u8]>, revision: i64) {
+        if !kind_cache.wants(key, stored, revision) {
             return;
         }
-        let present = || (place.clone(), Snapshot::clone(&place.current()), Vec::new());
-        let (_, snapshot, events) = self.of_kinds.entry(place.kind.index).or_insert_with(present);
+        let present = || (kind_cache.clone(), Snapshot::clone(&kind_cache.current()), Vec::new());
+        let (_, snapshot, events) = self.of_kinds.entry(kind_cache.kind.index).or_insert_with(present);
         snapshot.revision = revision;
-        let entry = match stored.map(|stored| snapshot.read(&place.kind, key, stored, revision)) {
-            Some(None) => return self.interrupted.push(place.kind.index),
+        let entry = match stored.map(|stored| snapshot.read(&kind_cache.kind, key, stored, revision)) {
+            Some(None) => return self.interrupted.push(kind_cache.kind.index),
             entry => entry.flatten().map(Arc::new),
         };
         if !snapshot.undecryptable.is_empty() {
@@ -46,19 +46,19 @@ impl Changes {
         self.publish_by(cache, reached, KindCache::publish);
     }
 
-    /// The same, but those who watch by the REST door hear of it before all others.
+    /// The same, but those who watch by the REST listener hear of it before all others.
     pub fn publish_to_workers(self, cache: &Cache, reached: i64) {
         self.publish_by(cache, reached, KindCache::publish_to_workers);
     }
 
     fn publish_by(self, cache: &Cache, reached: i64, publish: impl Fn(&KindCache, Snapshot, Vec<Event>)) {
-        for (place, snapshot, events) in self.of_kinds.into_values() {
-            if self.interrupted.contains(&place.kind.index) {
+        for (kind_cache, snapshot, events) in self.of_kinds.into_values() {
+            if self.interrupted.contains(&kind_cache.kind.index) {
                 // Watchers must not miss a change silently. They are told to list again, which shows them the error.
                 let revision = snapshot.revision;
-                place.reset(snapshot, revision);
+                kind_cache.reset(snapshot, revision);
             } else {
-                publish(&place, snapshot, events);
+                publish(&kind_cache, snapshot, events);
             }
         }
         cache.advance(reached);

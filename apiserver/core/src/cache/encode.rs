@@ -29,7 +29,7 @@ pub fn encode_traced(object: &Value, traceparent: Option<&str>) -> Bytes {
     json.into()
 }
 
-/// A map with one member left out, and one put in its namesake's place or at the end.
+/// A map with one member left out, and one added or put in place of the member of that name.
 struct Edited<'a, New> {
     of: &'a Value,
     without: Option<&'a str>,

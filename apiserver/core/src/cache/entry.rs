@@ -79,8 +79,8 @@ impl Entry {
 
     /// The value of a field that selectors of its kind may name, without a look at the object.
     pub fn field(&self, kind: &Kind, name: &str) -> Option<&str> {
-        let place = kind.selectable_fields.iter().position(|field| field.name == name)?;
-        self.fields.get(place)
+        let index = kind.selectable_fields.iter().position(|field| field.name == name)?;
+        self.fields.get(index)
     }
 
     /// The object, parsed anew.

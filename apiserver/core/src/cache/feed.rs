@@ -72,28 +72,28 @@ async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mu
 
 /// Lists everything at one revision.
 async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
-    let places = cache.places.load_full();
-    let mut snapshots = vec![Snapshot::default(); places.all().len()];
+    let kinds = cache.kinds.load_full();
+    let mut snapshots = vec![Snapshot::default(); kinds.all().len()];
     let revision = pages::read(store, ROOT, 0, |pair| {
         let Ok(key) = std::str::from_utf8(&pair.key) else { return };
-        let (found, key) = places.find(key);
+        let (found, key) = kinds.find(key);
         for index in found {
-            snapshots[*index].take_listed(&places.all()[*index], key, &pair.value, pair.mod_revision);
+            snapshots[*index].take_listed(&kinds.all()[*index], key, &pair.value, pair.mod_revision);
         }
     })
     .await?;
     let mut feed = cache.feed.lock();
     if feed.listings == 0 {
-        places
+        kinds
             .all()
             .iter()
             .zip(&snapshots)
-            .try_for_each(|(place, snapshot)| snapshot.require_for_start(&place.kind))?;
+            .try_for_each(|(kind_cache, snapshot)| snapshot.require_for_start(&kind_cache.kind))?;
     }
-    for (place, mut snapshot) in places.all().iter().zip(snapshots) {
+    for (kind_cache, mut snapshot) in kinds.all().iter().zip(snapshots) {
         snapshot.revision = revision;
         // Whatever came meanwhile is in the list, or comes again.
-        place.reset(snapshot, revision);
+        kind_cache.reset(snapshot, revision);
     }
     cache.advance(revision);
     feed.is_filled = true;
@@ -194,22 +194,22 @@ pub(super) async fn open(channel: Channel, start_revision: i64) -> Result<WatchC
     Ok((requests, responses.into_inner()))
 }
 
-/// Makes one answer of the watch visible: snapshots and events of every kind in it, then the revision.
+/// Makes one response of the watch visible: snapshots and events of every kind in it, then the revision.
 pub(super) fn apply(cache: &Cache, response: WatchResponse) {
     let feed = cache.feed.lock();
     if !feed.is_filled {
         return;
     }
     let before = cache.revision();
-    let places = cache.places.load();
+    let kinds = cache.kinds.load();
     if response.events.is_empty() {
-        // Progress: everything up to the header's revision was sent. (The answer to the create says less.)
+        // Progress: everything up to the header's revision was sent. (The response to the create says less.)
         let reached = response.header.map_or(0, |header| header.revision);
         if !response.created && reached > before {
             cache.advance(reached);
         }
         // A worker that should have told them may have ended.
-        places.all().iter().for_each(|place| place.settle());
+        kinds.all().iter().for_each(|kind_cache| kind_cache.settle());
         return;
     }
     let mut reached = before;
@@ -223,9 +223,9 @@ pub(super) fn apply(cache: &Cache, response: WatchResponse) {
             continue;
         }
         let value = (event.r#type != EventType::Delete as i32).then_some(&*pair.value);
-        let (found, key) = places.find(key);
+        let (found, key) = kinds.find(key);
         for index in found {
-            changes.add(&places.all()[*index], key, value, pair.mod_revision);
+            changes.add(&kinds.all()[*index], key, value, pair.mod_revision);
         }
     }
     changes.publish(cache, reached);

@@ -1,7 +1,7 @@
 //! How watchers learn that their ring has grown: once a thread, not once a watcher.
 //!
 //! Waking a task of another thread costs a system call and mostly a wake-up of that thread, each time: a hundred watchers
-//! on two workers were woken one by one, and each worker went back to sleep in between. So each worker of the REST door
+//! on two workers were woken one by one, and each worker went back to sleep in between. So each worker of the REST listener
 //! has a relay, which is woken from outside and then tells the worker's watchers from within: most by a call
 //! ([`Listener`]), the others by waking their tasks.
 //!
@@ -19,8 +19,8 @@ use tokio::{sync::watch, task::AbortHandle};
 
 use super::listeners::{Listener, Listeners, Listening};
 use crate::{
-    courtesy,
     storage::{Lane, PerThread},
+    yielding,
 };
 
 /// Watchers that are written to before others have their turn.
@@ -145,7 +145,7 @@ impl Relay {
 /// The tasks that the last group has woken, and then whoever waits for this processor.
 async fn let_others_run() {
     tokio::task::yield_now().await;
-    courtesy::give_way(Duration::ZERO);
+    yielding::give_way(Duration::ZERO);
 }
 
 /// The watchers of one thread, some at a time.

@@ -150,7 +150,7 @@ impl KindCache {
         self.heads.publish(head);
     }
 
-    /// The same, but tells those who watch by the REST door, and the others afterwards.
+    /// The same, but tells those who watch by the REST listener, and the others afterwards.
     pub fn publish_to_workers(&self, snapshot: Snapshot, events: Vec<Event>) {
         let head = self.show(snapshot, events);
         self.heads.publish_to_workers(head);

@@ -1,4 +1,4 @@
-//! Lists: which snapshot answers, which entries are in the page, and what the page says about itself.
+//! Lists: which snapshot is read, which entries are in the page, and what the page says about itself.
 
 use std::sync::{Arc, atomic::Ordering};
 

@@ -24,6 +24,7 @@ mod follower;
 mod head;
 mod joining;
 mod kind_cache;
+mod kinds;
 mod listeners;
 mod listing;
 mod locate;
@@ -31,7 +32,6 @@ pub(crate) mod node_view;
 mod outline;
 mod own_write;
 mod pages;
-mod places;
 mod read_index;
 mod selection;
 mod snapshot;
@@ -72,17 +72,17 @@ use crate::{
     storage::Store,
 };
 use kind_cache::KindCache;
+use kinds::Kinds;
 use own_write::OwnWrites;
-use places::Places;
 use read_index::ReadIndex;
 
 /// Watches that are open at once.
 const WATCHES: usize = 50_000;
-/// Upstream's patience for a resourceVersion that the cache has not reached.
-const FUTURE_PATIENCE: Duration = Duration::from_secs(3);
+/// How long upstream waits for a resourceVersion that the cache has not reached.
+const FUTURE_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Cache {
-    places: ArcSwap<Places>,
+    kinds: ArcSwap<Kinds>,
     revision: channel::Sender<i64>,
     /// Held by whoever makes changes visible.
     feed: Mutex<Feed>,
@@ -127,12 +127,12 @@ impl Cache {
 
     fn new(registry: &Registry, store: &Store, metrics: Metrics) -> Arc<Cache> {
         let kinds = registry.present();
-        let places = Places::new(kinds.iter().map(|kind| Arc::new(KindCache::new(kind.clone()))).collect());
+        let all = Kinds::new(kinds.iter().map(|kind| Arc::new(KindCache::new(kind.clone()))).collect());
         let (revision, _) = channel::channel(0);
         let read_index = ReadIndex::start(store.clone(), revision.subscribe());
         let watches = Arc::new(Semaphore::new(WATCHES));
         Arc::new(Cache {
-            places: ArcSwap::from_pointee(places),
+            kinds: ArcSwap::from_pointee(all),
             revision,
             feed: Mutex::default(),
             compacted: AtomicI64::new(0),
@@ -145,7 +145,7 @@ impl Cache {
     }
 
     fn of(&self, kind: &Kind) -> Arc<KindCache> {
-        self.places.load().of(kind).expect("a kind is there for as long as somebody has it").clone()
+        self.kinds.load().of(kind).expect("a kind is there for as long as somebody has it").clone()
     }
 
     /// The cache holds all that was committed up to here.
@@ -158,7 +158,7 @@ impl Cache {
     }
 
     pub fn snapshot(&self, kind: &Kind) -> Arc<Snapshot> {
-        self.places.load().of(kind).expect("a kind is there for as long as somebody has it").current()
+        self.kinds.load().of(kind).expect("a kind is there for as long as somebody has it").current()
     }
 
     /// Changes whenever an object of the kind has.
@@ -179,7 +179,7 @@ impl Cache {
     /// Waits until the cache has reached `revision`, as long as upstream does.
     pub async fn reached(&self, revision: i64) -> Result<(), StatusError> {
         let mut present = self.revision.subscribe();
-        let wait = tokio::time::timeout(FUTURE_PATIENCE, present.wait_for(|present| *present >= revision));
+        let wait = tokio::time::timeout(FUTURE_REVISION_TIMEOUT, present.wait_for(|present| *present >= revision));
         match wait.await {
             Ok(_) => Ok(()),
             Err(_) => {

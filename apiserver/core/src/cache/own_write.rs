@@ -1,7 +1,7 @@
 //! A write of this process that is alone is seen as soon as the store has answered it.
 //!
 //! The store's watch brings it, too, but that is a message to another thread, which takes longer than all else between
-//! the answer and the first watcher. Among many writes their events come together in large batches; there the feed's way
+//! the response and the first watcher. Among many writes their events come together in large batches; there the feed's way
 //! costs less.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,8 +38,8 @@ impl OwnWrite<'_> {
     /// It is shown only if the write is alone, and the cache holds all that was committed before it.
     pub fn committed(&self, kind: &Kind, namespace: &str, name: &str, stored: Option<&Bytes>, revision: i64) {
         let cache = self.0;
-        if let Some(place) = cache.places.load().of(kind) {
-            place.written.fetch_max(revision, Ordering::Relaxed);
+        if let Some(kind_cache) = cache.kinds.load().of(kind) {
+            kind_cache.written.fetch_max(revision, Ordering::Relaxed);
         }
         if cache.own_writes.0.load(Ordering::Relaxed) > 1 {
             return;
@@ -51,9 +51,9 @@ impl OwnWrite<'_> {
         }
         let mut changes = Changes::default();
         let key = kind.relative_key(namespace, name);
-        let places = cache.places.load();
-        for index in places.beside(kind) {
-            changes.add(&places.all()[*index], &key, stored.map(|stored| &**stored), revision);
+        let kinds = cache.kinds.load();
+        for index in kinds.beside(kind) {
+            changes.add(&kinds.all()[*index], &key, stored.map(|stored| &**stored), revision);
         }
         changes.publish_to_workers(cache, revision);
     }

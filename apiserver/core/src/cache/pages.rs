@@ -7,7 +7,7 @@ use crate::storage::{Error, Store};
 
 const PAGE: i64 = 1000;
 
-/// Hands over every pair. Revision 0 means the newest; the answer says which it was.
+/// Hands over every pair. Revision 0 means the newest; the response says which it was.
 pub(super) async fn read(
     store: &Store,
     prefix: &str,

@@ -1,6 +1,6 @@
 //! Consistent reads: one question to the store for all readers that wait at a moment.
 //!
-//! A reader that arrives while a question is under way waits for the next one, because the answer under way may
+//! A reader that arrives while a question is under way waits for the next one, because the response under way may
 //! be from before it came. Each worker thread asks for its own readers.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::storage::{Error, Lane, PerThread, Store};
 /// Readers that wait to be taken along.
 const WAITING: usize = 4096;
 /// How long the cache may take to reach what the store has.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 type Reader = oneshot::Sender<Result<(), Error>>;
 
@@ -57,27 +57,27 @@ async fn serve(waiting: &mut mpsc::Receiver<Reader>, store: &Store, revision: &w
             return;
         }
         match store.read_index().await {
-            Ok(index) if *revision.borrow() >= index => answer(readers, &Ok(())),
+            Ok(index) if *revision.borrow() >= index => respond(readers, &Ok(())),
             // The cache lags: let these wait aside, and take the next ones along meanwhile.
             Ok(index) => drop(tokio::spawn(wait(readers, index, revision.clone()))),
-            Err(error) => answer(readers, &Err(error)),
+            Err(error) => respond(readers, &Err(error)),
         }
     }
 }
 
 async fn wait(readers: Vec<Reader>, index: i64, mut revision: watch::Receiver<i64>) {
-    let reached = tokio::time::timeout(PATIENCE, revision.wait_for(|revision| *revision >= index)).await;
+    let reached = tokio::time::timeout(TIMEOUT, revision.wait_for(|revision| *revision >= index)).await;
     let result = match reached {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err(Error::Stopped),
         Err(_) => Err(Error::TimedOut),
     };
-    answer(readers, &result);
+    respond(readers, &result);
 }
 
-fn answer(readers: Vec<Reader>, result: &Result<(), Error>) {
+fn respond(readers: Vec<Reader>, result: &Result<(), Error>) {
     for reader in readers {
-        // A reader that left needs no answer.
+        // A reader that left needs no response.
         let _ = reader.send(result.clone());
     }
 }

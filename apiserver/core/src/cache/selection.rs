@@ -48,8 +48,8 @@ impl Selection {
                     "metadata.name" => Source::Name,
                     "metadata.namespace" => Source::Namespace,
                     name => {
-                        let place = kind.selectable_fields.iter().position(|field| field.name == name);
-                        Source::Field(place.ok_or_else(|| unknown_field(kind, name))?)
+                        let index = kind.selectable_fields.iter().position(|field| field.name == name);
+                        Source::Field(index.ok_or_else(|| unknown_field(kind, name))?)
                     }
                 };
                 terms.push(FieldTerm { source, equal: term.equal, value: term.value.clone() });
@@ -93,7 +93,7 @@ impl Selection {
             let value = match term.source {
                 Source::Name => entry.name(),
                 Source::Namespace => entry.namespace(),
-                Source::Field(place) => entry.fields.get(place).unwrap_or_default(),
+                Source::Field(index) => entry.fields.get(index).unwrap_or_default(),
             };
             (value == term.value) == term.equal
         };

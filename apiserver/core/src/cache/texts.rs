@@ -7,16 +7,16 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    pub fn get(&self, place: usize) -> Option<&str> {
-        let end = *self.ends.get(place)?;
-        let start = place.checked_sub(1).map_or(0, |before| self.ends[before]);
+    pub fn get(&self, index: usize) -> Option<&str> {
+        let end = *self.ends.get(index)?;
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
         self.all.get(start as usize..end as usize)
     }
 
     /// Of keys and values in turns.
     pub fn value(&self, key: &str) -> Option<&str> {
-        let place = (0..self.ends.len()).step_by(2).find(|place| self.get(*place) == Some(key))?;
-        self.get(place + 1)
+        let index = (0..self.ends.len()).step_by(2).find(|index| self.get(*index) == Some(key))?;
+        self.get(index + 1)
     }
 }
 

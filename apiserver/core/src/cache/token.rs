@@ -50,7 +50,7 @@ impl Token {
     }
 }
 
-/// The history that the token needs is gone; the answer carries a token that continues on the newest state.
+/// The history that the token needs is gone; the response carries a token that continues on the newest state.
 pub(super) fn expired(start: &str) -> StatusError {
     let mut status = StatusError::expired(
         "The provided continue parameter is too old to display a consistent list result. You can start a new list without \

@@ -12,7 +12,7 @@ const MEMBER: &str = r#""keelson.dev/traceparent":""#;
 const MAP: &[u8] = br#","annotations":"#;
 
 /// The annotation with one of its commas, or all annotations if it is the only one.
-fn place(json: &[u8]) -> Option<Range<usize>> {
+fn span(json: &[u8]) -> Option<Range<usize>> {
     let base = locate::member(json, locate::member(json, 0, "metadata")?, "annotations")?;
     let annotations = str::from_utf8(&json[base..locate::end(json, base)?]).ok()?;
     let start = annotations.find(MEMBER)?;
@@ -29,7 +29,7 @@ fn place(json: &[u8]) -> Option<Range<usize>> {
 
 /// `json` has its resourceVersion at the beginning of its metadata.
 pub(super) fn split(json: Bytes) -> (Bytes, Option<Box<Cut>>) {
-    let Some(Range { start, end }) = place(&json) else { return (json, None) };
+    let Some(Range { start, end }) = span(&json) else { return (json, None) };
     let cut = Cut { at: start, text: String::from_utf8_lossy(&json[start..end]).into_owned() };
     ([&json[..start], &json[end..]].concat().into(), Some(Box::new(cut)))
 }

@@ -112,7 +112,7 @@ pub(super) async fn until_one_recovers(cache: &Cache, store: &Store) {
 
 /// Whole store keys, with their revisions.
 fn next_round(cache: &Cache, skipped: usize) -> Vec<(String, i64)> {
-    let kinds = cache.places.load();
+    let kinds = cache.kinds.load();
     let snapshots: Vec<_> = kinds.all().iter().map(|cached| (&cached.kind.storage_prefix, cached.current())).collect();
     let all = snapshots.iter().flat_map(|(prefix, all)| all.undecryptable.iter().map(move |one| (prefix, one)));
     all.filter(|(_, (_, it))| !it.is_damaged)

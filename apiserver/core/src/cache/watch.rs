@@ -118,7 +118,7 @@ pub struct WatchStream {
     /// What is ready to be sent before anything else.
     waiting: VecDeque<WatchItem>,
     ended: bool,
-    _place: Place,
+    _slot: Slot,
 }
 
 /// Stays from event to event: to set it costs more than to look at the event.
@@ -136,12 +136,12 @@ impl Timer {
 }
 
 /// One of the places for watches, counted while it is taken.
-struct Place {
+struct Slot {
     _permit: OwnedSemaphorePermit,
     open: Gauge,
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.open.dec();
     }
@@ -167,7 +167,7 @@ impl Cache {
         mut selection: Selection,
         options: &Options,
     ) -> Result<WatchStream, StatusError> {
-        let place = self.place()?;
+        let slot = self.slot()?;
         let source = self.of(kind);
         let given = options.resource_version.as_str();
         let asked = match given {
@@ -202,7 +202,7 @@ impl Cache {
             timer: Timer::default(),
             waiting: VecDeque::new(),
             ended: false,
-            _place: place,
+            _slot: slot,
         };
         if send_initial {
             match given {
@@ -231,13 +231,13 @@ impl Cache {
 }
 
 impl Cache {
-    fn place(&self) -> Result<Place, StatusError> {
+    fn slot(&self) -> Result<Slot, StatusError> {
         let permit = self.watches.clone().try_acquire_owned();
         let permit =
             permit.map_err(|_| StatusError::too_many_requests("too many watches, please try again later", 5))?;
         let open = self.metrics.watches.clone();
         open.inc();
-        Ok(Place { _permit: permit, open })
+        Ok(Slot { _permit: permit, open })
     }
 }
 

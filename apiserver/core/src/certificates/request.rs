@@ -53,7 +53,7 @@ impl SigningRequest {
     }
 }
 
-/// A name that cannot be read here cannot be judged, while others might read it.
+/// A name that cannot be read here cannot be checked, while others might read it.
 fn name(attribute: &AttributeTypeAndValue<'_>) -> Result<String, &'static str> {
     attribute.as_str().map(str::to_owned).map_err(|_| "the names of the subject must be in ASCII or UTF-8")
 }

@@ -12,7 +12,7 @@ pub const ALL: [&str; 3] = [CLIENT, NODE_CLIENT, NODE_SERVER];
 const OWN: &str = "keelson:";
 
 /// Why one of [`ALL`] does not sign the request. `proxies` are the names whose holders speak for others.
-pub fn judge(signer: &str, request: &SigningRequest, usages: &[&str], proxies: &[String]) -> Result<(), String> {
+pub fn validate(signer: &str, request: &SigningRequest, usages: &[&str], proxies: &[String]) -> Result<(), String> {
     let (whose, purpose) = if signer == NODE_SERVER { ("server", "server auth") } else { ("client", "client auth") };
     if let Some(other) = usages.iter().find(|usage| ![purpose, "digital signature", "key encipherment"].contains(usage))
     {
@@ -38,3 +38,7 @@ pub fn judge(signer: &str, request: &SigningRequest, usages: &[&str], proxies: &
     };
     Err(why.to_owned())
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use validate as judge;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keelson_objects::{
-    managed_fields::{self, Conflicts, Entries, Malformed, Operation, Refusal},
+    managed_fields::{self, Conflicts, Entries, Malformed, Operation, Rejection},
     meta,
     schema::{self, Limits},
     status::{Cause, Details, Reason, StatusError},
@@ -12,10 +12,10 @@ use keelson_objects::{
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Pipeline, Request,
+    Pipeline, Reply, Request,
     codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
     ownership,
-    update::{Wish, check_name, style_of},
+    update::{Change, check_name, style_of},
     versions::Spoken,
 };
 use crate::registry::Kind;
@@ -24,7 +24,7 @@ use crate::registry::Kind;
 const ATTEMPTS: usize = 5;
 
 impl Pipeline {
-    pub(super) async fn apply(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn apply(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let kind = request.kind.clone();
         let (config, warnings) = decode(request, &Spoken::of(&self.registry, request).kind)?;
         let now = time::now_seconds();
@@ -58,15 +58,15 @@ impl Pipeline {
                 meta::metadata_mut(&mut object).shift_remove("resourceVersion");
                 match self.create_object(request, object, warnings.clone()).await {
                     Err(error) if error.is_already_exists() && !is_last => continue,
-                    answer => return answer,
+                    response => return response,
                 }
             }
-            match self.rewrite(request, style, Wish::Applied(&config)).await {
+            match self.rewrite(request, style, Change::Applied(&config)).await {
                 Err(error) if error.is_not_found() && request.subresource.is_empty() && !is_last => {}
                 Err(error) => return Err(error),
                 Ok((json, more)) => {
                     let warnings = warnings.into_iter().chain(more).collect();
-                    return Ok(Answer { warnings, ..Answer::bytes(200, json) });
+                    return Ok(Reply { warnings, ..Reply::bytes(200, json) });
                 }
             }
         }
@@ -86,10 +86,10 @@ impl Pipeline {
             .map_err(|error| StatusError::internal(format!("failed to decode managed fields: {error}")))?;
         let who = ownership::identity(request, Operation::Apply);
         let applied = managed_fields::apply(&spoken, &live, config, entries, &who, request.options.force, now).await;
-        let applied = applied.map_err(|refusal| match refusal {
-            Refusal::Conflicts(conflicts) => conflict(&conflicts),
-            Refusal::Malformed(malformed) => unusable(request, &spoken.kind, &malformed),
-            Refusal::Conversion(error) => error,
+        let applied = applied.map_err(|rejection| match rejection {
+            Rejection::Conflicts(conflicts) => conflict(&conflicts),
+            Rejection::Malformed(malformed) => unusable(request, &spoken.kind, &malformed),
+            Rejection::Conversion(error) => error,
         })?;
         let mut object = applied.object;
         ownership::put(&mut object, applied.entries.encode());

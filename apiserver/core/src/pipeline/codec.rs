@@ -1,7 +1,7 @@
 //! From a request's body to an object: media type, syntax, kind, schema, fields.
 
 use keelson_objects::{
-    managed_fields::Place,
+    managed_fields::SchemaNode,
     meta, protobuf,
     schema::{self, FieldValidation, Limits, SchemaRef},
     status::StatusError,
@@ -24,7 +24,7 @@ pub const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/strategic-merge-patch+json", APPLY];
 /// Of all lists in an object of a built-in kind. Each gets its defaults, so `{}` can come to take two kilobytes.
 const MOST_STRUCTS: usize = 50_000;
-/// Warnings that one answer carries.
+/// Warnings that one response carries.
 pub(super) const WARNINGS: usize = 100;
 /// What an error about a Secret says where that about another kind quotes the body. Clients write errors to their logs.
 pub(super) const REDACTED: &str = "<secret contents redacted>";
@@ -121,8 +121,8 @@ impl<'a> Expected<'a> {
     }
 
     /// How the fields of its objects are owned.
-    pub fn place(&self) -> Place<'a> {
-        self.form.map_or_else(|| self.schema().into(), |form| Place::Object(form.schema()))
+    pub fn schema_node(&self) -> SchemaNode<'a> {
+        self.form.map_or_else(|| self.schema().into(), |form| SchemaNode::Object(form.schema()))
     }
 }
 
@@ -274,8 +274,8 @@ pub(super) fn comparable<'o>(kind: &Kind, object: &Value, old: &'o Value) -> Cow
 }
 
 /// How the fields of what a subresource shows are owned, or with the empty one those of the kind itself.
-pub fn place_of<'k>(kind: &'k Kind, subresource: &str) -> Place<'k> {
-    Expected::at(kind, subresource).place()
+pub fn schema_node_of<'k>(kind: &'k Kind, subresource: &str) -> SchemaNode<'k> {
+    Expected::at(kind, subresource).schema_node()
 }
 
 /// Makes what others have changed an object of its kind again: fields that are not known go, defaults come back.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use keelson_objects::status::StatusError;
 
-use super::{Answer, Content, Pipeline, Request, delete_options::delete_options};
+use super::{Content, Pipeline, Reply, Request, delete_options::delete_options};
 
 /// Deletes that are under way at once for one request.
 const CONCURRENT: usize = 32;
 
 impl Pipeline {
-    pub(super) async fn delete_collection(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn delete_collection(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let delete = delete_options(request)?;
         let listing = self.listing(request).await?;
         let deletes = stream::iter(listing.entries.clone()).map(|entry| {
@@ -29,6 +29,6 @@ impl Pipeline {
         });
         let outcomes: Vec<_> = deletes.buffer_unordered(CONCURRENT).collect().await;
         outcomes.into_iter().collect::<Result<(), StatusError>>()?;
-        Ok(Answer { code: 200, content: Content::List(listing), warnings: Vec::new() })
+        Ok(Reply { code: 200, content: Content::List(listing), warnings: Vec::new() })
     }
 }

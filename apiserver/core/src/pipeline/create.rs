@@ -6,7 +6,7 @@ use keelson_objects::{meta, status::StatusError, time};
 use serde_json::Value;
 
 use super::{
-    Answer, Attributes, Pipeline, Request,
+    Attributes, Pipeline, Reply, Request,
     admission::{Company, Subject, Warnings},
     codec, metadata, ownership, refused, validation,
     write::Written,
@@ -26,7 +26,7 @@ const NAME_ATTEMPTS: usize = 8;
 const COMPANION_ATTEMPTS: usize = 8;
 
 impl Pipeline {
-    pub(super) async fn create(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn create(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let (object, warnings) = self.decode_object(request)?;
         self.create_object(request, object, warnings).await
     }
@@ -37,12 +37,12 @@ impl Pipeline {
         request: &Request,
         object: Value,
         mut warnings: Vec<String>,
-    ) -> Result<Answer, StatusError> {
+    ) -> Result<Reply, StatusError> {
         match self.try_create(request, object, &mut warnings).await {
-            Ok(json) => Ok(Answer { warnings, ..Answer::bytes(201, json) }),
-            Err(refusal) => {
+            Ok(json) => Ok(Reply { warnings, ..Reply::bytes(201, json) }),
+            Err(rejection) => {
                 refused::leave(warnings);
-                Err(refusal)
+                Err(rejection)
             }
         }
     }
@@ -134,8 +134,8 @@ impl Pipeline {
                 return Ok(encode(&object));
             }
             keelson_claims::record::stamp(&mut object, None, time::now());
-            let place = (request.namespace.as_str(), name.as_str());
-            match self.commit(request, kind, place, None, Some(&object), companions).await? {
+            let key = (request.namespace.as_str(), name.as_str());
+            match self.commit(request, kind, key, None, Some(&object), companions).await? {
                 Written::Done { json } => {
                     // A generated name is known only now.
                     crate::audit::identify(&object);
@@ -163,7 +163,7 @@ impl Pipeline {
         Err(StatusError::server_timeout(&resource, "create", 1))
     }
 
-    /// The companions of a write. A refusal may come from a cache that does not know yet what was released a moment ago,
+    /// The companions of a write. A rejection may come from a cache that does not know yet what was released a moment ago,
     /// so it only counts once the cache has caught up.
     pub(super) async fn companions(
         &self,
@@ -244,7 +244,7 @@ impl Pipeline {
     }
 }
 
-/// What a dry run of an update answers: the object under the version that it would replace.
+/// What a dry run of an update returns: the object under the version that it would replace.
 pub(super) fn with_old_version(object: &Value, revision: i64) -> bytes::Bytes {
     let stored = encode(object);
     with_version(&stored, revision).unwrap_or(stored)

@@ -10,7 +10,7 @@ use keelson_objects::{
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Pipeline, Request,
+    Pipeline, Reply, Request,
     admission::Subject,
     create::with_old_version,
     delete_options::delete_options,
@@ -80,7 +80,7 @@ impl Admission<'_> {
 }
 
 impl Pipeline {
-    pub(super) async fn delete(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn delete(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let options = delete_options(request)?;
         self.delete_one(request, &request.name, &options).await
     }
@@ -90,15 +90,15 @@ impl Pipeline {
         request: &Request,
         name: &str,
         options: &DeleteOptions,
-    ) -> Result<Answer, StatusError> {
+    ) -> Result<Reply, StatusError> {
         // Webhooks learn of a dry run that only the body asks for.
         let mut request = Cow::Borrowed(request);
         if options.dry_run {
             request.to_mut().options.dry_run = true;
         }
         let mut admission = Admission { pipeline: self, revision: None, warnings: Vec::new() };
-        let answer = self.delete_if_admitted(&request, name, options, Some(&mut admission)).await?;
-        Ok(Answer { warnings: admission.warnings, ..answer })
+        let response = self.delete_if_admitted(&request, name, options, Some(&mut admission)).await?;
+        Ok(Reply { warnings: admission.warnings, ..response })
     }
 
     /// Without `admission`, no plugin is asked.
@@ -108,7 +108,7 @@ impl Pipeline {
         name: &str,
         options: &DeleteOptions,
         mut admission: Option<&mut Admission<'_>>,
-    ) -> Result<Answer, StatusError> {
+    ) -> Result<Reply, StatusError> {
         let kind = &request.kind;
         let namespace = request.namespace.as_str();
         let resource = kind.as_group_resource();
@@ -144,12 +144,12 @@ impl Pipeline {
             if options.dry_run {
                 return Ok(match planned {
                     Plan::Remove => removed(kind, name, &current),
-                    Plan::Mark(object) => Answer::value(200, &object),
-                    Plan::Leave => Answer::bytes(200, current.json),
+                    Plan::Mark(object) => Reply::value(200, &object),
+                    Plan::Leave => Reply::bytes(200, current.json),
                 });
             }
             let (value, companions) = match &planned {
-                Plan::Leave if current.exact => return Ok(Answer::bytes(200, current.json)),
+                Plan::Leave if current.exact => return Ok(Reply::bytes(200, current.json)),
                 Plan::Leave => {
                     current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                     continue;
@@ -159,7 +159,7 @@ impl Pipeline {
             };
             match self.commit(request, kind, (namespace, name), Some(&current), value, companions).await? {
                 Written::Done { json } if value.is_some() => {
-                    return Ok(Answer::bytes(200, json));
+                    return Ok(Reply::bytes(200, json));
                 }
                 Written::Done { .. } => return Ok(removed(kind, name, &current)),
                 Written::Changed(Some(newer)) => current = newer,
@@ -179,12 +179,12 @@ impl Pipeline {
     }
 }
 
-fn removed(kind: &Kind, name: &str, current: &Current) -> Answer {
+fn removed(kind: &Kind, name: &str, current: &Current) -> Reply {
     if kind.form.is_none() && SHOWN_WHEN_GONE.contains(&&*kind.kind) {
-        return Answer::bytes(200, with_old_version(&current.value, current.revision));
+        return Reply::bytes(200, with_old_version(&current.value, current.revision));
     }
     let status = Status::deleted(&kind.as_group_resource(), name, meta::uid(&current.value));
-    Answer::value(200, &status.to_value())
+    Reply::value(200, &status.to_value())
 }
 
 /// Decides what a delete does to the object. Pure.

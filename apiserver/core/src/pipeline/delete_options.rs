@@ -11,7 +11,7 @@ use crate::registry::DeleteOptions;
 
 const OPTIONS: Expected<'static> = Expected { group: "", version: "v1", kind: "DeleteOptions", form: None };
 
-/// DeleteOptions from the body, with the request's options where the body has none. The REST door passes one of the two.
+/// DeleteOptions from the body, with the request's options where the body has none. The REST listener passes one of the two.
 pub(super) fn delete_options(request: &Request) -> Result<DeleteOptions, StatusError> {
     let query = &request.options;
     let body = if request.body.bytes.is_empty() { Value::Null } else { decode_body(request)? };

@@ -16,7 +16,7 @@ use crate::registry::Verb;
 const WAITING: usize = 8192;
 
 struct Class {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     waiting: AtomicUsize,
 }
 
@@ -31,7 +31,7 @@ pub struct Limits {
 impl Limits {
     pub fn new(reading: usize, mutating: usize) -> Limits {
         let class =
-            |places: usize| Class { places: Arc::new(Semaphore::new(places.max(1))), waiting: AtomicUsize::new(0) };
+            |permits: usize| Class { permits: Arc::new(Semaphore::new(permits.max(1))), waiting: AtomicUsize::new(0) };
         let seats = u32::try_from(reading.saturating_add(mutating)).unwrap_or(u32::MAX).clamp(1, 1 << 20);
         Limits { reading: class(reading), mutating: class(mutating), seats, heartbeats: Batches::default() }
     }
@@ -41,14 +41,14 @@ impl Limits {
         self.seats
     }
 
-    /// A place for the request, held until it is dropped. A watch takes none here: it lives on after its answer began.
+    /// A place for the request, held until it is dropped. A watch takes none here: it lives on after its response began.
     pub async fn enter(&self, verb: Verb) -> Result<Option<OwnedSemaphorePermit>, StatusError> {
         let class = match verb {
             Verb::Watch => return Ok(None),
             Verb::Get | Verb::List => &self.reading,
             _ => &self.mutating,
         };
-        if let Ok(permit) = class.places.clone().try_acquire_owned() {
+        if let Ok(permit) = class.permits.clone().try_acquire_owned() {
             return Ok(Some(permit));
         }
         if class.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING {
@@ -56,7 +56,7 @@ impl Limits {
             return Err(StatusError::too_many_requests("Too many requests, please try again later.", 1));
         }
         let _leave = Leave(&class.waiting);
-        let permit = class.places.clone().acquire_owned().await;
+        let permit = class.permits.clone().acquire_owned().await;
         Ok(Some(permit.expect("the semaphore is never closed")))
     }
 }

@@ -40,7 +40,7 @@ use futures::future::BoxFuture;
 use keelson_objects::status::StatusError;
 
 pub use admission::{Attributes, Chain, Company, Operation, Plugin};
-pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, place_of};
+pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, schema_node_of};
 pub use limits::Limits;
 
 use crate::{
@@ -52,7 +52,7 @@ use crate::{
 };
 pub use crate::{
     query::Options,
-    request::{Answer, Body, Content, LeaderGuard, Request},
+    request::{Body, Content, LeaderGuard, Reply, Request},
 };
 
 pub struct Pipeline {
@@ -76,41 +76,41 @@ impl Pipeline {
         Cluster(self.clone())
     }
 
-    /// One request of a known user, from authorization to the answer.
-    pub async fn handle(self: &Arc<Pipeline>, request: Request) -> Result<Answer, StatusError> {
+    /// One request of a known user, from authorization to the response.
+    pub async fn handle(self: &Arc<Pipeline>, request: Request) -> Result<Reply, StatusError> {
         let since = Instant::now();
-        let answer = self.try_handle(&request).await;
-        let code = answer.as_ref().map_or_else(StatusError::code, |answer| answer.code);
+        let response = self.try_handle(&request).await;
+        let code = response.as_ref().map_or_else(StatusError::code, |response| response.code);
         self.metrics.answered(request.verb, code, since.elapsed().as_secs_f64());
-        answer
+        response
     }
 
-    async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         self.authorize_request(&request.user, &RequestInfo::of(request)).await?;
         let _slot = self.limits.enter(request.verb).await?;
         self.execute(request).await
     }
 
     /// A request that a listener has authorized and given its seats.
-    pub async fn serve(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub async fn serve(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         audit::executing();
         if !request.body.bytes.is_empty() {
             audit::request_object(|| codec::for_audit(&request.body));
         }
-        let answer = self.execute(request).await?;
-        match &answer.content {
+        let response = self.execute(request).await?;
+        match &response.content {
             Content::Object(json) => audit::response_object(|| json.len(), || serde_json::from_slice(json).ok()),
             Content::List(listing) => {
                 audit::response_object(|| listing.json_length(), || serde_json::from_slice(&listing.json()).ok())
             }
             Content::Watch(_) => {}
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn execute(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    async fn execute(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         ownership::check_options(request)?;
-        let mut answer = match trace::span(request) {
+        let mut response = match trace::span(request) {
             Some(span) => tracing::Instrument::instrument(self.dispatch(request), span.clone())
                 .await
                 .inspect_err(|failure| trace::failed(&span, failure)),
@@ -120,11 +120,11 @@ impl Pipeline {
             // The write has succeeded, whether or not the cache follows in time.
             let _ = self.cache.shows_own_writes(&request.kind).await;
         }
-        answer.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
-        Ok(answer)
+        response.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
+        Ok(response)
     }
 
-    async fn dispatch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    async fn dispatch(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         if request.kind.translation.is_some() || !request.subresource.is_empty() {
             return self.dispatch_boxed(request).await;
         }
@@ -136,8 +136,8 @@ impl Pipeline {
                 Verb::Create => self.decode_object(request)?,
                 _ => Default::default(),
             };
-            let answer = exchange.exchange(&self.cluster(), request, object).await?;
-            return Ok(Answer { warnings, ..answer });
+            let response = exchange.exchange(&self.cluster(), request, object).await?;
+            return Ok(Reply { warnings, ..response });
         }
         match request.verb {
             Verb::Get => self.get(request).await,
@@ -149,7 +149,7 @@ impl Pipeline {
 
     /// All but plain reads. A future is as large as its largest branch, and is copied at every level on its way to the listener.
     /// And what is not boxed here would be compiled once more in each crate that awaits it.
-    fn dispatch_boxed<'a>(self: &'a Arc<Pipeline>, request: &'a Request) -> BoxFuture<'a, Result<Answer, StatusError>> {
+    fn dispatch_boxed<'a>(self: &'a Arc<Pipeline>, request: &'a Request) -> BoxFuture<'a, Result<Reply, StatusError>> {
         if let Some(translation) = &request.kind.translation {
             return Box::pin(self.translate(request, translation));
         }
@@ -179,7 +179,7 @@ impl Pipeline {
         }
     }
 
-    async fn dispatch_subresource(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    async fn dispatch_subresource(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let kind = &request.kind;
         let Some(subresource) = kind.find_subresource(&request.subresource) else {
             return Err(StatusError::no_such_resource());
@@ -228,3 +228,9 @@ fn is_checked_against_kinds(kind: &Kind) -> bool {
 fn not_supported(kind: &Kind, verb: Verb) -> StatusError {
     StatusError::method_not_supported(&kind.as_group_resource(), verb.name())
 }
+
+// Their names in earlier releases.
+#[doc(hidden)]
+pub use Reply as Answer;
+#[doc(hidden)]
+pub use schema_node_of as place_of;

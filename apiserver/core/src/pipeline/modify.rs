@@ -35,7 +35,7 @@ impl Pipeline {
         for _ in 0..ATTEMPTS {
             // No rule reads who owns the fields, and that is half of a pod: it is moved, not copied.
             let keeps_owners = request.subresource != "status";
-            let owners = ownership::place(&mut current.value).filter(|_| keeps_owners).map(Value::take);
+            let owners = ownership::managed_fields(&mut current.value).filter(|_| keeps_owners).map(Value::take);
             let mut object = current.value.clone();
             if let Err(error) = change(&mut object) {
                 if current.exact {
@@ -52,8 +52,10 @@ impl Pipeline {
                 current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
-            if let Some((owners, place)) = owners.zip(ownership::place(&mut object).filter(|place| place.is_null())) {
-                *place = owners;
+            if let Some((owners, index)) =
+                owners.zip(ownership::managed_fields(&mut object).filter(|index| index.is_null()))
+            {
+                *index = owners;
             }
             // Upstream's server writes a status as a client of itself, and so comes to own it.
             if !keeps_owners {

@@ -40,7 +40,7 @@ fn component(user: &User) -> &'static str {
     }
 }
 
-/// Judges `fieldManager` and `force`.
+/// Validates `fieldManager` and `force`.
 pub(super) fn check_options(request: &Request) -> Result<(), StatusError> {
     let kind = match request.verb {
         Verb::Create => "CreateOptions",
@@ -70,7 +70,7 @@ pub(super) fn take(object: &mut Value) -> Value {
     metadata.and_then(|metadata| metadata.shift_remove("managedFields")).unwrap_or_default()
 }
 
-pub(super) fn place(object: &mut Value) -> Option<&mut Value> {
+pub(super) fn managed_fields(object: &mut Value) -> Option<&mut Value> {
     object.get_mut("metadata")?.get_mut("managedFields")
 }
 

@@ -11,9 +11,9 @@ use keelson_objects::{
 use serde_json::Value;
 
 use super::{
-    Answer, PATCH_TYPES, Pipeline, Request,
+    PATCH_TYPES, Pipeline, Reply, Request,
     codec::{self, BODY_LIMIT, DEPTH_LIMIT, Expected},
-    update::{Wish, check_name, style_of},
+    update::{Change, check_name, style_of},
     write::Current,
 };
 use crate::request::APPLY;
@@ -21,7 +21,7 @@ use crate::request::APPLY;
 /// Only a built-in schema says how a strategic merge patch is applied.
 const PATCH_TYPES_WITHOUT_SCHEMA: &[&str] = &["application/json-patch+json", "application/merge-patch+json", APPLY];
 
-/// How much of a patch its refusal repeats.
+/// How much of a patch its rejection repeats.
 const SHOWN: usize = 1024;
 
 enum Type {
@@ -130,7 +130,7 @@ fn unknown_members(operations: &Value) -> impl Iterator<Item = String> {
 }
 
 impl Pipeline {
-    pub(super) async fn patch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn patch(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         if request.is_apply() {
             return Box::pin(self.apply(request)).await;
         }
@@ -139,7 +139,7 @@ impl Pipeline {
         let expected = Expected::of(&kind);
         let mut make = |current: &Current| patch.apply(&current.value, expected);
         let (json, warnings) =
-            self.rewrite(request, style_of(&kind, &request.subresource)?, Wish::Made(&mut make)).await?;
-        Ok(Answer { warnings, ..Answer::bytes(200, json) })
+            self.rewrite(request, style_of(&kind, &request.subresource)?, Change::Made(&mut make)).await?;
+        Ok(Reply { warnings, ..Reply::bytes(200, json) })
     }
 }

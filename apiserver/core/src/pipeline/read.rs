@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use keelson_objects::status::StatusError;
 
-use super::{Answer, Content, Pipeline, Request};
+use super::{Content, Pipeline, Reply, Request};
 use crate::authorization;
 use crate::cache::{Listing, Selection, converted, node_view};
 use crate::request_info::RequestInfo;
 
 impl Pipeline {
-    pub(super) async fn get(&self, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn get(&self, request: &Request) -> Result<Reply, StatusError> {
         match request.options.resource_version.as_str() {
             "" => self.cache.caught_up(&self.store).await?,
             "0" => {}
@@ -29,16 +29,16 @@ impl Pipeline {
         }
         match entry {
             Some(entry) if request.kind.traced && request.options.with_trace => {
-                Ok(Answer::bytes(200, entry.traced_json()))
+                Ok(Reply::bytes(200, entry.traced_json()))
             }
-            Some(entry) => Ok(Answer::bytes(200, converted::one(&request.kind, entry).await?.to_json())),
+            Some(entry) => Ok(Reply::bytes(200, converted::one(&request.kind, entry).await?.to_json())),
             None => Err(StatusError::not_found(&request.kind.as_group_resource(), &request.name)),
         }
     }
 
-    pub(super) async fn list(&self, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn list(&self, request: &Request) -> Result<Reply, StatusError> {
         validate_versions(&request.options, false)?;
-        Ok(Answer { code: 200, content: Content::List(self.listing(request).await?), warnings: Vec::new() })
+        Ok(Reply { code: 200, content: Content::List(self.listing(request).await?), warnings: Vec::new() })
     }
 
     /// What the request selects, as its user sees it.
@@ -55,7 +55,7 @@ impl Pipeline {
         Ok(listing)
     }
 
-    pub(super) async fn watch(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn watch(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let options = &request.options;
         validate_versions(options, true)?;
         let after = options.resource_version.parse().ok().filter(|revision| *revision > 0);
@@ -66,7 +66,7 @@ impl Pipeline {
         if let Some(node) = node_view::viewer(&request.user, &request.kind) {
             stream.show_as_to_node(node);
         }
-        Ok(Answer { code: 200, content: Content::Watch(Box::new(stream)), warnings: Vec::new() })
+        Ok(Reply { code: 200, content: Content::Watch(Box::new(stream)), warnings: Vec::new() })
     }
 
     /// An earlier namespace of the same name may have been another tenant's, so rights in this one do not reach back to it. The

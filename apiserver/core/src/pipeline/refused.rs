@@ -1,6 +1,6 @@
 //! The warnings of a request that is refused. They often explain it: a misspelled field is why the right one is missing.
 //!
-//! A refusal is a Status, which has no place for them, and passes many hands on its way up. So they are left with the task.
+//! An error is a Status, which has no field for them, and many functions pass it on. So they are kept in the task.
 
 use std::cell::RefCell;
 

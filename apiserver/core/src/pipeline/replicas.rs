@@ -32,14 +32,14 @@ pub(super) fn scaled(object: &Value, scale: &Value, paths: &ScaleFields) -> Resu
 }
 
 fn set_at(object: &mut Value, path: &str, value: Value) {
-    let mut place = object;
+    let mut node = object;
     for member in path.split('.') {
-        if !place.is_object() {
-            *place = Value::Object(Map::new());
+        if !node.is_object() {
+            *node = Value::Object(Map::new());
         }
-        place = place.as_object_mut().expect("made an object above").entry(member).or_insert(Value::Null);
+        node = node.as_object_mut().expect("made an object above").entry(member).or_insert(Value::Null);
     }
-    *place = value;
+    *node = value;
 }
 
 /// The Scale of an object.

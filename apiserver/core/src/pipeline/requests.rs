@@ -9,7 +9,7 @@ use keelson_objects::{status::StatusError, time};
 use serde_json::Value;
 
 use super::{
-    Answer, Attributes, Chain, Operation, Pipeline, Request,
+    Attributes, Chain, Operation, Pipeline, Reply, Request,
     admission::{Subject, Warnings},
     metadata,
 };
@@ -48,7 +48,7 @@ impl Requests for Pipeline {
         Pipeline::remove(self, request).await
     }
 
-    async fn call(self: Arc<Self>, request: Request) -> Result<Answer, StatusError> {
+    async fn call(self: Arc<Self>, request: Request) -> Result<Reply, StatusError> {
         self.handle(request).await
     }
 

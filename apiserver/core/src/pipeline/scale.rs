@@ -6,11 +6,11 @@ use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Pipeline, Request, apply,
+    Pipeline, Reply, Request, apply,
     codec::{self, Expected},
     patch::Patch,
     replicas::{scaled, view},
-    update::{Style, Wish},
+    update::{Change, Style},
     write::Current,
 };
 use crate::registry::{ScaleFields, Verb};
@@ -22,20 +22,20 @@ impl Pipeline {
         self: &Arc<Pipeline>,
         request: &Request,
         paths: &ScaleFields,
-    ) -> Result<Answer, StatusError> {
+    ) -> Result<Reply, StatusError> {
         if request.verb == Verb::Get {
             self.cache.caught_up(&self.store).await?;
             let entry = self.cache.get(&request.kind, &request.namespace, &request.name);
             let entry =
                 entry.ok_or_else(|| StatusError::not_found(&request.kind.as_group_resource(), &request.name))?;
             let entry = crate::cache::converted::one(&request.kind, entry).await?;
-            return Ok(Answer::value(200, &view(&entry.value()?, paths)));
+            return Ok(Reply::value(200, &view(&entry.value()?, paths)));
         }
         let style = Style::Scale(paths);
         let ((json, more), mut warnings) = match request.verb {
             Verb::Patch if request.is_apply() => {
                 let (scale, warnings) = apply::decode(request, &request.kind)?;
-                (self.rewrite(request, style, Wish::Applied(&configuration(request, scale, paths)?)).await?, warnings)
+                (self.rewrite(request, style, Change::Applied(&configuration(request, scale, paths)?)).await?, warnings)
             }
             Verb::Patch => {
                 let patch = Patch::decode(request)?;
@@ -43,17 +43,17 @@ impl Pipeline {
                     let (scale, warnings) = patch.apply(&view(&current.value, paths), SCALE)?;
                     Ok((scaled(&current.value, &scale, paths)?, warnings))
                 };
-                (self.rewrite(request, style, Wish::Made(&mut make)).await?, Vec::new())
+                (self.rewrite(request, style, Change::Made(&mut make)).await?, Vec::new())
             }
             _ => {
                 let (scale, warnings) = codec::decode_as(request, SCALE)?;
                 let mut make = |current: &Current| Ok((scaled(&current.value, &scale, paths)?, Vec::new()));
-                (self.rewrite(request, style, Wish::Made(&mut make)).await?, warnings)
+                (self.rewrite(request, style, Change::Made(&mut make)).await?, warnings)
             }
         };
         warnings.extend(more);
         let object: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
-        Ok(Answer { warnings, ..Answer::value(200, &view(&object, paths)) })
+        Ok(Reply { warnings, ..Reply::value(200, &view(&object, paths)) })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Requests about a kind that is stored in other words: they become requests about the stored kind, and the answers are
+//! Requests about a kind that is stored in other words: they become requests about the stored kind, and the responses are
 //! translated back.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use keelson_objects::{
 use serde_json::Value;
 
 use super::{
-    Answer, Body, Content, Pipeline, Request,
+    Body, Content, Pipeline, Reply, Request,
     codec::{self, Expected},
     patch::Patch,
     validation,
@@ -26,18 +26,18 @@ impl Pipeline {
         self: &Arc<Pipeline>,
         request: &Request,
         translation: &Translation,
-    ) -> Result<Answer, StatusError> {
+    ) -> Result<Reply, StatusError> {
         let (group, version) = translation.stored;
         let stored = self.registry.served(group, version, &request.kind.resource);
         let mut inner = request.clone();
         inner.kind = stored.ok_or_else(StatusError::no_such_resource)?;
         inner.options.field_selector = translation.selector(&request.options.field_selector);
         inner.options.translated_from = Some(request.kind.api_version());
-        let (answer, warnings) = match request.verb {
+        let (response, warnings) = match request.verb {
             Verb::Create => {
                 let (mut object, warnings) = self.decode_object(request)?;
                 codec::default(&request.kind, &mut object);
-                self.judge_in_own_words(request, &object, None)?;
+                self.validate_in_own_words(request, &object, None)?;
                 inner.body = translation.body(object);
                 (Box::pin(self.dispatch(&inner)).await?, warnings)
             }
@@ -45,8 +45,8 @@ impl Pipeline {
             Verb::Patch | Verb::Update if !request.is_apply() => self.change(request, inner, translation).await?,
             _ => (Box::pin(self.dispatch(&inner)).await?, Vec::new()),
         };
-        let warnings = warnings.into_iter().chain(answer.warnings).collect();
-        Ok(Answer { code: answer.code, content: shown(&request.kind, translation, answer.content)?, warnings })
+        let warnings = warnings.into_iter().chain(response.warnings).collect();
+        Ok(Reply { code: response.code, content: shown(&request.kind, translation, response.content)?, warnings })
     }
 
     /// An update or a patch, which is about the object as the client sees it.
@@ -55,7 +55,7 @@ impl Pipeline {
         request: &Request,
         mut inner: Request,
         translation: &Translation,
-    ) -> Result<(Answer, Vec<String>), StatusError> {
+    ) -> Result<(Reply, Vec<String>), StatusError> {
         let Request { kind, namespace, name, .. } = request;
         let expected = Expected::of(kind);
         let patch = if request.verb == Verb::Patch { Some(Patch::decode(request)?) } else { None };
@@ -69,7 +69,7 @@ impl Pipeline {
                 (Some(patch), Some(old)) => patch.apply(old, expected)?,
             };
             codec::default(kind, &mut object);
-            self.judge_in_own_words(request, &object, old.as_ref())?;
+            self.validate_in_own_words(request, &object, old.as_ref())?;
             // A patch is of the state that it was applied to, unless it names another.
             let is_own_version = old.is_some_and(|old| meta::resource_version(&old) == meta::resource_version(&object));
             inner.body = translation.body(object);
@@ -79,14 +79,14 @@ impl Pipeline {
                         return Err(error);
                     }
                 }
-                answer => return Ok((answer?, warnings)),
+                response => return Ok((response?, warnings)),
             }
         }
         unreachable!("the last attempt returns")
     }
 
     /// The rules that the kind has beyond those of the stored one: `validate` is for new objects, `validate_update` for others.
-    fn judge_in_own_words(
+    fn validate_in_own_words(
         self: &Arc<Pipeline>,
         request: &Request,
         object: &Value,

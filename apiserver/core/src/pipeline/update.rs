@@ -1,4 +1,4 @@
-//! update, and the engine behind every optimistic write: read, make the wanted object, judge it, store it if the
+//! update, and the engine behind every optimistic write: read, make the wanted object, validate it, store it if the
 //! object is still what was read, otherwise begin again.
 
 use std::{borrow::Cow, sync::Arc};
@@ -8,7 +8,7 @@ use keelson_objects::{meta, status::StatusError, time, value::equal};
 use serde_json::Value;
 
 use super::{
-    Answer, Pipeline, Request,
+    Pipeline, Reply, Request,
     admission::Subject,
     codec,
     create::with_old_version,
@@ -40,14 +40,14 @@ pub(super) enum Style<'a> {
 pub(super) type Make<'a> = dyn FnMut(&Current) -> Result<(Value, Vec<String>), StatusError> + Send + 'a;
 
 /// How a write says what it wants.
-pub(super) enum Wish<'a> {
+pub(super) enum Change<'a> {
     Made(&'a mut Make<'a>),
     /// The configuration of a server-side apply.
     Applied(&'a Value),
 }
 
 impl Pipeline {
-    pub(super) async fn update(self: &Arc<Pipeline>, request: &Request) -> Result<Answer, StatusError> {
+    pub(super) async fn update(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
         let kind = request.kind.clone();
         let (object, warnings) = self.decode_object(request)?;
         check_name(&object, &request.name)?;
@@ -67,16 +67,16 @@ impl Pipeline {
         }
         let mut make = |_: &Current| Ok((object.clone(), warnings.clone()));
         let (json, warnings) =
-            self.rewrite(request, style_of(&kind, &request.subresource)?, Wish::Made(&mut make)).await?;
-        Ok(Answer { warnings, ..Answer::bytes(200, json) })
+            self.rewrite(request, style_of(&kind, &request.subresource)?, Change::Made(&mut make)).await?;
+        Ok(Reply { warnings, ..Reply::bytes(200, json) })
     }
 
-    /// The engine. The wish is worked out on the newest known state, and again after each lost race.
+    /// The change is applied to the newest known state, and again after each lost race.
     pub(super) async fn rewrite(
         self: &Arc<Pipeline>,
         request: &Request,
         style: Style<'_>,
-        mut wish: Wish<'_>,
+        mut change: Change<'_>,
     ) -> Result<(Bytes, Vec<String>), StatusError> {
         let kind = &request.kind;
         let (namespace, name) = (request.namespace.as_str(), request.name.as_str());
@@ -85,9 +85,9 @@ impl Pipeline {
         let now = time::now_seconds();
         let mut current = self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
         for _ in 0..ATTEMPTS {
-            let wanted = match &mut wish {
-                Wish::Made(make) => make(&current),
-                Wish::Applied(config) => {
+            let wanted = match &mut change {
+                Change::Made(make) => make(&current),
+                Change::Applied(config) => {
                     Box::pin(self.merge(request, &current.value, config, &now)).await.map(|object| (object, Vec::new()))
                 }
             };
@@ -110,22 +110,22 @@ impl Pipeline {
             let uid = meta::uid(&object);
             let uid = (!uid.is_empty()).then_some(uid);
             let same = metadata::check_preconditions(&current.value, uid, None, &kind.as_group_resource(), name);
-            let judged = match same {
-                Ok(()) => self.judge(request, style, &cluster, &now, &current, &mut object, &mut warnings).await,
+            let validated = match same {
+                Ok(()) => self.validate(request, style, &cluster, &now, &current, &mut object, &mut warnings).await,
                 differs => differs,
             };
             // A verdict, and that nothing changes, holds for the object as it was seen. Webhooks are not asked twice about it.
-            if judged.is_err() || (codec::is_unchanged(kind, &object, &current.value) && !current.is_outdated) {
+            if validated.is_err() || (codec::is_unchanged(kind, &object, &current.value) && !current.is_outdated) {
                 let newest = match current.exact {
                     true => None,
                     false => Some(self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?),
                 };
                 match newest.filter(|newest| newest.revision != current.revision || newest.is_outdated) {
                     Some(newest) => current = newest,
-                    None if judged.is_ok() => return Ok((current.json, warnings)),
+                    None if validated.is_ok() => return Ok((current.json, warnings)),
                     None => {
                         refused::leave(warnings);
-                        return judged.map(|()| Default::default());
+                        return validated.map(|()| Default::default());
                     }
                 }
                 continue;
@@ -165,7 +165,7 @@ impl Pipeline {
 
     /// Makes the wanted object what may be stored, or refuses it.
     #[allow(clippy::too_many_arguments)]
-    async fn judge(
+    async fn validate(
         &self,
         request: &Request,
         style: Style<'_>,
@@ -253,16 +253,16 @@ impl Pipeline {
         mut companions: Vec<Companion>,
     ) -> Result<Written, StatusError> {
         let kind = &request.kind;
-        let place = (request.namespace.as_str(), request.name.as_str());
+        let key = (request.namespace.as_str(), request.name.as_str());
         if is_released(kind, object, &current.value) {
             companions.extend(kind.strategy.companions_of_delete(&current.value));
-            return self.commit(request, kind, place, Some(current), None, companions).await;
+            return self.commit(request, kind, key, Some(current), None, companions).await;
         }
         if matches!(style, Style::Main | Style::Scale(_)) {
             companions.extend(self.companions(context, object, Some(&current.value)).await?);
         }
         keelson_claims::record::stamp(object, Some(&current.value), time::now());
-        self.commit(request, kind, place, Some(current), Some(object), companions).await
+        self.commit(request, kind, key, Some(current), Some(object), companions).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! Judging an object: the generic metadata rules and the kind's own, gathered into one Invalid answer.
+//! Validation of an object: the generic rules for metadata and those of its kind, gathered into one Invalid error.
 
 use keelson_objects::{field::FieldError, meta, status::StatusError};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use keelson_objects::{
-    managed_fields::{Place, Versions},
+    managed_fields::{SchemaNode, Versions},
     meta,
     status::StatusError,
 };
@@ -61,18 +61,18 @@ fn split(api_version: &str) -> (&str, &str) {
 }
 
 impl Versions for Spoken<'_> {
-    fn own(&self) -> Place<'_> {
-        Expected::of(&self.kind).place()
+    fn own(&self) -> SchemaNode<'_> {
+        Expected::of(&self.kind).schema_node()
     }
 
-    fn other(&self, api_version: &str) -> Option<Place<'_>> {
+    fn other(&self, api_version: &str) -> Option<SchemaNode<'_>> {
         let is_of = |kind: &Kind| split(api_version) == (&kind.group, &kind.version);
         if is_of(&self.kind) {
             None
         } else if let Some(converter) = self.kind.converter() {
-            converter.schema(api_version).map(Place::Object)
+            converter.schema(api_version).map(SchemaNode::Object)
         } else if is_of(&self.request.kind) {
-            Some(Expected::of(&self.request.kind).place())
+            Some(Expected::of(&self.request.kind).schema_node())
         } else {
             self.translated(api_version).map(|kind| Expected::of(&kind).schema().into())
         }

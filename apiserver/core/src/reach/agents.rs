@@ -61,8 +61,8 @@ fn causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// An agent's refusal as the API's. The agent words its messages as upstream's kubelet does.
-pub fn refusal(status: &Status) -> StatusError {
+/// An agent's error as one of the API. The agent words its messages as upstream's kubelet does.
+pub fn rejection(status: &Status) -> StatusError {
     match status.code() {
         Code::InvalidArgument | Code::FailedPrecondition | Code::NotFound | Code::OutOfRange => {
             StatusError::bad_request(status.message())
@@ -85,7 +85,7 @@ pub fn node_name(pod: &Value) -> Result<&str, StatusError> {
 
 /// `https://<address>:<port>` of a node's agent.
 fn agent_url(node: &Value) -> Option<String> {
-    let (address, port) = agent_place(node)?;
+    let (address, port) = agent_address(node)?;
     Some(if address.contains(':') {
         format!("https://[{address}]:{port}")
     } else {
@@ -94,7 +94,7 @@ fn agent_url(node: &Value) -> Option<String> {
 }
 
 /// Where a node's agent listens.
-pub fn agent_place(node: &Value) -> Option<(&str, u16)> {
+pub fn agent_address(node: &Value) -> Option<(&str, u16)> {
     let status = node.sub("status");
     let addresses = status.items("addresses");
     let of_kind = |kind: &str| addresses.iter().find(|address| address.text("type") == kind);
@@ -102,6 +102,12 @@ pub fn agent_place(node: &Value) -> Option<(&str, u16)> {
     let port = status.at(&["daemonEndpoints", "kubeletEndpoint"]).int("Port").and_then(|port| u16::try_from(port).ok());
     Some((address, port.filter(|port| *port > 0).unwrap_or(10250)))
 }
+
+// Their names in earlier releases.
+#[doc(hidden)]
+pub use agent_address as agent_place;
+#[doc(hidden)]
+pub use rejection as refusal;
 
 #[cfg(test)]
 mod tests {

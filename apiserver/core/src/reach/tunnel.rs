@@ -69,7 +69,7 @@ impl AsyncRead for Tunnel {
                 Some(Ok(PortForwardOutput { output: Some(Output::Data(data)), .. })) => self.rest = data,
                 Some(Ok(PortForwardOutput { output: Some(Output::Error(text)), .. })) => {
                     self.ended = true;
-                    return Poll::Ready(Err(refusal(&text)));
+                    return Poll::Ready(Err(rejection(&text)));
                 }
                 Some(Err(status)) => return Poll::Ready(Err(io::Error::other(status.message().to_owned()))),
                 Some(Ok(PortForwardOutput { output: Some(Output::Closed(_)), .. })) | None => self.ended = true,
@@ -84,7 +84,7 @@ impl AsyncRead for Tunnel {
 }
 
 /// The agent tells in words why a connection could not be made.
-fn refusal(text: &str) -> io::Error {
+fn rejection(text: &str) -> io::Error {
     match text.contains("refused") {
         true => io::ErrorKind::ConnectionRefused.into(),
         false => io::Error::other(text.to_owned()),

@@ -19,19 +19,19 @@ use crate::fields::Fields;
 
 const HTTPS: u16 = 443;
 /// More than the largest patch of the largest object.
-const LARGEST_ANSWER: usize = 16 << 20;
+const LARGEST_RESPONSE: usize = 16 << 20;
 /// More than the largest object has. Parsed, the values that fit into a response would take over half a gigabyte.
 const MOST_VALUES: usize = 800_000;
 /// How much of an error page is told.
 const SHOWN: usize = 1024;
 
 pub struct Webhook {
-    place: Place,
+    address: Address,
     access: Access,
 }
 
 /// Where it listens.
-struct Place {
+struct Address {
     service: Option<(String, String)>,
     host: String,
     port: u16,
@@ -42,12 +42,12 @@ struct Place {
 
 impl Webhook {
     pub fn new(config: &Value) -> Webhook {
-        let place = Place::new(config);
+        let address = Address::new(config);
         let ca = BASE64_STANDARD.decode(config.text("caBundle")).unwrap_or_default();
-        Webhook { access: Access { server_name: place.host.clone(), trust: Trust { ca, anybody: false } }, place }
+        Webhook { access: Access { server_name: address.host.clone(), trust: Trust { ca, anybody: false } }, address }
     }
 
-    /// The body of its answer.
+    /// The body of its response.
     ///
     /// # Errors
     /// Why there is none, in the words of upstream's client.
@@ -56,14 +56,14 @@ impl Webhook {
         cluster: &Cluster,
         user_agent: &str,
         review: Vec<u8>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bytes, String> {
-        let path = format!("{}?timeout={}s", self.place.path, patience.as_secs_f64().ceil());
-        let answer = tokio::time::timeout(patience, self.exchange(cluster, &path, user_agent, review)).await;
-        match answer.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
-            Ok((200..=206, answer)) => Ok(answer),
+        let path = format!("{}?timeout={}s", self.address.path, timeout.as_secs_f64().ceil());
+        let response = tokio::time::timeout(timeout, self.exchange(cluster, &path, user_agent, review)).await;
+        match response.unwrap_or_else(|_| Err("context deadline exceeded".to_owned())) {
+            Ok((200..=206, response)) => Ok(response),
             Ok((code, page)) => Err(complaint(code, &page)),
-            Err(why) => Err(format!(r#"Post "https://{}{path}": {why}"#, self.place.authority)),
+            Err(why) => Err(format!(r#"Post "https://{}{path}": {why}"#, self.address.authority)),
         }
     }
 
@@ -75,9 +75,9 @@ impl Webhook {
         review: Vec<u8>,
     ) -> Result<(u16, Bytes), String> {
         let client = cluster.reach().client(cluster, &self.access, None)?;
-        let destination = self.place.destination(cluster).await.map_err(|error| error.to_string())?;
+        let destination = self.address.destination(cluster).await.map_err(|error| error.to_string())?;
         let request = Request::post(destination.uri(path).map_err(|error| error.to_string())?)
-            .header(header::HOST, &self.place.authority)
+            .header(header::HOST, &self.address.authority)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*")
             .header(header::USER_AGENT, user_agent)
@@ -91,7 +91,7 @@ impl Webhook {
     #[doc(hidden)]
     pub fn parse(json: &[u8]) -> Result<Value, ParseError> {
         // A review has some levels above its objects.
-        let limits = Limits { depth: Limits::default().depth + 8, bytes: LARGEST_ANSWER, values: MOST_VALUES };
+        let limits = Limits { depth: Limits::default().depth + 8, bytes: LARGEST_RESPONSE, values: MOST_VALUES };
         parse_json(json, &limits).map(|parsed| parsed.value)
     }
 }
@@ -99,17 +99,17 @@ impl Webhook {
 /// Its code and its body.
 pub(super) async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), String> {
     let code = response.status().as_u16();
-    match Limited::new(response.into_body(), LARGEST_ANSWER).collect().await {
+    match Limited::new(response.into_body(), LARGEST_RESPONSE).collect().await {
         Ok(body) => Ok((code, body.to_bytes())),
         Err(error) if error.is::<LengthLimitError>() => {
-            Err(format!("the response is larger than {} MiB", LARGEST_ANSWER >> 20))
+            Err(format!("the response is larger than {} MiB", LARGEST_RESPONSE >> 20))
         }
         Err(error) => Err(in_words(error.as_ref())),
     }
 }
 
-impl Place {
-    fn new(config: &Value) -> Place {
+impl Address {
+    fn new(config: &Value) -> Address {
         if config.present("service") {
             let service = config.sub("service");
             let (name, namespace) = (service.text("name").to_owned(), service.text("namespace").to_owned());
@@ -117,7 +117,7 @@ impl Place {
             let host = format!("{name}.{namespace}.svc");
             let authority = format!("{host}:{port}");
             let path = slashed(service.text("path"));
-            return Place { service: Some((namespace, name)), host, port, authority, path };
+            return Address { service: Some((namespace, name)), host, port, authority, path };
         }
         // Validation has seen to it that there is nothing else in it.
         let rest = config.text("url").trim_start_matches("https://");
@@ -125,7 +125,7 @@ impl Place {
         let given = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = given.unwrap_or((authority, HTTPS));
         let host = without_brackets(host).to_owned();
-        Place { service: None, host, port, authority: authority.to_owned(), path: slashed(path) }
+        Address { service: None, host, port, authority: authority.to_owned(), path: slashed(path) }
     }
 
     /// Where it is at this moment.
@@ -141,7 +141,7 @@ fn slashed(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
 
-/// As upstream's clients read an answer that is none.
+/// As upstream's clients read a response that is none.
 pub fn complaint(code: u16, body: &[u8]) -> String {
     let told = String::from_utf8_lossy(&body[..body.len().min(SHOWN)]);
     let told = told.trim();
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read() {
+    fn addresses_are_read() {
         let table = [
             (
                 json!({"service": {"name": "a", "namespace": "b", "port": 8443, "path": "/x"}}),
@@ -176,8 +176,8 @@ mod tests {
             (json!({"url": "https://[::1]:9443/a/b"}), ("::1", 9443, "[::1]:9443", "/a/b")),
         ];
         for (config, (host, port, authority, path)) in table {
-            let place = Place::new(&config);
-            let found = (place.host.as_str(), place.port, place.authority.as_str(), place.path.as_str());
+            let address = Address::new(&config);
+            let found = (address.host.as_str(), address.port, address.authority.as_str(), address.path.as_str());
             assert_eq!(found, (host, port, authority, path));
         }
     }

@@ -54,7 +54,7 @@ impl Source {
 /// Makes objects of one version of a custom kind those of another, where more than `apiVersion` differs.
 #[async_trait]
 pub trait Converter: Send + Sync + 'static {
-    /// Each object says which version it is of. The answer has as many, in their order.
+    /// Each object says which version it is of. The response has as many, in their order.
     async fn convert(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError>;
 
     /// The same without defaults filled in: of parts of an object, what they lack matters.
@@ -138,7 +138,7 @@ impl Form {
         move || source.read(&version).0
     }
 
-    /// Takes out of a client's object what is unknown. The answer names it, as warnings do.
+    /// Takes out of a client's object what is unknown. The response names it, as warnings do.
     pub fn decode(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
         let mut unknown = decode_metadata(object)?;
         let schema = self.schema();

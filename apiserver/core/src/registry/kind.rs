@@ -77,7 +77,7 @@ pub struct Kind {
     pub deprecation: Option<Text>,
     /// The kind is about to go: there will be no new objects.
     pub is_closing: AtomicBool,
-    /// Objects are not stored: whoever posts one, or asks for some, gets an answer from this.
+    /// Objects are not stored: whoever posts one, or asks for some, gets a response from this.
     pub answered_by: Option<Arc<dyn Exchange>>,
     /// Objects are stored as those of another kind.
     pub translation: Option<Translation>,

@@ -5,6 +5,8 @@
 //! The pipeline has one generic handler for each verb and asks the registry for everything that differs.
 //! Built-in kinds are listed by `kinds::all()`; a custom kind is one more entry, which may go again: [`Registry`] has the
 //! kinds of the present moment.
+//!
+//! The registry is a snapshot that is swapped whole, so a request reads it without a lock.
 
 mod column;
 mod derived;

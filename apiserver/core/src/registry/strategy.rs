@@ -54,7 +54,7 @@ pub enum Termination {
 }
 
 pub trait Strategy: Send + Sync + 'static {
-    /// Conditional defaults, after the schema's static ones. Must give the same answer when called twice.
+    /// Conditional defaults, after the schema's static ones. Must give the same result when called twice.
     fn default(&self, _object: &mut Value) {}
 
     /// A name that was made of generateName is taken, and the object, which is ready to be stored, has got another.
@@ -74,7 +74,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// Before validation of an update of `status`; spec and metadata are already the old ones where they must be.
     fn prepare_for_status_update(&self, _context: &Context<'_>, _object: &mut Value, _old: &Value) {}
 
-    /// Judges an object on create and on update.
+    /// Validates an object on create and on update.
     fn validate(&self, _context: &Context<'_>, _object: &Value) -> Vec<FieldError> {
         Vec::new()
     }
@@ -84,7 +84,7 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// All that an update is judged by. Custom kinds have rules that look at both states at once.
+    /// The whole validation of an update. Custom kinds have rules that look at both states at once.
     fn judge_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = self.validate(context, object);
         if !errors.is_empty() {
@@ -101,7 +101,7 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Judges `metadata.name` (and `generateName` with `prefix`): the messages of what is wrong, upstream's texts.
+    /// Validates `metadata.name` (and `generateName` with `prefix`): the messages of what is wrong, upstream's texts.
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
         if prefix { names::generated(names::dns1123_subdomain, name) } else { names::dns1123_subdomain(name) }
     }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{Context, Text, Verb};
 use crate::{
     cluster::Cluster,
-    request::{Answer, Request},
+    request::{Reply, Request},
 };
 
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub enum Action {
     Variant(Arc<dyn Variant>),
     /// One object in, one out (binding, eviction, token).
     Exchange(Arc<dyn Exchange>),
-    /// Takes over the connection or streams its answer (log, exec, attach, portforward, proxy). REST door only.
+    /// Takes over the connection or streams its response (log, exec, attach, portforward, proxy). REST listener only.
     Connect(Arc<dyn Connect>),
 }
 
@@ -77,7 +77,7 @@ pub trait Variant: Send + Sync + 'static {
 #[async_trait]
 pub trait Exchange: Send + Sync + 'static {
     /// `body` is the decoded object (POST) or null (GET, also of a list). Use `Cluster::modify` for an optimistic update of the main object.
-    async fn exchange(&self, cluster: &Cluster, request: &Request, body: Value) -> Result<Answer, StatusError>;
+    async fn exchange(&self, cluster: &Cluster, request: &Request, body: Value) -> Result<Reply, StatusError>;
 }
 
 #[async_trait(?Send)]

@@ -15,7 +15,7 @@ pub struct Translation {
 }
 
 impl Translation {
-    /// The field selector in the words of the stored kind. What it does not know stays, for that kind to judge.
+    /// The field selector with the field names of the stored kind. Unknown ones stay, and that kind validates them.
     pub fn selector(&self, selector: &str) -> String {
         let mut translated = String::with_capacity(selector.len());
         let mut rest = selector;
@@ -40,9 +40,9 @@ impl Translation {
 /// Up to the next comma that no backslash takes for a value.
 fn end_of_term(text: &str) -> usize {
     let mut is_escaped = false;
-    for (place, character) in text.char_indices() {
+    for (index, character) in text.char_indices() {
         match character {
-            ',' if !is_escaped => return place,
+            ',' if !is_escaped => return index,
             '\\' => is_escaped = !is_escaped,
             _ => is_escaped = false,
         }

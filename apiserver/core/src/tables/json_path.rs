@@ -82,16 +82,16 @@ fn subscript<'a>(value: &'a Value, inside: &str) -> Vec<&'a Value> {
         return inside.split(',').filter_map(|name| value.get(name.trim().trim_matches(['"', '\'']))).collect();
     }
     let Some(items) = value.as_array() else { return Vec::new() };
-    let place = |text: &str, without: usize| match text.trim().parse::<isize>() {
+    let position = |text: &str, without: usize| match text.trim().parse::<isize>() {
         Ok(index) if index < 0 => items.len().saturating_add_signed(index),
         Ok(index) => index.unsigned_abs(),
         Err(_) => without,
     };
     if let Some((from, to)) = inside.split_once(':') {
-        let (from, to) = (place(from, 0), place(to, items.len()).min(items.len()));
+        let (from, to) = (position(from, 0), position(to, items.len()).min(items.len()));
         return items.get(from..to).unwrap_or_default().iter().collect();
     }
-    inside.split(',').filter_map(|index| items.get(place(index, usize::MAX))).collect()
+    inside.split(',').filter_map(|index| items.get(position(index, usize::MAX))).collect()
 }
 
 /// `@.type=="Ready"`, or just `@.type`.

@@ -59,10 +59,10 @@ pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
             format!("whether the controller of {owner} creates it again"),
         ));
     }
-    for (place, one) in deleted.iter().enumerate() {
-        let message = match place {
+    for (index, one) in deleted.iter().enumerate() {
+        let message = match index {
             0 => String::new(),
-            _ if place < first_collected => format!("with {}", Ref::of(&object)),
+            _ if index < first_collected => format!("with {}", Ref::of(&object)),
             _ => "by the garbage collector".to_owned(),
         };
         remove(world, one, &message);

@@ -84,7 +84,7 @@ impl Gathered {
         let nodes = cluster.snapshot("", "nodes");
         let marked = nodes.iter().flat_map(|nodes| nodes.in_namespace("")).filter(|it| mentions(it, SERVER_LABEL));
         for node in marked.filter_map(|entry| entry.value().ok()) {
-            let address = reach::agents::agent_place(&node).and_then(|(host, _)| host.parse().ok());
+            let address = reach::agents::agent_address(&node).and_then(|(host, _)| host.parse().ok());
             let was_asked = others.iter().chain([&this]).any(|server| Some(server.ip()) == address);
             if meta::label(&node, SERVER_LABEL).is_some() && !was_asked && !is_ready(&node) {
                 let machine = if may_know { format!("server {}", meta::name(&node)) } else { "a server".to_owned() };
@@ -101,7 +101,7 @@ impl Gathered {
         let ask = async |name: &str| {
             let node = cluster.cached("", "nodes", "", name).and_then(|node| node.value().ok());
             let node = node.ok_or("it is no longer in the cluster")?;
-            own::get_from_agent(cluster, name, reach::agents::agent_place(&node).ok_or("it has no address")?, path)
+            own::get_from_agent(cluster, name, reach::agents::agent_address(&node).ok_or("it has no address")?, path)
                 .await
         };
         let asked = nodes.iter().take(MOST_NODES).map(|name| receive(ask(name), MOST_BYTES_OF_NODE));

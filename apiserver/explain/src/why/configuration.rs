@@ -13,13 +13,13 @@ use crate::view::Lookup;
 pub fn missing(inquiry: &Inquiry, resource: Resource, object: Ref, user: &str) -> Cause {
     let others = inquiry.entries_if_allowed(resource, &object.namespace);
     let names = others.iter().map(|entry| entry.name()).filter(|name| *name != "kube-root-ca.crt");
-    let place =
+    let location =
         if object.namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {}", object.namespace) };
     let there = Some(listed(names))
         .filter(|names| !names.is_empty())
-        .map(|names| format!("{} in {place}: {names}", resource.1));
+        .map(|names| format!("{} in {location}: {names}", resource.1));
     let message = format!("{object} does not exist, and {user} needs it");
-    Cause::new("NotFound", object, message, format!("create it in {place}, or correct the name")).detail(there)
+    Cause::new("NotFound", object, message, format!("create it in {location}, or correct the name")).detail(there)
 }
 
 /// Reads the agent's message about a pod's environment or volumes. None: it is about something else. No cause: what was missing is

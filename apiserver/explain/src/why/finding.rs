@@ -116,12 +116,12 @@ impl Cause {
 
 /// One of each, in the order in which they first came; what may be meant comes last.
 pub fn merged(causes: Vec<Cause>) -> Vec<Cause> {
-    let (mut all, mut places): (Vec<Cause>, HashMap<_, usize>) = Default::default();
+    let (mut all, mut indices): (Vec<Cause>, HashMap<_, usize>) = Default::default();
     for cause in causes {
-        match places.get(&(cause.reason, cause.key.clone())) {
-            Some(&place) => all[place].affected.extend(cause.affected),
+        match indices.get(&(cause.reason, cause.key.clone())) {
+            Some(&index) => all[index].affected.extend(cause.affected),
             None => {
-                places.insert((cause.reason, cause.key.clone()), all.len());
+                indices.insert((cause.reason, cause.key.clone()), all.len());
                 all.push(cause);
             }
         }

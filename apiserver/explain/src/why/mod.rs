@@ -86,9 +86,9 @@ pub async fn why(
             view.note(format!("{} more are not shown.", counted(causes.len() - MOST_CAUSES, "cause")));
             causes.truncate(MOST_CAUSES);
         }
-        for (place, cause) in causes.iter_mut().enumerate() {
+        for (index, cause) in causes.iter_mut().enumerate() {
             cause.affected = std::mem::take(&mut cause.affected).into_iter().take(MOST_AFFECTED).collect();
-            if object.is_some() && place < WITH_EVIDENCE {
+            if object.is_some() && index < WITH_EVIDENCE {
                 gather(view, cause);
             }
         }

@@ -107,12 +107,12 @@ fn unscheduled(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {
     }
     let Some(scheduled) = condition_if(pod, "PodScheduled", "False") else {
         let (name, age) = (spec.text("schedulerName"), inquiry.age(meta::creation_timestamp(pod)));
-        let (patience, next) = match name {
+        let (timeout, next) = match name {
             "default-scheduler" => (SILENCE, "see whether the scheduler runs: keelson status"),
             _ => (2, "start that scheduler, or leave schedulerName out"),
         };
         let message = format!("no scheduler named {name} has tried to schedule {this} in {}", duration(age));
-        return Vec::from_iter((age >= patience).then(|| Cause::new("NoScheduler", this, message, next).keyed(name)));
+        return Vec::from_iter((age >= timeout).then(|| Cause::new("NoScheduler", this, message, next).keyed(name)));
     };
     let recorded = scheduled.text("message");
     // What follows the nodes' reasons is about claims and preemption.

@@ -94,9 +94,9 @@ fn foreign(object: &Value, finalizer: &str) -> Cause {
         Some(manager) => format!("which {manager} has set and should remove"),
         None => "which the controller that has set it should remove".to_owned(),
     };
-    let place = meta::finalizers(object).position(|own| own == finalizer).unwrap_or(0);
+    let index = meta::finalizers(object).position(|own| own == finalizer).unwrap_or(0);
     let patch = format!(
-        r#"kubectl patch {} --type=json -p '[{{"op":"remove","path":"/metadata/finalizers/{place}"}}]'"#,
+        r#"kubectl patch {} --type=json -p '[{{"op":"remove","path":"/metadata/finalizers/{index}"}}]'"#,
         this.arguments()
     );
     let message = format!("{this} is kept by its finalizer {finalizer}, {who}");

@@ -1,4 +1,4 @@
-//! Judges the rules that a definition brings: that they say something, that their types fit, and what they can cost.
+//! Validates the rules of a CustomResourceDefinition: that they are not empty, that their types fit, and what they can cost.
 
 use keelson_objects::structural::{ListType, Schema as Structural};
 use serde_json::Value;
@@ -26,14 +26,15 @@ pub fn check(schema: &Value, path: &Path, errors: &mut Errors) {
     let structure = Structural::read(Some(schema));
     let Some(Declared { schema: declared, .. }) = declare(&structure, true) else { return };
     let mut checker = Checker { total: 0, most_expensive: Vec::new(), errors };
-    let place = Place { structure: &structure, declared: &declared, is_root: true, count: Some(1), uncomparable: None };
-    checker.walk(schema, place, path);
+    let subject =
+        Subject { structure: &structure, declared: &declared, is_root: true, count: Some(1), uncomparable: None };
+    checker.walk(schema, subject, path);
     let Checker { total, mut most_expensive, .. } = checker;
     if total > MOST_OF_ALL {
         most_expensive.sort_by_key(|(cost, _)| std::cmp::Reverse(*cost));
-        for (_, place) in most_expensive.iter().take(NAMED) {
+        for (_, subject) in most_expensive.iter().take(NAMED) {
             let detail = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
-            errors.forbidden(&Path::root(place), detail);
+            errors.forbidden(&Path::root(subject), detail);
         }
         let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
         errors.forbidden(path, too_expensive(what, total, MOST_OF_ALL));
@@ -77,16 +78,16 @@ fn check_texts(schema: &Value, path: &Path, errors: &mut Errors) {
         if rule.present("reason") && !reasons.contains(&rule.text("reason")) {
             errors.not_supported(&path.child("reason"), rule.text("reason"), &reasons);
         }
-        let (place, place_path) = (rule.text("fieldPath"), path.child("fieldPath"));
-        if !place.is_empty() {
-            if place.trim().is_empty() {
-                errors.invalid(&place_path, place, "must be non-empty if specified");
+        let (subject, field_path_at) = (rule.text("fieldPath"), path.child("fieldPath"));
+        if !subject.is_empty() {
+            if subject.trim().is_empty() {
+                errors.invalid(&field_path_at, subject, "must be non-empty if specified");
             }
-            if has_lines(place) {
-                errors.invalid(&place_path, place, "must not contain line breaks");
+            if has_lines(subject) {
+                errors.invalid(&field_path_at, subject, "must not contain line breaks");
             }
-            if field_path::normalize(&Structural::read(Some(schema)), place).is_none() {
-                errors.invalid(&place_path, place, "must be a valid path");
+            if field_path::normalize(&Structural::read(Some(schema)), subject).is_none() {
+                errors.invalid(&field_path_at, subject, "must be a valid path");
             }
         }
     }
@@ -101,7 +102,7 @@ fn check_texts(schema: &Value, path: &Path, errors: &mut Errors) {
 }
 
 #[derive(Clone, Copy)]
-struct Place<'p> {
+struct Subject<'p> {
     structure: &'p Structural,
     /// How expressions see it.
     declared: &'p keelson_cel::Schema,
@@ -120,39 +121,39 @@ struct Checker<'e> {
 }
 
 impl Checker<'_> {
-    fn walk(&mut self, schema: &Value, place: Place<'_>, path: &Path) {
-        self.check_rules(schema, place, path);
-        let structure = place.structure;
+    fn walk(&mut self, schema: &Value, subject: Subject<'_>, path: &Path) {
+        self.check_rules(schema, subject, path);
+        let structure = subject.structure;
         let most = |name: &str| schema.int(name).map(|most| u64::try_from(most).unwrap_or(0));
-        let times = |most: Option<u64>| Some(place.count?.saturating_mul(most?));
+        let times = |most: Option<u64>| Some(subject.count?.saturating_mul(most?));
         let here = Some(path).filter(|_| !matches!(structure.list, ListType::Map(_)));
         let each = [
-            ("items", structure.items.as_deref(), times(most("maxItems")), place.uncomparable.or(here)),
-            ("additionalProperties", structure.values(), times(most("maxProperties")), place.uncomparable),
+            ("items", structure.items.as_deref(), times(most("maxItems")), subject.uncomparable.or(here)),
+            ("additionalProperties", structure.values(), times(most("maxProperties")), subject.uncomparable),
         ];
         for (name, below, count, uncomparable) in each {
-            let Some((below, declared)) = below.zip(element(place.declared)) else { continue };
-            let place = Place { structure: below, declared: &declared, is_root: false, count, uncomparable };
-            self.walk(schema.sub(name), place, &path.child(name));
+            let Some((below, declared)) = below.zip(element(subject.declared)) else { continue };
+            let subject = Subject { structure: below, declared: &declared, is_root: false, count, uncomparable };
+            self.walk(schema.sub(name), subject, &path.child(name));
         }
         for (name, property) in structure.properties() {
-            let Some(declared) = field(place.declared, name, property) else { continue };
-            let place = Place { structure: property, declared: &declared, is_root: false, ..place };
-            self.walk(schema.sub("properties").sub(name), place, &path.child("properties").key(name));
+            let Some(declared) = field(subject.declared, name, property) else { continue };
+            let subject = Subject { structure: property, declared: &declared, is_root: false, ..subject };
+            self.walk(schema.sub("properties").sub(name), subject, &path.child("properties").key(name));
         }
     }
 
-    fn check_rules(&mut self, schema: &Value, place: Place<'_>, path: &Path) {
+    fn check_rules(&mut self, schema: &Value, subject: Subject<'_>, path: &Path) {
         let rules = schema.items(RULES);
         if rules.is_empty() {
             return;
         }
-        let is_whole = place.is_root || place.structure.is_embedded;
-        let least = declare(place.structure, is_whole).map_or(1, |declared| declared.least);
-        let count = place.count.unwrap_or(LARGEST / (least + 1));
+        let is_whole = subject.is_root || subject.structure.is_embedded;
+        let least = declare(subject.structure, is_whole).map_or(1, |declared| declared.least);
+        let count = subject.count.unwrap_or(LARGEST / (least + 1));
         let path = path.child(RULES);
         for (index, given) in rules.iter().enumerate() {
-            let rule = Rule::compile(given, place.structure, place.declared);
+            let rule = Rule::compile(given, subject.structure, subject.declared);
             let path = path.index(index);
             let (rule_path, message_path) = (path.child("rule"), path.child("messageExpression"));
             match &rule.program {
@@ -170,7 +171,7 @@ impl Checker<'_> {
                 Some(Err(why)) => self.errors.invalid(&message_path, given.clone(), why.as_str()),
                 None => {}
             }
-            if let Some(around) = place.uncomparable.filter(|_| rule.uses_old) {
+            if let Some(around) = subject.uncomparable.filter(|_| rule.uses_old) {
                 let detail =
                     format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {around}");
                 self.errors.invalid(&rule_path, given.text("rule"), detail);

@@ -22,25 +22,25 @@ fn declared(shape: Shape, least: u64, most: u64) -> Declared {
 
 /// `is_whole`: it is an object with a kind and metadata of its own. None: expressions do not see it, for its schema says
 /// too little.
-pub fn declare(place: &Structural, is_whole: bool) -> Option<Declared> {
-    let mut found = if place.int_or_string {
-        let most = longest(place).map_or(LARGEST - 2, |longest| longest * 4);
+pub fn declare(node: &Structural, is_whole: bool) -> Option<Declared> {
+    let mut found = if node.int_or_string {
+        let most = longest(node).map_or(LARGEST - 2, |longest| longest * 4);
         declared(Shape::Dyn, 1, most)
     } else {
-        match place.of {
+        match node.of {
             Type::Any => return None,
             Type::Boolean => declared(Shape::Bool, 4, 0),
             Type::Integer => declared(Shape::Integer, 1, 0),
             Type::Number => declared(Shape::Number, 1, 0),
-            Type::String => string(place),
-            Type::Array => array(place)?,
-            Type::Object => match place.values() {
-                Some(values) => map(place, values)?,
-                None => object(place, is_whole.then(names_only)),
+            Type::String => string(node),
+            Type::Array => array(node)?,
+            Type::Object => match node.values() {
+                Some(values) => map(node, values)?,
+                None => object(node, is_whole.then(names_only)),
             },
         }
     };
-    found.schema.nullable = place.nullable;
+    found.schema.nullable = node.nullable;
     Some(found)
 }
 
@@ -48,32 +48,32 @@ fn limit(limit: Option<i64>) -> Option<u64> {
     limit.map(|limit| u64::try_from(limit).unwrap_or(0))
 }
 
-fn longest(place: &Structural) -> Option<u64> {
-    limit(place.rules.as_ref()?.length.most)
+fn longest(node: &Structural) -> Option<u64> {
+    limit(node.rules.as_ref()?.length.most)
 }
 
-fn string(place: &Structural) -> Declared {
-    let rules = place.rules.as_deref();
+fn string(node: &Structural) -> Declared {
+    let rules = node.rules.as_deref();
     match rules.and_then(|rules| rules.format.as_deref()).unwrap_or_default() {
-        "byte" => declared(Shape::Bytes, 2, longest(place).unwrap_or(LARGEST - 2)),
+        "byte" => declared(Shape::Bytes, 2, longest(node).unwrap_or(LARGEST - 2)),
         "duration" => declared(Shape::Duration, 3, LONGEST_TIME),
         "date" => declared(Shape::Date, 12, 12),
         "date-time" => declared(Shape::DateTime, 21, LONGEST_TIME),
         _ => {
             let allowed = rules.map_or(&[][..], |rules| &rules.allowed);
             let chosen = allowed.iter().filter_map(Value::as_str).map(|text| text.len() as u64).max();
-            let given = longest(place).map(|longest| longest.saturating_mul(4));
+            let given = longest(node).map(|longest| longest.saturating_mul(4));
             declared(Shape::String, 2, given.or(chosen).unwrap_or(LARGEST - 2))
         }
     }
 }
 
-fn array(place: &Structural) -> Option<Declared> {
-    let items = place.items.as_deref()?;
+fn array(node: &Structural) -> Option<Declared> {
+    let items = node.items.as_deref()?;
     let item = declare(items, items.is_embedded)?;
-    let most = place.rules.as_ref().and_then(|rules| limit(rules.item_count.most));
+    let most = node.rules.as_ref().and_then(|rules| limit(rules.item_count.most));
     let most = most.unwrap_or((LARGEST - 2) / (item.least + 1));
-    let kind = match &place.list {
+    let kind = match &node.list {
         ListType::Atomic => ListKind::Atomic,
         ListType::Set => ListKind::Set,
         ListType::Map(keys) => ListKind::Map(keys.to_vec()),
@@ -81,9 +81,9 @@ fn array(place: &Structural) -> Option<Declared> {
     Some(declared(Shape::List(ListSchema { element: item.schema, kind }.into()), 2, most))
 }
 
-fn map(place: &Structural, values: &Structural) -> Option<Declared> {
+fn map(node: &Structural, values: &Structural) -> Option<Declared> {
     let value = declare(values, values.is_embedded)?;
-    let most = place.rules.as_ref().and_then(|rules| limit(rules.property_count.most));
+    let most = node.rules.as_ref().and_then(|rules| limit(rules.property_count.most));
     Some(declared(Shape::Map(value.schema.into()), 2, most.unwrap_or((LARGEST - 2) / (value.least + 6))))
 }
 
@@ -97,11 +97,11 @@ fn names_only() -> Schema {
 }
 
 /// `metadata`: it is an object with a kind, and with this metadata.
-pub fn object(place: &Structural, metadata: Option<Schema>) -> Declared {
-    let required = |name: &str| place.rules.as_ref().is_some_and(|rules| rules.required.iter().any(|it| **it == *name));
+pub fn object(node: &Structural, metadata: Option<Schema>) -> Declared {
+    let required = |name: &str| node.rules.as_ref().is_some_and(|rules| rules.required.iter().any(|it| **it == *name));
     let mut least = 2;
     let mut fields: Vec<(Box<str>, Schema)> = Vec::new();
-    for (name, property) in place.properties() {
+    for (name, property) in node.properties() {
         let Some(field) = declare(property, property.is_embedded) else { continue };
         if required(name) && property.default.is_none() {
             least += name.len() as u64 + field.least + 4;

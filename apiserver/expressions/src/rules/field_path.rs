@@ -4,20 +4,20 @@ use keelson_objects::structural::{Additional, Schema};
 
 /// The path as errors write it: `.limits['a.b']` is `limits[a.b]`. None: there is no such field.
 pub fn normalize(schema: &Schema, path: &str) -> Option<String> {
-    let (mut place, mut rest) = (Some(schema), path);
+    let (mut node, mut rest) = (Some(schema), path);
     let mut normal = String::new();
     while !rest.is_empty() {
         let name;
         (name, rest) = step(rest)?;
-        let schema = place?;
+        let schema = node?;
         if schema.properties().next().is_some() {
-            place = Some(schema.property(&name)?);
+            node = Some(schema.property(&name)?);
             if !normal.is_empty() {
                 normal.push('.');
             }
             normal.push_str(&name);
         } else {
-            place = match &schema.additional {
+            node = match &schema.additional {
                 Additional::Like(values) => Some(values),
                 Additional::Allowed(_) => None,
                 Additional::Unsaid => return None,

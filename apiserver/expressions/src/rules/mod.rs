@@ -1,11 +1,11 @@
 //! `x-kubernetes-validations`: rules that the objects of a custom kind fulfil, as its schema has them.
 //!
-//! [`check`] judges the rules themselves when a definition is written; [`Rules::judge`] judges objects by them.
+//! [`check`] validates the rules themselves when a definition is written; [`Rules::evaluate`] evaluates them on objects.
 
 mod check;
 pub(crate) mod declare;
+mod evaluation;
 mod field_path;
-mod judge;
 mod rule;
 
 use std::sync::OnceLock;
@@ -15,10 +15,11 @@ use keelson_objects::structural::Schema as Structural;
 
 pub use check::check;
 use declare::declare;
-pub use judge::judge_default;
+pub(crate) use evaluation::Verdict;
+pub use evaluation::evaluate_default;
 use rule::Rule;
 
-/// The rules of a kind, compiled when its first object is judged.
+/// The rules of a kind, compiled when its first object is validated.
 #[derive(Debug, Default)]
 pub struct Rules(OnceLock<Option<Node>>);
 
@@ -38,21 +39,21 @@ struct Node {
 }
 
 /// None: there are no rules at or below this place.
-fn compile(place: &Structural, schema: &Schema) -> Option<Node> {
-    let rules = place.expressions.as_deref().and_then(serde_json::Value::as_array);
-    let rules: Vec<Rule> = rules.into_iter().flatten().map(|rule| Rule::compile(rule, place, schema)).collect();
-    let below = place.items.as_deref().or(place.values());
+fn compile(node: &Structural, schema: &Schema) -> Option<Node> {
+    let rules = node.expressions.as_deref().and_then(serde_json::Value::as_array);
+    let rules: Vec<Rule> = rules.into_iter().flatten().map(|rule| Rule::compile(rule, node, schema)).collect();
+    let below = node.items.as_deref().or(node.values());
     let each = below.and_then(|below| compile(below, &element(schema)?)).map(Box::new);
     let property = |(name, property): (&str, &Structural)| {
         Some((name.into(), compile(property, &field(schema, name, property)?)?))
     };
-    let properties: Vec<(Box<str>, Node)> = place.properties().filter_map(property).collect();
+    let properties: Vec<(Box<str>, Node)> = node.properties().filter_map(property).collect();
     let is_needed = !rules.is_empty() || each.is_some() || !properties.is_empty();
-    let keys = match &place.list {
+    let keys = match &node.list {
         keelson_objects::structural::ListType::Map(keys) => keys.to_vec(),
         _ => Vec::new(),
     };
-    is_needed.then(|| Node { rules, schema: schema.clone(), of: place.of.name(), keys, properties, each })
+    is_needed.then(|| Node { rules, schema: schema.clone(), of: node.of.name(), keys, properties, each })
 }
 
 /// How expressions see the items of a list or the values of a map.
@@ -75,3 +76,7 @@ fn field(schema: &Schema, name: &str, property: &Structural) -> Option<Schema> {
 
 #[cfg(test)]
 mod tests;
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use evaluate_default as judge_default;

@@ -45,7 +45,7 @@ pub const REASONS: [(&str, Reason); 4] = [
 
 impl Rule {
     /// `schema` is how expressions see the place of the rule.
-    pub fn compile(rule: &Value, place: &Structural, schema: &Schema) -> Rule {
+    pub fn compile(rule: &Value, node: &Structural, schema: &Schema) -> Rule {
         let is_old_optional = rule.flag("optionalOldSelf") == Some(true);
         let environment = Environment::new().json("self", schema.clone());
         let environment = match is_old_optional {
@@ -74,7 +74,7 @@ impl Rule {
             message_program,
             is_old_optional,
             reason: reason.map_or(Reason::Invalid, |(_, reason)| *reason),
-            field_path: field_path::normalize(place, rule.text("fieldPath")).unwrap_or_default().into(),
+            field_path: field_path::normalize(node, rule.text("fieldPath")).unwrap_or_default().into(),
         }
     }
 

@@ -10,10 +10,10 @@ fn schema(properties: Value, rules: Value) -> Value {
     json!({"type": "object", "properties": {"spec": spec}})
 }
 
-fn judged(schema: &Value, spec: Value, old: Option<Value>) -> (String, Vec<String>) {
+fn evaluated(schema: &Value, spec: Value, old: Option<Value>) -> (String, Vec<String>) {
     let whole = |spec: Value| json!({"apiVersion": "a/v1", "kind": "A", "metadata": {"name": "a"}, "spec": spec});
     let old = old.map(whole);
-    let verdict = Rules::default().judge(&Structural::read(Some(schema)), &whole(spec), old.as_ref());
+    let verdict = Rules::default().evaluate(&Structural::read(Some(schema)), &whole(spec), old.as_ref());
     let errors: Vec<String> = verdict.errors.iter().map(ToString::to_string).collect();
     (errors.join("; "), verdict.warnings)
 }
@@ -54,12 +54,12 @@ fn objects_fulfil_the_rules_of_their_kind() {
         (json!({"message": "m", "reason": "FieldValueForbidden"}), json!({"min": 3, "max": 2}), "spec: Forbidden: m"),
     ];
     for (change, spec, expected) in table {
-        assert_eq!(judged(&rule(change.clone()), spec, None).0, expected, "{change}");
+        assert_eq!(evaluated(&rule(change.clone()), spec, None).0, expected, "{change}");
     }
 }
 
 #[test]
-fn changes_are_judged_by_what_was() {
+fn changes_are_evaluated_by_what_was() {
     let properties = json!({
         "size": {"type": "integer", "x-kubernetes-validations": [{"rule": "self >= oldSelf", "message": "shrinks"}]},
         "color": {"type": "string", "x-kubernetes-validations": [
@@ -71,7 +71,7 @@ fn changes_are_judged_by_what_was() {
         }},
     });
     let schema = schema(properties, json!([]));
-    let told = |spec: Value, old: Option<Value>| judged(&schema, spec, old).0;
+    let told = |spec: Value, old: Option<Value>| evaluated(&schema, spec, old).0;
     assert_eq!(told(json!({"size": 1}), None), "");
     assert_eq!(told(json!({"size": 1}), Some(json!({"size": 2}))), "spec.size: Invalid value: 1: shrinks");
     assert_eq!(told(json!({"color": "blue"}), None), "spec.color: Invalid value: \"blue\": begins red");
@@ -86,13 +86,13 @@ fn changes_are_judged_by_what_was() {
 fn what_was_wrong_before_is_warned_of() {
     let rules = json!([{"rule": "self.a == 'x'", "message": "no"}]);
     let schema = schema(json!({"a": {"type": "string"}, "b": {"type": "string"}}), rules);
-    let (errors, warnings) = judged(&schema, json!({"a": "y"}), Some(json!({"a": "y"})));
+    let (errors, warnings) = evaluated(&schema, json!({"a": "y"}), Some(json!({"a": "y"})));
     assert_eq!((errors.as_str(), warnings), ("", vec!["spec: Invalid value: no".to_owned()]));
-    assert_eq!(judged(&schema, json!({"a": "y", "b": "z"}), Some(json!({"a": "y"}))).0, "spec: Invalid value: no");
+    assert_eq!(evaluated(&schema, json!({"a": "y", "b": "z"}), Some(json!({"a": "y"}))).0, "spec: Invalid value: no");
 }
 
 #[test]
-fn rules_are_judged_with_their_definition() {
+fn rules_are_evaluated_with_their_definition() {
     let properties = json!({"name": {"type": "string"}, "names": {"type": "array", "items": {"type": "string"}}});
     let told = |rule: Value| checked(&schema(properties.clone(), json!([rule])));
     let at = "schema.properties[spec].x-kubernetes-validations[0]";

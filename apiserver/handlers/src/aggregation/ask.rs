@@ -16,14 +16,14 @@ use crate::reach::{self, Destination};
 use crate::request::Body;
 use crate::user::User;
 
-const LARGEST_ANSWER: usize = 64 << 20;
+const LARGEST_RESPONSE: usize = 64 << 20;
 
 #[derive(Clone)]
 pub struct Question {
     pub user: Arc<User>,
     pub method: Method,
     pub body: Body,
-    /// For the head of the answer, and again for its body.
+    /// For the head of the response, and again for its body.
     pub patience: Duration,
     /// Only path and query count.
     url: Url,
@@ -51,7 +51,7 @@ impl Question {
         self.url.path()
     }
 
-    /// The answer as it begins, or why there is none.
+    /// The response as it begins, or why there is none.
     pub(super) async fn send(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, String> {
         let destination = Destination::of_service(cluster, &remote.namespace, &remote.service, remote.port).await;
         let uri = destination.map_err(|error| error.to_string())?.uri(&self.url[url::Position::BeforePath..]);
@@ -71,7 +71,7 @@ impl Question {
         response.map_err(|_| "context deadline exceeded")?.map_err(|error| reach::in_words(&error))
     }
 
-    /// The beginning of a good answer. Any other is an error.
+    /// The beginning of a good response. Any other is an error.
     pub(super) async fn open(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, StatusError> {
         let response = self.send(cluster, remote).await.map_err(unreached)?;
         if response.status().is_success() {
@@ -85,7 +85,7 @@ impl Question {
         })
     }
 
-    /// Code and body of a good answer.
+    /// Code and body of a good response.
     pub async fn ask(&self, cluster: &Cluster, remote: &Remote) -> Result<(u16, Bytes), StatusError> {
         self.whole(self.open(cluster, remote).await?).await
     }
@@ -98,7 +98,7 @@ impl Question {
     async fn whole(&self, response: Response<Incoming>) -> Result<(u16, Bytes), StatusError> {
         let code = response.status().as_u16();
         let body =
-            tokio::time::timeout(self.patience, Limited::new(response.into_body(), LARGEST_ANSWER).collect()).await;
+            tokio::time::timeout(self.patience, Limited::new(response.into_body(), LARGEST_RESPONSE).collect()).await;
         Ok((code, body.map_err(unreached)?.map_err(unreached)?.to_bytes()))
     }
 }

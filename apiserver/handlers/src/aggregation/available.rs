@@ -1,4 +1,4 @@
-//! Asking an extension API server whether it answers.
+//! Asking an extension API server whether it responds.
 
 use futures::future::select_ok;
 
@@ -7,7 +7,7 @@ use super::facts::{Verdict, known};
 use super::remote::Remote;
 use crate::cluster::Cluster;
 
-/// Questions at once, which may reach different endpoints; one good answer is enough.
+/// Questions at once, which may reach different endpoints; one good response is enough.
 const QUESTIONS: usize = 5;
 
 pub async fn verdict(cluster: &Cluster, remote: &Remote) -> Verdict {

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Extension;
 
-/// What is known of a server that does not answer.
+/// What is known of a server that does not respond.
 pub fn silent(remote: &Remote) -> Extension {
     Extension {
         group: remote.group.clone(),

@@ -25,7 +25,7 @@ impl Verdict {
     }
 }
 
-/// Why it cannot answer, if that is known already; in upstream's words.
+/// Why it cannot respond, if that is known already; in upstream's words.
 pub fn known(cluster: &Cluster, remote: &Remote) -> Option<Verdict> {
     let (namespace, name) = (remote.namespace.as_str(), remote.service.as_str());
     let service = cluster.cached("", "services", namespace, name).and_then(|entry| entry.value().ok());
@@ -36,13 +36,13 @@ pub fn known(cluster: &Cluster, remote: &Remote) -> Option<Verdict> {
         .filter(|slice| slice.label("kubernetes.io/service-name") == Some(name))
         .filter_map(|slice| slice.value().ok())
         .collect();
-    judge(remote, service.as_ref(), &slices)
+    validate(remote, service.as_ref(), &slices)
 }
 
-fn judge(remote: &Remote, service: Option<&Value>, slices: &[Value]) -> Option<Verdict> {
-    let place = format!("service/{} in {:?}", remote.service, remote.namespace);
+fn validate(remote: &Remote, service: Option<&Value>, slices: &[Value]) -> Option<Verdict> {
+    let location = format!("service/{} in {:?}", remote.service, remote.namespace);
     let Some(service) = service else {
-        return Some(Verdict::missing("ServiceNotFound", format!("{place} is not present")));
+        return Some(Verdict::missing("ServiceNotFound", format!("{location} is not present")));
     };
     let spec = service.sub("spec");
     if spec.text("type") != "ClusterIP" {
@@ -50,18 +50,18 @@ fn judge(remote: &Remote, service: Option<&Value>, slices: &[Value]) -> Option<V
     }
     let port = spec.items("ports").iter().find(|port| port.int("port") == Some(remote.port.into()));
     let Some(port) = port.map(|port| port.text("name")) else {
-        let message = format!("{place} is not listening on port {}", remote.port);
+        let message = format!("{location} is not listening on port {}", remote.port);
         return Some(Verdict::missing("ServicePortError", message));
     };
     if slices.is_empty() {
-        return Some(Verdict::missing("EndpointsNotFound", format!("cannot find endpointslices for {place}")));
+        return Some(Verdict::missing("EndpointsNotFound", format!("cannot find endpointslices for {location}")));
     }
     let is_served = |slice: &Value| {
         let is_ready = |endpoint: &Value| endpoint.sub("conditions").flag("ready") != Some(false);
         slice.items("endpoints").iter().any(is_ready) && slice.items("ports").iter().any(|own| own.text("name") == port)
     };
     if !slices.iter().any(is_served) {
-        let message = format!("endpointslices for {place} have no addresses with port name {port:?}");
+        let message = format!("endpointslices for {location} have no addresses with port name {port:?}");
         return Some(Verdict::missing("MissingEndpoints", message));
     }
     None
@@ -80,7 +80,7 @@ mod tests {
         let service = |port: u16| json!({"spec": {"type": "ClusterIP", "ports": [{"name": "https", "port": port}]}});
         let slice = |ready: bool| json!({"endpoints": [{"conditions": {"ready": ready}}], "ports": [{"name": "https", "port": 4443}]});
         let told = |service: Option<Value>, slices: &[Value]| {
-            judge(&remote, service.as_ref(), slices).map(|verdict| (verdict.reason, verdict.message))
+            validate(&remote, service.as_ref(), slices).map(|verdict| (verdict.reason, verdict.message))
         };
         let missing = |reason, message: &str| Some((reason, message.to_owned()));
         assert_eq!(told(None, &[]), missing("ServiceNotFound", r#"service/m in "n" is not present"#));

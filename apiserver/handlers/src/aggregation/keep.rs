@@ -21,7 +21,7 @@ use crate::request::Request;
 
 /// Upstream's interval: a server may stop to answer without a change in the cluster.
 const ASK_EVERY: Duration = Duration::from_secs(30);
-/// One that does not answer is mostly about to.
+/// One that does not respond is mostly about to.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 /// Between two looks at what has changed.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_have_upstreams_names_and_places() {
+    fn versions_have_upstreams_names_and_priorities() {
         let priorities = |object: &Value| {
             let spec = object.sub("spec");
             (spec.int("groupPriorityMinimum"), spec.int("versionPriority"))

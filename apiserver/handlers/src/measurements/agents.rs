@@ -1,4 +1,4 @@
-//! Asks node agents what is used on their nodes, and remembers the answers for some seconds.
+//! Asks node agents what is used on their nodes, and remembers the responses for some seconds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::streams;
 
 /// Agents that are asked at once for one request.
 const CONCURRENT: usize = 64;
-/// Who asks again within this time gets the same answer.
+/// Who asks again within this time gets the same response.
 const FRESH: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Autoscalers ask more often than this. Connections that nobody uses for so long are closed.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -35,18 +35,18 @@ struct Known {
     reading: Arc<Reading>,
 }
 
-type Place = Arc<Mutex<Option<Known>>>;
+type Slot = Arc<Mutex<Option<Known>>>;
 
 /// By the name of the node.
 #[derive(Default)]
-pub struct Agents(parking_lot::Mutex<HashMap<String, Place>>);
+pub struct Agents(parking_lot::Mutex<HashMap<String, Slot>>);
 
 impl Agents {
     /// What these nodes answer; those that do not are left out.
     pub async fn ask(self: &Arc<Agents>, cluster: &Cluster, nodes: Vec<String>) -> HashMap<String, Arc<Reading>> {
         let asked = stream::iter(nodes).map(|node| async move {
-            let answer = tokio::time::timeout(PATIENCE, self.ask_one(cluster, &node)).await;
-            match answer.unwrap_or_else(|_| Err(StatusError::timeout("the node agent does not respond", 0))) {
+            let response = tokio::time::timeout(TIMEOUT, self.ask_one(cluster, &node)).await;
+            match response.unwrap_or_else(|_| Err(StatusError::timeout("the node agent does not respond", 0))) {
                 Ok(reading) => Some((node, reading)),
                 Err(error) => {
                     tracing::debug!(node, %error, "what a node uses is not known");
@@ -58,9 +58,9 @@ impl Agents {
     }
 
     async fn ask_one(self: &Arc<Agents>, cluster: &Cluster, node: &str) -> Result<Arc<Reading>, StatusError> {
-        let place = self.place(node);
-        // Of several who ask for a node, one does, and the others have its answer.
-        let mut known = place.lock().await;
+        let slot = self.slot(node);
+        // Of several who ask for a node, one does, and the others have its response.
+        let mut known = slot.lock().await;
         let mut client = match known.take() {
             Some(fresh) if fresh.asked.elapsed() < FRESH => {
                 let reading = fresh.reading.clone();
@@ -70,32 +70,32 @@ impl Agents {
             Some(old) => old.client,
             None => streams::agent(cluster, node).await?,
         };
-        let answer =
+        let response =
             client.measure(MeasureRequest {}).await.map_err(|status| StatusError::internal(status.message()))?;
-        let reading = Arc::new(Reading { at: Timestamp::now(), measurement: answer.into_inner() });
+        let reading = Arc::new(Reading { at: Timestamp::now(), measurement: response.into_inner() });
         *known = Some(Known { client, asked: Instant::now(), reading: reading.clone() });
         Ok(reading)
     }
 
     /// The first place begins the watch over idle ones, which ends with the last.
-    fn place(self: &Arc<Agents>, node: &str) -> Place {
-        let mut places = self.0.lock();
-        if places.is_empty() {
+    fn slot(self: &Arc<Agents>, node: &str) -> Slot {
+        let mut slots = self.0.lock();
+        if slots.is_empty() {
             let agents = self.clone();
             tokio::spawn(async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await });
         }
-        places.entry(node.to_owned()).or_default().clone()
+        slots.entry(node.to_owned()).or_default().clone()
     }
 
     async fn forget_idle(&self) {
         loop {
             tokio::time::sleep(IDLE).await;
-            let mut places = self.0.lock();
+            let mut slots = self.0.lock();
             // Whoever holds a place is asking just now.
-            places.retain(|_, place| {
-                place.try_lock().map_or(true, |known| known.as_ref().is_some_and(|known| known.asked.elapsed() < IDLE))
+            slots.retain(|_, slot| {
+                slot.try_lock().map_or(true, |known| known.as_ref().is_some_and(|known| known.asked.elapsed() < IDLE))
             });
-            if places.is_empty() {
+            if slots.is_empty() {
                 return;
             }
         }

@@ -18,7 +18,7 @@ use crate::cache::{Entry, Listing, Selection, decode};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
 use crate::registry::{Exchange, Kind, Verb};
-use crate::request::{Answer, Content, Request};
+use crate::request::{Content, Reply, Request};
 use agents::{Agents, Reading};
 
 const GROUP: &str = "metrics.k8s.io";
@@ -50,7 +50,7 @@ struct Measure {
 
 #[async_trait]
 impl Exchange for Measure {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Reply, StatusError> {
         let Request { kind, namespace, name, options, .. } = request;
         let Some(measured) = cluster.registry().served_resource("", &kind.resource) else {
             return Err(StatusError::no_such_resource());
@@ -85,11 +85,11 @@ impl Exchange for Measure {
                 let shown = if namespace.is_empty() { name.clone() } else { format!("{namespace}/{name}") };
                 StatusError::not_found(&kind.as_group_resource(), &shown)
             };
-            return entries.pop().map(|entry| Answer::bytes(200, entry.to_json())).ok_or_else(missing);
+            return entries.pop().map(|entry| Reply::bytes(200, entry.to_json())).ok_or_else(missing);
         }
         let revision = cluster.cache().revision();
         let listing = Listing { kind: kind.clone(), entries, revision, continue_token: String::new(), remaining: None };
-        Ok(Answer { content: Content::List(listing), ..Answer::bytes(200, Bytes::new()) })
+        Ok(Reply { content: Content::List(listing), ..Reply::bytes(200, Bytes::new()) })
     }
 }
 

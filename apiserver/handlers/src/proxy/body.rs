@@ -1,4 +1,4 @@
-//! Bodies on their way through: a request's, which stays on its thread, and an answer's.
+//! Bodies on their way through: a request's, which stays on its thread, and a response's.
 
 use actix_web::web::Payload;
 use bytes::Bytes;
@@ -29,13 +29,13 @@ pub fn onward(mut payload: Payload) -> Body {
     StreamBody::new(ReceiverStream::new(pieces)).boxed_unsync()
 }
 
-/// The answer's body. One that breaks off breaks off for the client, too.
+/// The response's body. One that breaks off breaks off for the client, too.
 pub fn back(body: Incoming) -> impl Stream<Item = Result<Bytes, hyper::Error>> {
     body.into_data_stream()
 }
 
 /// What the client sends after an upgrade.
-pub async fn pump(mut payload: Payload, mut to: impl AsyncWrite + Unpin) {
+pub async fn copy(mut payload: Payload, mut to: impl AsyncWrite + Unpin) {
     while let Some(Ok(piece)) = payload.next().await {
         if to.write_all(&piece).await.is_err() || to.flush().await.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! One request handed on, and its answer handed back.
+//! One request handed on, and its response handed back.
 
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, http::StatusCode, web::Payload};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use keelson_objects::status::StatusError;
 use tokio_util::io::ReaderStream;
 
-use super::{body, headers, links::Place};
+use super::{body, headers, links::Location};
 use crate::reach::{self, Client, Destination};
 use crate::streams::websocket;
 
@@ -66,7 +66,7 @@ pub async fn forward(http: &HttpRequest, payload: Payload, target: Target) -> Re
     if response.status() == http::StatusCode::SWITCHING_PROTOCOLS {
         return upgrade(response, rest).await;
     }
-    answer(http, response, target).await
+    respond(http, response, target).await
 }
 
 fn begin(response: &Response<Incoming>) -> HttpResponseBuilder {
@@ -78,7 +78,11 @@ fn begin(response: &Response<Incoming>) -> HttpResponseBuilder {
     builder
 }
 
-async fn answer(http: &HttpRequest, response: Response<Incoming>, target: Target) -> Result<HttpResponse, StatusError> {
+async fn respond(
+    http: &HttpRequest,
+    response: Response<Incoming>,
+    target: Target,
+) -> Result<HttpResponse, StatusError> {
     let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok()).map(str::to_owned);
     if response.status().is_redirection() && location.is_some() && !target.may_redirect {
         let why = "the backend attempted to redirect this request, which is not permitted";
@@ -87,15 +91,15 @@ async fn answer(http: &HttpRequest, response: Response<Incoming>, target: Target
     let mut builder = begin(&response);
     let own_host = http.connection_info().host().to_owned();
     let hosts = [target.host.as_str(), own_host.as_str()];
-    let place = target.prefix.as_deref().map(|prefix| Place { prefix, hosts: &hosts });
-    if let (Some(place), Some(location)) = (&place, &location) {
-        builder.insert_header((actix_web::http::header::LOCATION, place.link(location)));
+    let at = target.prefix.as_deref().map(|prefix| Location { prefix, hosts: &hosts });
+    if let (Some(at), Some(location)) = (&at, &location) {
+        builder.insert_header((actix_web::http::header::LOCATION, at.link(location)));
     }
     let is_plain = !response.headers().contains_key(header::CONTENT_ENCODING);
     let is_page = location.is_none() && is_plain && headers::is_html(response.headers());
     let length = response.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let mut pieces = body::back(response.into_body()).boxed();
-    if let Some(place) = place.filter(|_| is_page && http.method() != actix_web::http::Method::HEAD) {
+    if let Some(at) = at.filter(|_| is_page && http.method() != actix_web::http::Method::HEAD) {
         let mut page = Vec::new();
         while let Some(piece) = pieces.try_next().await.map_err(StatusError::internal)? {
             page.extend_from_slice(&piece);
@@ -107,7 +111,7 @@ async fn answer(http: &HttpRequest, response: Response<Incoming>, target: Target
             }
         }
         let page = match String::from_utf8(page) {
-            Ok(page) => place.page(&page).into_bytes(),
+            Ok(page) => at.page(&page).into_bytes(),
             Err(other) => other.into_bytes(),
         };
         builder.no_chunking(page.len() as u64);
@@ -126,7 +130,7 @@ async fn upgrade(mut response: Response<Incoming>, rest: Option<Payload>) -> Res
     let upgraded = hyper::upgrade::on(&mut response).await.map_err(StatusError::internal)?;
     let (from, to) = tokio::io::split(TokioIo::new(upgraded));
     if let Some(payload) = rest {
-        actix_web::rt::spawn(body::pump(payload, to));
+        actix_web::rt::spawn(body::copy(payload, to));
     }
     builder.upgrade(protocol.unwrap_or_default());
     Ok(builder.streaming(ReaderStream::new(from)))

@@ -30,14 +30,14 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
 ];
 
 /// Where a page lies for the client, and where for its server.
-pub struct Place<'a> {
+pub struct Location<'a> {
     /// The path by which the client comes to the server's root, without a slash at its end.
     pub prefix: &'a str,
     /// The server's own names for itself, which are the client's as well.
     pub hosts: &'a [&'a str],
 }
 
-impl Place<'_> {
+impl Location<'_> {
     /// Leads by the proxy, if it is a path on this server.
     pub fn link(&self, link: &str) -> String {
         let behind_scheme = link.split_once("://").map(|(_, rest)| rest).or_else(|| link.strip_prefix("//"));
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    const PLACE: Place<'static> = Place { prefix: "/api/v1/x/proxy", hosts: &["10.0.0.1:80", "api:6443"] };
+    const LOCATION: Location<'static> = Location { prefix: "/api/v1/x/proxy", hosts: &["10.0.0.1:80", "api:6443"] };
 
     #[test]
     fn links_on_the_server_lead_by_the_proxy() {
@@ -153,7 +153,7 @@ mod tests {
             ("mailto:a@b", "mailto:a@b"),
         ];
         for (link, expected) in table {
-            assert_eq!(PLACE.link(link), expected, "{link}");
+            assert_eq!(LOCATION.link(link), expected, "{link}");
         }
     }
 
@@ -171,14 +171,14 @@ mod tests {
             (r#"<p title="/x">1 < 2"#, r#"<p title="/x">1 < 2"#),
         ];
         for (page, expected) in table {
-            assert_eq!(PLACE.page(page), expected);
+            assert_eq!(LOCATION.page(page), expected);
         }
     }
 
     proptest! {
         #[test]
         fn what_has_no_links_stays(page in "[<>a-c!=\"'/ -]{0,60}") {
-            let untouched = Place { prefix: "", hosts: &[] };
+            let untouched = Location { prefix: "", hosts: &[] };
             prop_assert_eq!(untouched.page(&page), page);
         }
     }

@@ -1,4 +1,4 @@
-//! Requests that another server answers: of Services, pods and nodes by their `proxy` subresource, and of groups that extension
+//! Requests that another server serves: of Services, pods and nodes by their `proxy` subresource, and of groups that extension
 //! API servers serve.
 //!
 //! Bodies pass in both directions as they come, watches and WebSockets too.

@@ -95,7 +95,7 @@ impl Connect for OfNode {
         let entry = cluster.find("", "nodes", "", asked.name).await?;
         let node =
             entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "nodes"), asked.name))?.value()?;
-        let (host, agent) = streams::agent_place(&node).ok_or_else(|| {
+        let (host, agent) = streams::agent_address(&node).ok_or_else(|| {
             StatusError::internal(format!("no preferred addresses found; known addresses of node {}: []", asked.name))
         })?;
         let port = match asked.port {

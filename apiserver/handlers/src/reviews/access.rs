@@ -7,13 +7,13 @@ use keelson_objects::{field::FieldError, status::StatusError};
 use serde_json::{Value, json};
 
 use super::selectors::{self, Selectors};
-use super::{answer, judged};
+use super::{respond, validated};
 use crate::{
     authorization::{Outcome, Verdict},
     cluster::Cluster,
     fields::{Fields, FieldsMut},
     registry::Exchange,
-    request::{Answer, Request},
+    request::{Reply, Request},
     request_info::RequestInfo,
     user::User,
     validation::{Errors, Path},
@@ -32,11 +32,11 @@ pub(super) struct ReviewAccess(pub Whose);
 
 #[async_trait]
 impl Exchange for ReviewAccess {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, mut review: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, mut review: Value) -> Result<Reply, StatusError> {
         if self.0 == Whose::Local {
             fill_namespace(&mut review, &request.namespace)?;
         }
-        judged(request, validate(self.0, &review))?;
+        validated(request, validate(self.0, &review))?;
         let spec = review.sub("spec");
         let user = match self.0 {
             Whose::Own => request.user.clone(),
@@ -57,7 +57,7 @@ impl Exchange for ReviewAccess {
             path: path.text("path"),
         };
         let status = status(&cluster.evaluate(&user, &info).await, &selectors.problems);
-        Ok(answer(review, status))
+        Ok(respond(review, status))
     }
 }
 

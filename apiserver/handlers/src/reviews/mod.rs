@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::{
     registry::Kind,
-    request::{Answer, Request},
+    request::{Reply, Request},
 };
 use access::{ReviewAccess, Whose};
 
@@ -38,13 +38,13 @@ pub fn kinds() -> Vec<Kind> {
     ]
 }
 
-/// The review with its answer.
-fn answer(mut review: Value, status: Value) -> Answer {
+/// The review with its response.
+fn respond(mut review: Value, status: Value) -> Reply {
     review["status"] = status;
-    Answer::value(201, &review)
+    Reply::value(201, &review)
 }
 
-fn judged(request: &Request, errors: Vec<FieldError>) -> Result<(), StatusError> {
+fn validated(request: &Request, errors: Vec<FieldError>) -> Result<(), StatusError> {
     match errors.is_empty() {
         true => Ok(()),
         false => Err(StatusError::invalid(&request.kind.group, &request.kind.kind, "", &errors)),

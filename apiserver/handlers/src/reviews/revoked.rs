@@ -7,24 +7,24 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::{access::ReviewAccess, answer};
+use super::{access::ReviewAccess, respond};
 use crate::{
     cluster::Cluster,
     fields::Fields,
     registry::Exchange,
-    request::{Answer, Request},
+    request::{Reply, Request},
 };
 
 pub(super) struct UnlessRevoked(pub ReviewAccess);
 
 #[async_trait]
 impl Exchange for UnlessRevoked {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, review: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, review: Value) -> Result<Reply, StatusError> {
         let spec = review.sub("spec");
         let is_of_certificate = request.user.node().is_some() && spec.text("uid").is_empty() && !spec.present("extra");
         if is_of_certificate && cluster.0.ground().authenticator.revocations.lists(spec.text("user")) {
             let reason = "a client certificate of this user has been revoked";
-            return Ok(answer(review, json!({ "allowed": false, "denied": true, "reason": reason })));
+            return Ok(respond(review, json!({ "allowed": false, "denied": true, "reason": reason })));
         }
         self.0.exchange(cluster, request, review).await
     }

@@ -4,20 +4,20 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::answer;
+use super::respond;
 use crate::{
     authorization::Rule,
     cluster::Cluster,
     fields::Fields,
     registry::Exchange,
-    request::{Answer, Request},
+    request::{Reply, Request},
 };
 
 pub(super) struct ReviewRules;
 
 #[async_trait]
 impl Exchange for ReviewRules {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, review: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, review: Value) -> Result<Reply, StatusError> {
         let namespace = review.sub("spec").text("namespace");
         if namespace.is_empty() {
             return Err(StatusError::bad_request("no namespace on request"));
@@ -33,6 +33,6 @@ impl Exchange for ReviewRules {
         if !rights.problems.is_empty() {
             status["evaluationError"] = rights.problems.join(", ").into();
         }
-        Ok(answer(review, status))
+        Ok(respond(review, status))
     }
 }

@@ -4,20 +4,20 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
-use super::{answer, user::information};
+use super::{respond, user::information};
 use crate::{
     authentication::Sources,
     cluster::Cluster,
     fields::Fields,
     registry::Exchange,
-    request::{Answer, Request},
+    request::{Reply, Request},
 };
 
 pub(super) struct ReviewToken;
 
 #[async_trait]
 impl Exchange for ReviewToken {
-    async fn exchange(&self, cluster: &Cluster, _request: &Request, review: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, _request: &Request, review: Value) -> Result<Reply, StatusError> {
         let spec = review.sub("spec");
         let token = spec.text("token");
         if token.is_empty() {
@@ -34,6 +34,6 @@ impl Exchange for ReviewToken {
             }
             Err(failure) => json!({ "user": {}, "error": failure.to_string() }),
         };
-        Ok(answer(review, status))
+        Ok(respond(review, status))
     }
 }

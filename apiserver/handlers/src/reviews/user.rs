@@ -4,11 +4,11 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::{Map, Value, json};
 
-use super::answer;
+use super::respond;
 use crate::{
     cluster::Cluster,
     registry::Exchange,
-    request::{Answer, Request},
+    request::{Reply, Request},
     user::User,
 };
 
@@ -16,8 +16,8 @@ pub(super) struct ReviewSelf;
 
 #[async_trait]
 impl Exchange for ReviewSelf {
-    async fn exchange(&self, _cluster: &Cluster, request: &Request, review: Value) -> Result<Answer, StatusError> {
-        Ok(answer(review, json!({ "userInfo": information(&request.user) })))
+    async fn exchange(&self, _cluster: &Cluster, request: &Request, review: Value) -> Result<Reply, StatusError> {
+        Ok(respond(review, json!({ "userInfo": information(&request.user) })))
     }
 }
 

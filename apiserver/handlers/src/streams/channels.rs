@@ -25,12 +25,12 @@ impl Channels {
     }
 
     pub fn begin(&self) -> Vec<Action> {
-        let of_port = |(place, port): (u8, &u16)| {
+        let of_port = |(index, port): (u8, &u16)| {
             let number = port.to_le_bytes();
             [
-                Action::Client(framed(2 * place, &number)),
-                Action::Client(framed(2 * place + 1, &number)),
-                Action::Agent(place.into(), Input::Open(Open { port: (*port).into() })),
+                Action::Client(framed(2 * index, &number)),
+                Action::Client(framed(2 * index + 1, &number)),
+                Action::Agent(index.into(), Input::Open(Open { port: (*port).into() })),
             ]
         };
         (0..).zip(&self.ports).flat_map(of_port).collect()
@@ -49,7 +49,7 @@ impl Channels {
 
     pub fn output(&mut self, output: PortForwardOutput) -> Vec<Action> {
         let connection = output.connection;
-        let Some(data) = u8::try_from(connection).ok().and_then(|place| place.checked_mul(2)) else {
+        let Some(data) = u8::try_from(connection).ok().and_then(|index| index.checked_mul(2)) else {
             return Vec::new();
         };
         match output.output {
@@ -96,11 +96,11 @@ mod tests {
             assert_eq!(said(&channels, meaningless), []);
         }
 
-        let answer = |connection, output| PortForwardOutput { connection, output: Some(output) };
-        assert_eq!(channels.output(answer(1, Output::Data(Bytes::from_static(b"200")))), [client(b"\x02200")]);
-        assert_eq!(channels.output(answer(1, Output::Closed(true))), []);
+        let response = |connection, output| PortForwardOutput { connection, output: Some(output) };
+        assert_eq!(channels.output(response(1, Output::Data(Bytes::from_static(b"200")))), [client(b"\x02200")]);
+        assert_eq!(channels.output(response(1, Output::Closed(true))), []);
         assert!(!channels.are_over() && said(&channels, b"\x02late").is_empty());
-        assert_eq!(channels.output(answer(0, Output::Error("refused".to_owned()))), [client(b"\x01refused")]);
+        assert_eq!(channels.output(response(0, Output::Error("refused".to_owned()))), [client(b"\x01refused")]);
         assert!(channels.are_over());
     }
 }

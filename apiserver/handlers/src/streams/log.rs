@@ -51,10 +51,10 @@ impl Connect for Log {
             ..options
         };
         let mut agent = agents::agent(cluster, node).await?;
-        let mut stream = agent.logs(logs).await.map_err(|status| agents::refusal(&status))?.into_inner();
-        // a refusal may come with the first message; once the answer has begun it can only break off
+        let mut stream = agent.logs(logs).await.map_err(|status| agents::rejection(&status))?.into_inner();
+        // An error may come with the first message. Once the response has begun, it can only break off.
         let first = match stream.next().await {
-            Some(Err(status)) => return Err(agents::refusal(&status)),
+            Some(Err(status)) => return Err(agents::rejection(&status)),
             Some(Ok(chunk)) => Some(chunk),
             None => None,
         };
@@ -75,7 +75,7 @@ fn chunk(message: Result<LogChunk, tonic::Status>) -> Result<Bytes, std::io::Err
     message.map(|chunk| chunk.data).map_err(|status| std::io::Error::other(status.message().to_owned()))
 }
 
-/// PodLogOptions from the query, judged.
+/// Validated PodLogOptions from the query.
 fn options(query: &Query, pod: &str) -> Result<LogsRequest, StatusError> {
     let mut errors = Errors::new();
     let mut int = |name: &str| match query.int(name) {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_judged() {
+    fn options_are_validated() {
         let good = options(&Query::parse("follow=true&tailLines=0&timestamps=1&sinceSeconds=5"), "web").unwrap();
         assert!(good.follow && good.timestamps && !good.previous);
         assert_eq!((good.tail_lines, good.since_seconds, good.stream.as_str()), (Some(0), Some(5), "All"));

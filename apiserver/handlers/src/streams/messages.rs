@@ -211,7 +211,7 @@ mod tests {
             fragment in prop_oneof![1..4 * PIECE, PIECE..PIECE + 2],
             at_once in 1..PIECE,
         ) {
-            let message = Vec::from_iter((0..length).map(|place| (7 + place % 241) as u8));
+            let message = Vec::from_iter((0..length).map(|index| (7 + index % 241) as u8));
             let opcodes = [BINARY].into_iter().chain(std::iter::repeat(CONTINUATION));
             let mut bytes = Vec::from_iter(opcodes.zip(message.chunks(fragment)).flat_map(|(first, it)| frame(first, it)));
             bytes.extend(frame(LAST, b""));

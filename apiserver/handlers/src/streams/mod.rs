@@ -1,5 +1,5 @@
 //! What a client streams with a container: logs, exec, attach and port-forward, all relayed to the agent of the pod's
-//! node over its gRPC door.
+//! node over its gRPC listener.
 //!
 //! Nothing is buffered beyond a few messages in each direction: a slow side slows the other down.
 
@@ -22,7 +22,7 @@ pub use portforward::PortForward;
 pub use remote::{Attach, Exec};
 pub use spdy::is_wanted as wants_spdy;
 
-pub use crate::reach::agents::{agent, agent_place, node_name};
+pub use crate::reach::agents::{agent, agent_address, node_name};
 
 /// The subresources of a pod that take over their connection.
 pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
@@ -31,3 +31,7 @@ pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
 const IN_FLIGHT: usize = 4;
 /// What a client sends is cut into pieces of this size, since queues count messages. A multiple of four, so that base64 stays whole.
 const PIECE: usize = 32 << 10;
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use agent_address as agent_place;

@@ -74,7 +74,7 @@ impl Connect for PortForward {
             if to_agent.try_send(first).is_err() {
                 return;
             }
-            // the agent may begin its answer with the first data, which may need a request first
+            // the agent may begin its response with the first data, which may need a request first
             let outputs = futures::stream::once(async move {
                 agent.port_forward(ReceiverStream::new(inputs)).await.map(tonic::Response::into_inner)
             });

@@ -135,11 +135,11 @@ async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Cli
     if to_agent.try_send(ExecInput { input: Some(Input::Start(start)) }).is_err() {
         return;
     }
-    // the agent may begin its answer with the first output, which may need input first
+    // the agent may begin its response with the first output, which may need input first
     let outputs = futures::stream::once(async move {
         let inputs = ReceiverStream::new(inputs);
-        let answer = if is_attach { agent.attach(inputs).await } else { agent.exec(inputs).await };
-        answer.map(tonic::Response::into_inner)
+        let response = if is_attach { agent.attach(inputs).await } else { agent.exec(inputs).await };
+        response.map(tonic::Response::into_inner)
     });
     let outputs = outputs.try_flatten().boxed_local();
     // tells the client that the session stands

@@ -19,7 +19,7 @@ const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
 /// What a closing frame has room for (RFC 6455, section 5.5).
 const LONGEST_REASON: usize = 123;
 
-/// Whether the client asks for a WebSocket where it could have an answer without.
+/// Whether the client asks for a WebSocket where it could have a response without.
 pub fn is_wanted(http: &HttpRequest) -> bool {
     let upgrade = http.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok());
     upgrade.is_some_and(|upgrade| upgrade.split(',').any(|name| name.trim().eq_ignore_ascii_case("websocket")))
@@ -52,7 +52,7 @@ pub fn accept(
     Ok((response, session, messages, protocol))
 }
 
-/// The same where subprotocols mean nothing. A browser that offers one, as it must beside a token, insists on an answer.
+/// The same where subprotocols mean nothing. A browser that offers one, as it must beside a token, insists on a response.
 pub fn accept_any(http: &HttpRequest, payload: web::Payload) -> Result<(HttpResponse, Link), StatusError> {
     let offer = offers(http).into_iter().find(|offer| !offer.starts_with(BEARER));
     link(http, payload, offer.unwrap_or_default(), Content::Stream)

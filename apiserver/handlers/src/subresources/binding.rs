@@ -8,14 +8,14 @@ use crate::cluster::Cluster;
 use crate::conditions;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Exchange;
-use crate::request::{Answer, Request};
+use crate::request::{Reply, Request};
 use crate::validation::{Errors, Path};
 
 pub struct Bind;
 
 #[async_trait]
 impl Exchange for Bind {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Reply, StatusError> {
         let name = body.sub("metadata").text("name");
         if !name.is_empty() && name != request.name {
             return Err(StatusError::bad_request("name in URL does not match name in Binding object"));
@@ -31,7 +31,7 @@ impl Exchange for Bind {
             assign(pod, &body, &now).map_err(|why| StatusError::conflict(&resource, &request.name, why))
         };
         cluster.modify(request, &request.kind, &request.namespace, &request.name, bind).await?;
-        Ok(Answer { warnings, ..super::created() })
+        Ok(Reply { warnings, ..super::created() })
     }
 }
 

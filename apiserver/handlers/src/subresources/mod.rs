@@ -6,18 +6,18 @@ pub mod token;
 
 use keelson_objects::status::Status;
 
-use crate::request::Answer;
+use crate::request::Reply;
 
 /// 201 with a Status: what was asked is done, and there is nothing to show.
-fn created() -> Answer {
+fn created() -> Reply {
     created_with(None)
 }
 
-fn created_with(message: Option<String>) -> Answer {
+fn created_with(message: Option<String>) -> Reply {
     let mut status = Status::success().to_value();
     if let Some(message) = message {
         status["message"] = message.into();
     }
     status["code"] = 201.into();
-    Answer::value(201, &status)
+    Reply::value(201, &status)
 }

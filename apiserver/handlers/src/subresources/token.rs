@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::cluster::Cluster;
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Exchange;
-use crate::request::{Answer, Request};
+use crate::request::{Reply, Request};
 use crate::validation::{Errors, Path};
 
 const DEFAULT_SECONDS: i64 = 60 * 60;
@@ -20,7 +20,7 @@ pub struct IssueToken;
 
 #[async_trait]
 impl Exchange for IssueToken {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Reply, StatusError> {
         let Some(issuer) = cluster.issuer() else {
             return Err(StatusError::internal(
                 "no key to sign service account tokens with (--service-account-signing-key-file)",
@@ -44,7 +44,7 @@ impl Exchange for IssueToken {
             .map_err(|error| StatusError::internal(format!("failed to generate token: {error}")))?;
         let expiration = jiff::Timestamp::from_second(expires).map(time::seconds).map_err(StatusError::internal)?;
         body.put("status", json!({ "token": token, "expirationTimestamp": expiration }));
-        Ok(Answer { warnings, ..Answer::value(201, &body) })
+        Ok(Reply { warnings, ..Reply::value(201, &body) })
     }
 }
 

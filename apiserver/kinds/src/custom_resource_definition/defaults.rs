@@ -3,7 +3,7 @@
 use keelson_objects::structural::Schema;
 use serde_json::Value;
 
-use crate::expressions::rules::judge_default;
+use crate::expressions::rules::evaluate_default;
 use crate::fields::Fields;
 use crate::validation::{Errors, Path};
 
@@ -21,7 +21,7 @@ fn check_within(schema: &Value, path: &Path, budget: &mut u64, errors: &mut Erro
             errors.invalid(&path, default.clone(), "must not have unknown fields");
         }
         let found = model.validate(default, None, &path.to_string());
-        errors.extend(if found.is_empty() { judge_default(&model, default, &path, budget) } else { found });
+        errors.extend(if found.is_empty() { evaluate_default(&model, default, &path, budget) } else { found });
     }
     let items = schema.sub("items");
     if items.is_object() {

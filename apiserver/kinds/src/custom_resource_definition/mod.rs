@@ -82,14 +82,14 @@ impl Strategy for DefinitionStrategy {
 
     fn validate(&self, _context: &Context<'_>, definition: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        judge(definition, &mut errors);
+        validate(definition, &mut errors);
         approval::check(definition, None, &mut errors);
         errors.into_vec()
     }
 
     fn judge_update(&self, _context: &Context<'_>, definition: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        judge(definition, &mut errors);
+        validate(definition, &mut errors);
         spec::check_update(definition, old, &mut errors);
         approval::check(definition, Some(old), &mut errors);
         errors.into_vec()
@@ -124,7 +124,7 @@ impl Strategy for DefinitionStrategy {
     }
 }
 
-fn judge(definition: &Value, errors: &mut Errors) {
+fn validate(definition: &Value, errors: &mut Errors) {
     let spec = definition.sub("spec");
     let name = format!("{}.{}", spec.sub("names").text("plural"), spec.text("group"));
     if meta::name(definition) != name {
@@ -157,12 +157,12 @@ pub fn set_condition(definition: &mut Value, kind: &str, status: &str, reason: &
     let mut all = conditions.items("conditions").to_vec();
     let since = |known: &Value| known.text("status") == status && known.present("lastTransitionTime");
     let known = all.iter().position(|condition| condition.text("type") == kind);
-    let time = known.filter(|place| since(&all[*place])).map_or(now, |place| all[place].text("lastTransitionTime"));
+    let time = known.filter(|index| since(&all[*index])).map_or(now, |index| all[index].text("lastTransitionTime"));
     let condition = json!({
         "type": kind, "status": status, "lastTransitionTime": time, "reason": reason, "message": message,
     });
     match known {
-        Some(place) => all[place] = condition,
+        Some(index) => all[index] = condition,
         None => all.push(condition),
     }
     conditions.put("conditions", all);

@@ -1,6 +1,6 @@
 //! Rules of a definition's names, scope and versions.
 //!
-//! Upstream judges a form in which what all versions have in common stands once, so errors about it name `spec.validation` and
+//! Upstream validates a form in which what all versions have in common stands once, so errors about it name `spec.validation` and
 //! its sisters, which no client has written.
 
 use keelson_objects::names::{dns1035_label, dns1123_subdomain};

@@ -1,4 +1,4 @@
-//! Whether a schema is structural: every value has one place where its type is said, and all else only judges values (KEP-1111).
+//! Whether a schema is structural: every value has one place where its type is said, and all else only validates values (KEP-1111).
 
 use keelson_objects::go_regex;
 use serde_json::{Value, json};
@@ -172,30 +172,30 @@ fn check_nested(schema: &Value, skips_any_of: bool, path: &Path, errors: &mut Er
 }
 
 /// Whatever alternatives speak of has its place in the structure. `paths`: of the structure, and of who speaks of it.
-fn check_complete(rules: &Value, structure: &Value, (place, speaker): (&Path, &Path), errors: &mut Errors) {
+fn check_complete(rules: &Value, structure: &Value, (path, speaker): (&Path, &Path), errors: &mut Errors) {
     if rules.sub("not").is_object() {
-        check_spoken_of(rules.sub("not"), structure, (place, &speaker.child("not")), errors);
+        check_spoken_of(rules.sub("not"), structure, (path, &speaker.child("not")), errors);
     }
     for name in LISTS {
         for (index, each) in rules.items(name).iter().enumerate() {
-            check_spoken_of(each, structure, (place, &speaker.child(name).index(index)), errors);
+            check_spoken_of(each, structure, (path, &speaker.child(name).index(index)), errors);
         }
     }
 }
 
-fn check_spoken_of(rules: &Value, structure: &Value, (place, speaker): (&Path, &Path), errors: &mut Errors) {
+fn check_spoken_of(rules: &Value, structure: &Value, (path, speaker): (&Path, &Path), errors: &mut Errors) {
     if structure.is_null() {
-        errors.required(place, format!("because it is defined in {speaker}"));
+        errors.required(path, format!("because it is defined in {speaker}"));
         return;
     }
-    check_complete(rules, structure, (place, speaker), errors);
+    check_complete(rules, structure, (path, speaker), errors);
     if rules.sub("items").is_object() {
-        let paths = (&place.child("items"), &speaker.child("items"));
+        let paths = (&path.child("items"), &speaker.child("items"));
         check_spoken_of(rules.sub("items"), structure.sub("items"), paths, errors);
     }
-    let (place, speaker) = (place.child("properties"), speaker.child("properties"));
+    let (path, speaker) = (path.child("properties"), speaker.child("properties"));
     for (name, property) in rules.map("properties").into_iter().flatten() {
-        let paths = (&place.key(name), &speaker.key(name));
+        let paths = (&path.key(name), &speaker.key(name));
         check_spoken_of(property, structure.sub("properties").sub(name), paths, errors);
     }
 }

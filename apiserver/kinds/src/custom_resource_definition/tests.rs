@@ -21,7 +21,7 @@ fn definition() -> Value {
 
 fn mistakes(definition: &Value) -> Vec<String> {
     let mut errors = Errors::new();
-    judge(definition, &mut errors);
+    validate(definition, &mut errors);
     errors.into_vec().iter().map(ToString::to_string).collect()
 }
 

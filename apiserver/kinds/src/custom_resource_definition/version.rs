@@ -137,18 +137,18 @@ fn find<'s>(schema: &'s Schema, path: &str) -> Result<Option<&'s Schema>, String
         let first = path.split('.').next().unwrap_or_default();
         return Err(format!("expected [ or . but got: {first}"));
     };
-    let mut place = Some(schema);
+    let mut node = Some(schema);
     for name in names.split('.') {
         if name.is_empty() {
             return Err("unexpected end of JSON path".to_owned());
         }
-        let schema = place.ok_or(UNKNOWN)?;
-        place = match (schema.property(name), &schema.additional) {
+        let schema = node.ok_or(UNKNOWN)?;
+        node = match (schema.property(name), &schema.additional) {
             (Some(schema), _) => Some(schema),
             (None, Additional::Like(schema)) if schema.properties().next().is_none() => Some(schema),
             (None, Additional::Allowed(_)) => None,
             _ => return Err(UNKNOWN.to_owned()),
         };
     }
-    Ok(place)
+    Ok(node)
 }

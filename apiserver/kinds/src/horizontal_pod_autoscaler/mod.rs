@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_and_target_are_judged() {
+    fn limits_and_target_are_validated() {
         let problem = problems(|spec| spec.put("maxReplicas", 0));
         assert!(problem.starts_with("spec.maxReplicas: Required value: must be set and greater than 0"), "{problem}");
         assert!(problems(|spec| spec.put("minReplicas", 5)).contains("must be greater than or equal to `minReplicas`"));

@@ -1,6 +1,6 @@
 //! What a controller may say of a Job. Others than the built-in one may run Jobs (KEP-4368), so it is held to what clients rely on.
 //!
-//! Most rules judge only what the update changes: a spec that changed meanwhile may need another round to be reflected.
+//! Most rules validate only what the update changes: a spec that changed meanwhile may need another round to be reflected.
 
 use std::collections::HashSet;
 

@@ -19,7 +19,7 @@ fn texts(errors: Errors) -> Vec<String> {
     errors.into_vec().iter().map(ToString::to_string).collect()
 }
 
-fn judge(job: &Value) -> Vec<String> {
+fn validate(job: &Value) -> Vec<String> {
     let mut errors = Errors::new();
     let (spec, path) = (job.sub("spec"), Path::root("spec"));
     selector::validate_generated(job, &mut errors);
@@ -32,7 +32,7 @@ fn judge(job: &Value) -> Vec<String> {
 #[test]
 fn a_job_finds_its_pods_by_its_uid() {
     let mut job = job();
-    assert_eq!(judge(&job), [""; 0]);
+    assert_eq!(validate(&job), [""; 0]);
     assert_eq!(job.at(&["spec", "selector"]), &json!({"matchLabels": {"batch.kubernetes.io/controller-uid": "u1"}}));
     assert_eq!(job.at(&["metadata", "labels"]), job.at(&["spec", "template", "metadata", "labels"]));
     let spec = job.sub("spec");
@@ -43,12 +43,12 @@ fn a_job_finds_its_pods_by_its_uid() {
 
     job["metadata"]["name"] = "pi-2".into();
     selector::rename(&mut job, "pi");
-    assert_eq!(judge(&job), [""; 0]);
+    assert_eq!(validate(&job), [""; 0]);
     assert_eq!(job.at(&["metadata", "labels"]).text("job-name"), "pi-2");
 }
 
 #[test]
-fn jobs_are_judged() {
+fn jobs_are_validated() {
     type Change = fn(&mut Value);
     let table: [(Change, &str); 9] = [
         (
@@ -98,7 +98,7 @@ fn jobs_are_judged() {
     for (change, expected) in table {
         let mut job = job();
         change(&mut job["spec"]);
-        let found = judge(&job).join("; ");
+        let found = validate(&job).join("; ");
         assert!(found == expected || (expected.len() < 20 && found.contains(expected)), "{found}");
     }
 }
@@ -108,20 +108,20 @@ fn a_waiting_job_may_be_sent_elsewhere() {
     let (old, mut new) = (job(), job());
     new["spec"]["template"]["spec"]["nodeSelector"] = json!({"zone": "a"});
     new["spec"]["parallelism"] = 3.into();
-    let judge = |new: &Value, old: &Value| {
+    let validate = |new: &Value, old: &Value| {
         let mut errors = Errors::new();
         update::validate(new, old, &mut errors);
         texts(errors)
     };
-    let refused = judge(&new, &old);
+    let refused = validate(&new, &old);
     assert!(
         refused.len() == 1 && refused[0].starts_with("spec.template: ") && refused[0].ends_with("field is immutable")
     );
     let mut waiting = old.clone();
     waiting["spec"]["suspend"] = true.into();
-    assert_eq!(judge(&new, &waiting), [""; 0]);
+    assert_eq!(validate(&new, &waiting), [""; 0]);
     new["spec"]["completions"] = 9.into();
-    assert_eq!(judge(&new, &waiting), ["spec.completions: Invalid value: 9: field is immutable"]);
+    assert_eq!(validate(&new, &waiting), ["spec.completions: Invalid value: 9: field is immutable"]);
 }
 
 #[test]
@@ -137,20 +137,20 @@ fn an_end_stays_an_end() {
     let conditions = json!([condition("SuccessCriteriaMet"), condition("Complete")]);
     let complete =
         with(json!({"startTime": times.0, "completionTime": times.1, "succeeded": 1, "conditions": conditions}));
-    let judge = |new: &Value, old: &Value| {
+    let validate = |new: &Value, old: &Value| {
         let mut errors = Errors::new();
         status::validate(new, old, &mut errors);
         texts(errors)
     };
-    assert_eq!(judge(&running, &with(json!({}))), [""; 0]);
-    assert_eq!(judge(&complete, &running), [""; 0]);
-    let back = judge(&running, &complete).join("; ");
+    assert_eq!(validate(&running, &with(json!({}))), [""; 0]);
+    assert_eq!(validate(&complete, &running), [""; 0]);
+    let back = validate(&running, &complete).join("; ");
     for expected in ["cannot disable the terminal Complete=True condition", "cannot decrease the succeeded counter"] {
         assert!(back.contains(expected), "{back}");
     }
     let early = with(json!({"startTime": times.0, "completionTime": times.1, "conditions": [condition("Complete")]}));
     assert_eq!(
-        judge(&early, &running),
+        validate(&early, &running),
         [
             "status.conditions: Invalid value: cannot set Complete=True condition without the SuccessCriteriaMet=true condition"
         ]

@@ -52,7 +52,7 @@ pub fn validate_init(init: &[Value], regular: &[Value], facts: &PodFacts, path: 
         } else if !name.is_empty() {
             names.insert(name);
         }
-        // init containers run one by one, so each is judged alone
+        // init containers run one by one, so each is validated alone
         host_port_conflicts(std::slice::from_ref(container), list, &mut HashSet::new(), errors);
 
         if is_sidecar(container) {

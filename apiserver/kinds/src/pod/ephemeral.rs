@@ -21,11 +21,11 @@ impl Variant for EphemeralContainers {
     }
 
     fn validate(&self, _context: &Context<'_>, pod: &Value, old: &Value) -> Vec<FieldError> {
-        judge(pod, old).into_vec()
+        validate(pod, old).into_vec()
     }
 }
 
-fn judge(pod: &Value, old: &Value) -> Errors {
+fn validate(pod: &Value, old: &Value) -> Errors {
     let mut errors = Errors::new();
     if annotations::is_mirror(old) {
         errors.forbidden(&Path::root(""), "static pods do not support ephemeral containers");
@@ -73,7 +73,7 @@ mod tests {
     fn containers_come_and_stay() {
         let container = |name: &str, image: &str| json!({"name": name, "image": image});
         let texts = |new: Value, old: Value| {
-            judge(&pod(new), &pod(old)).into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+            validate(&pod(new), &pod(old)).into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let (one, two) = (container("one", "x"), container("two", "x"));
         assert_eq!(texts(json!([one, two]), json!([one])), Vec::<String>::new());

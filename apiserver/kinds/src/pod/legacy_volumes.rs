@@ -1,5 +1,5 @@
-//! The rules of the volume sources whose drivers were built into Kubernetes. No node here mounts them, but their objects are judged
-//! as upstream judges them. The second argument of each is the pod's volume, or the spec of a PersistentVolume.
+//! The rules of the volume sources whose drivers were built into Kubernetes. No node here mounts them, but their objects are validated
+//! as upstream validates them. The second argument of each is the pod's volume, or the spec of a PersistentVolume.
 
 use std::sync::LazyLock;
 

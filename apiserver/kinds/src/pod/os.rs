@@ -1,6 +1,6 @@
 //! What a pod may not say for its operating system, and the rules of `windowsOptions`.
 //!
-//! No node here runs Windows, but charts carry such workloads beside the others, and they must be judged as upstream judges them.
+//! No node here runs Windows, but charts carry such workloads beside the others, and they must be validated as upstream validates them.
 
 use serde_json::Value;
 

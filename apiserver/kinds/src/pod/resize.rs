@@ -20,7 +20,7 @@ impl Variant for Resize {
     }
 
     fn validate(&self, _context: &Context<'_>, pod: &Value, old: &Value) -> Vec<FieldError> {
-        judge(pod, old).into_vec()
+        validate(pod, old).into_vec()
     }
 }
 
@@ -53,7 +53,7 @@ fn names<'a>(spec: &'a Value, list: &'a str) -> impl Iterator<Item = &'a str> {
     spec.items(list).iter().map(|container| container.text("name"))
 }
 
-fn judge(pod: &Value, old: &Value) -> Errors {
+fn validate(pod: &Value, old: &Value) -> Errors {
     let mut errors = Errors::new();
     let whole = Path::root("");
     if annotations::is_mirror(old) {
@@ -77,7 +77,7 @@ fn judge(pod: &Value, old: &Value) -> Errors {
     if !is_supported(old) {
         errors.forbidden(&path, "Pod running on node without support for resize");
     }
-    judge_whole(spec, before, &path, &mut errors);
+    validate_whole(spec, before, &path, &mut errors);
     if !has_its_containers(spec, before, &path, &mut errors) {
         return errors;
     }
@@ -85,7 +85,7 @@ fn judge(pod: &Value, old: &Value) -> Errors {
         let of_list = path.child(list);
         for (index, (container, was)) in spec.items(list).iter().zip(before.items(list)).enumerate() {
             let (now, was, own) = (container.sub("resources"), was.sub("resources"), of_list.index(index));
-            judge_removals(now, was, "resource", &own.child("resources"), &mut errors);
+            validate_removals(now, was, "resource", &own.child("resources"), &mut errors);
             match (list, same(&others(now), &others(was))) {
                 (_, true) => {}
                 ("containers", false) => errors.forbidden(&path, "only cpu and memory resources are mutable"),
@@ -103,12 +103,12 @@ fn judge(pod: &Value, old: &Value) -> Errors {
 }
 
 /// What the pod has as a whole (KEP-5419).
-fn judge_whole(spec: &Value, before: &Value, path: &Path, errors: &mut Errors) {
+fn validate_whole(spec: &Value, before: &Value, path: &Path, errors: &mut Errors) {
     let (now, was) = (spec.sub("resources"), before.sub("resources"));
     if now.is_null() && (was.map("requests").is_some() || was.map("limits").is_some()) {
         return errors.forbidden(&path.child("resources"), "pod-level resources cannot be removed");
     }
-    judge_removals(now, was, "pod-level resource", &path.child("resources"), errors);
+    validate_removals(now, was, "pod-level resource", &path.child("resources"), errors);
     if !same(&others(now), &others(was)) {
         errors.forbidden(path, "only cpu and memory resources are mutable at pod-level");
     }
@@ -132,7 +132,7 @@ fn has_its_containers(spec: &Value, before: &Value, path: &Path, errors: &mut Er
 }
 
 /// What is limited or requested once stays so: only the amounts change.
-fn judge_removals(now: &Value, was: &Value, what: &str, path: &Path, errors: &mut Errors) {
+fn validate_removals(now: &Value, was: &Value, what: &str, path: &Path, errors: &mut Errors) {
     for list in ["requests", "limits"] {
         let has_lost = was.map(list).into_iter().flatten().any(|(name, _)| !now.sub(list).present(name));
         if has_lost {
@@ -210,7 +210,7 @@ mod tests {
             let mut sent = old.clone();
             *sent.pointer_mut(pointer).expect("the pod has it") = value.clone();
             take_resources(&mut sent, &old);
-            let found: Vec<String> = judge(&sent, &old).into_vec().iter().map(ToString::to_string).collect();
+            let found: Vec<String> = validate(&sent, &old).into_vec().iter().map(ToString::to_string).collect();
             assert_eq!(found, Vec::from_iter(expected), "{pointer}");
             assert_eq!(sent.pointer(pointer).unwrap_or(&Value::Null), &value);
         }
@@ -241,7 +241,7 @@ mod tests {
             ),
         ];
         for (new, expected) in table {
-            let found = judge(&pod(new.clone()), &pod(old.clone())).into_vec();
+            let found = validate(&pod(new.clone()), &pod(old.clone())).into_vec();
             assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), expected, "{new}");
         }
         let mut best_effort = pod(json!({}));
@@ -249,7 +249,7 @@ mod tests {
         best_effort["status"]["qosClass"] = json!("BestEffort");
         let mut asking = best_effort.clone();
         asking["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
-        let found = judge(&asking, &best_effort).into_vec();
+        let found = validate(&asking, &best_effort).into_vec();
         assert_eq!(
             found.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["spec: Invalid value: \"BestEffort\": Pod QOS Class may not change as a result of resizing"]

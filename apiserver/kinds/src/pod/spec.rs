@@ -11,12 +11,12 @@ use crate::validation::{Errors, Path, ips, meta, names};
 
 /// Whose spec it is: some rules hold for pods and not for the templates that pods are made from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum SpecOf {
     Pod,
     Template,
 }
 
-pub fn validate(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
+pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     let grace_period = spec.int("terminationGracePeriodSeconds");
     if grace_period.is_none() {
         errors.required(&path.child("terminationGracePeriodSeconds"), "");
@@ -40,7 +40,7 @@ pub fn validate(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
         pod_level::validate(spec, path, errors);
     }
 
-    validate_host_network(spec, place, path, errors);
+    validate_host_network(spec, owner, path, errors);
     errors.one_of_in_order(&path.child("restartPolicy"), spec.text("restartPolicy"), &["Always", "OnFailure", "Never"]);
     errors.one_of_in_order(
         &path.child("dnsPolicy"),
@@ -88,7 +88,7 @@ pub fn validate(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
     super::os::validate(spec, path, errors);
     for (index, volume) in spec.items("volumes").iter().enumerate() {
         // A template may leave it to a tool that edits the pods.
-        if place == Place::Pod && volume.present("image") {
+        if owner == SpecOf::Pod && volume.present("image") {
             volumes::need(
                 volume.sub("image"),
                 &["reference"],
@@ -128,7 +128,7 @@ fn validate_resource_claims<'a>(claims: &'a [Value], path: &Path, errors: &mut E
     known
 }
 
-fn validate_host_network(spec: &Value, place: Place, path: &Path, errors: &mut Errors) {
+fn validate_host_network(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     if spec.flag("hostNetwork") != Some(true) {
         return;
     }
@@ -138,7 +138,7 @@ fn validate_host_network(spec: &Value, place: Place, path: &Path, errors: &mut E
         let ports = container_path.child("ports");
         for (index, port) in container.items("ports").iter().enumerate() {
             let host = port.int("hostPort").unwrap_or(0);
-            let unset_in_template = place == Place::Template && host == 0;
+            let unset_in_template = owner == SpecOf::Template && host == 0;
             if !unset_in_template && Some(host) != port.int("containerPort") {
                 errors.invalid(
                     &ports.index(index).child("hostPort"),
@@ -282,3 +282,7 @@ fn validate_host_aliases(aliases: &[Value], path: &Path, errors: &mut Errors) {
 pub fn ip(address: &str, path: &Path, errors: &mut Errors) {
     ips::ip(address, path, errors);
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use SpecOf as Place;

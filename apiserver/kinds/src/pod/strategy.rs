@@ -3,7 +3,7 @@
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
-use super::spec::{self, Place};
+use super::spec::{self, SpecOf};
 use super::{annotations, app_armor, containers, defaults, label_keys, pod_level, qos, update, warnings};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Context, DeleteOptions, Strategy, Termination};
@@ -127,7 +127,7 @@ pub fn validate_pod(pod: &Value, errors: &mut Errors) {
     annotations::validate(pod.sub("metadata"), pod.sub("spec"), &metadata.child("annotations"), errors);
     let path = Path::root("spec");
     let pod_spec = pod.sub("spec");
-    spec::validate(pod_spec, Place::Pod, &path, errors);
+    spec::validate(pod_spec, SpecOf::Pod, &path, errors);
 
     super::volumes::validate_claim_names(pod, &path.child("volumes"), errors);
     if pod_spec.text("serviceAccountName").is_empty() {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::spec::{self, Place};
+use super::spec::{self, SpecOf};
 use super::{annotations, warnings};
 use crate::fields::Fields;
 use crate::validation::{Errors, Path, meta, selectors};
@@ -11,7 +11,7 @@ use crate::validation::{Errors, Path, meta, selectors};
 pub fn validate(template: &Value, path: &Path, errors: &mut Errors) {
     validate_metadata(template, path, errors);
     let pod_spec = template.sub("spec");
-    spec::validate(pod_spec, Place::Template, &path.child("spec"), errors);
+    spec::validate(pod_spec, SpecOf::Template, &path.child("spec"), errors);
     if !pod_spec.items("ephemeralContainers").is_empty() {
         errors.forbidden(
             &path.child("spec").child("ephemeralContainers"),

@@ -47,7 +47,7 @@ pub fn validate<'a>(volumes: &'a [Value], path: &Path, errors: &mut Errors) -> V
     known
 }
 
-/// Judges one source; `name` is its field's name.
+/// Validates one source; `name` is its field's name.
 pub type SourceRule = fn(source: &Value, volume: &Value, path: &Path, errors: &mut Errors);
 
 /// Every source that a volume can have, in upstream's order, with what must hold for it.

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn services_are_judged() {
+    fn services_are_validated() {
         type Change = fn(&mut Value);
         let table: Vec<(Change, &[&str])> = vec![
             (|_| {}, &[]),

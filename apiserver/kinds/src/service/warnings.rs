@@ -55,9 +55,9 @@ pub fn of(service: &Value) -> Vec<String> {
         warnings
             .push(format!("annotation {HINTS} is deprecated, please use service.kubernetes.io/topology-mode instead"));
     }
-    let mut each = |field: &str, judge: fn(&str, &Path) -> Option<String>| {
+    let mut each = |field: &str, validate: fn(&str, &Path) -> Option<String>| {
         let path = path.child(field);
-        warnings.extend(spec.strings(field).enumerate().filter_map(|(index, text)| judge(text, &path.index(index))));
+        warnings.extend(spec.strings(field).enumerate().filter_map(|(index, text)| validate(text, &path.index(index))));
     };
     each("clusterIPs", ips::ip_warning);
     each("externalIPs", ips::ip_warning);

@@ -53,12 +53,12 @@ impl Strategy for PolicyStrategy {
 
     fn validate(&self, _context: &Context<'_>, policy: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        judge(policy, &mut errors);
+        validate(policy, &mut errors);
         errors.into_vec()
     }
 }
 
-fn judge(policy: &Value, errors: &mut Errors) {
+fn validate(policy: &Value, errors: &mut Errors) {
     let (spec, path) = (policy.sub("spec"), Path::root("spec"));
     let known = policy_checks::names_of(spec);
     let variables = policy_checks::policy(spec, known, &path, errors);
@@ -71,7 +71,7 @@ fn judge(policy: &Value, errors: &mut Errors) {
         errors.required(&annotations, NOTHING);
     }
     for (index, validation) in spec.items("validations").iter().enumerate() {
-        judge_validation(validation, &compiler, &of_messages, &validations.index(index), errors);
+        validate_validation(validation, &compiler, &of_messages, &validations.index(index), errors);
     }
     let items = spec.items("auditAnnotations");
     if items.len() > MOST_ANNOTATIONS {
@@ -81,14 +81,20 @@ fn judge(policy: &Value, errors: &mut Errors) {
     let mut taken = HashSet::new();
     for (index, annotation) in items.iter().enumerate() {
         let path = annotations.index(index);
-        judge_annotation(annotation, meta::name(policy), &compiler, &path, errors);
+        validate_annotation(annotation, meta::name(policy), &compiler, &path, errors);
         if !taken.insert(annotation.text("key")) {
             errors.duplicate(&path.child("key"), annotation.text("key"));
         }
     }
 }
 
-fn judge_validation(validation: &Value, compiler: &Compiler, of_messages: &Compiler, path: &Path, errors: &mut Errors) {
+fn validate_validation(
+    validation: &Value,
+    compiler: &Compiler,
+    of_messages: &Compiler,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let (expression, expression_path) = (validation.text("expression"), path.child("expression"));
     if expression.trim().is_empty() {
         errors.required(&expression_path, "expression is not specified");
@@ -110,7 +116,7 @@ fn judge_validation(validation: &Value, compiler: &Compiler, of_messages: &Compi
     admission_checks::one_of_if_present(validation, "reason", REASONS, path, errors);
 }
 
-fn judge_annotation(annotation: &Value, policy: &str, compiler: &Compiler, path: &Path, errors: &mut Errors) {
+fn validate_annotation(annotation: &Value, policy: &str, compiler: &Compiler, path: &Path, errors: &mut Errors) {
     let (key, key_path) = (annotation.text("key"), path.child("key"));
     if policy.is_empty() {
         errors.invalid(&key_path, key, "requires metadata.name be non-empty");
@@ -156,12 +162,12 @@ mod tests {
             spec[field] = value.clone();
         }
         let mut errors = Errors::new();
-        judge(&json!({"metadata": {"name": "limits"}, "spec": spec}), &mut errors);
+        validate(&json!({"metadata": {"name": "limits"}, "spec": spec}), &mut errors);
         errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
     #[test]
-    fn policies_are_judged_in_upstreams_words() {
+    fn policies_are_validated_in_upstreams_words() {
         let table = [
             (json!({}), ""),
             (json!({"matchConstraints": null}), "spec.matchConstraints: Required value"),

@@ -33,8 +33,8 @@ fn warnings(registry: &Registry, spec: &Value) -> Vec<Value> {
             });
             let issues: Vec<String> = issues.collect();
             if !issues.is_empty() {
-                let place = format!("spec.validations[{index}].{field}");
-                warnings.push(json!({ "fieldRef": place, "warning": issues.join("\n") }));
+                let path = format!("spec.validations[{index}].{field}");
+                warnings.push(json!({ "fieldRef": path, "warning": issues.join("\n") }));
             }
         }
     }

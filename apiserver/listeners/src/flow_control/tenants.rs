@@ -1,5 +1,8 @@
 //! What one tenant may have in this server beside its seats: watches and other streams, responses that it has not read yet, gRPC
 //! messages that it has sent, threads for its large writes, and turns for its searches.
+//!
+//! Fairness counts tenants as well as flows, because a namespace can have any number of service accounts, and seats alone share
+//! neither CPU nor memory.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -15,14 +15,14 @@ use serde_json::{Value, json};
 use super::Relay;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
-use crate::fellows::{self, Place};
 use crate::fields::Fields;
+use crate::peers::{self, Collection};
 use crate::pipeline::Pipeline;
 use crate::registry::Verb;
 use crate::request::Request;
 
-const SERVICES: Place = ("", "services", "kube-system");
-const SLICES: Place = ("discovery.k8s.io", "endpointslices", "kube-system");
+const SERVICES: Collection = ("", "services", "kube-system");
+const SLICES: Collection = ("discovery.k8s.io", "endpointslices", "kube-system");
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "metrics.keelson.dev";
 /// On a slice: the server whose ports it lists.
@@ -99,7 +99,7 @@ async fn publish(
     relays: &[&Relay],
     nodes: &BTreeMap<&str, &Node>,
 ) -> Result<(), StatusError> {
-    let (cluster, own, servers) = (pipeline.cluster(), fellows::own_address(pipeline), fellows::servers(pipeline));
+    let (cluster, own, servers) = (pipeline.cluster(), peers::own_address(pipeline), peers::servers(pipeline));
     // Until the others know of this server, they would remove what it lists.
     if !servers.contains(&own) {
         return Ok(());
@@ -111,9 +111,9 @@ async fn publish(
         let service = slice.sub("metadata").sub("labels").text("kubernetes.io/service-name");
         if service != DNS {
             let port = &slice["ports"][0];
-            failure = fellows::put(pipeline, SERVICES, headless_service(service, port), &[]).await.err().or(failure);
+            failure = peers::put(pipeline, SERVICES, headless_service(service, port), &[]).await.err().or(failure);
         }
-        failure = fellows::put(pipeline, SLICES, slice.clone(), &["/endpoints", "/ports"]).await.err().or(failure);
+        failure = peers::put(pipeline, SLICES, slice.clone(), &["/endpoints", "/ports"]).await.err().or(failure);
     }
     let wanted: BTreeSet<&str> = wanted.iter().map(|slice| slice.sub("metadata").text("name")).collect();
     let is_another_server = |server: SocketAddr| {

@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Limited};
 use keelson_formats::host::without_brackets;
 use keelson_objects::names;
 use keelson_process::identity::Trust;
-use keelson_process::scraping::{self, Refusal, Target};
+use keelson_process::scraping::{self, Rejection, Target};
 
 use super::resources;
 use crate::gate::{Gate, Load, Passage};
@@ -73,7 +73,7 @@ pub(super) struct Relayed<'a> {
 }
 
 impl Target for Relayed<'_> {
-    async fn page(&self, path: &'static str, token: &str) -> Result<String, Refusal> {
+    async fn page(&self, path: &'static str, token: &str) -> Result<String, Rejection> {
         let (cluster, audiences) = (self.gate.pipeline.cluster(), &self.gate.pipeline.settings.api_audiences);
         let (user, _) = cluster.user_of_token(token, audiences).await.ok_or_else(scraping::unauthorized)?;
         let (info, work) = (RequestInfo::of_path("get", path), std::pin::pin!(async { Ok(self.read(path).await) }));
@@ -90,7 +90,7 @@ impl Target for Relayed<'_> {
 }
 
 impl Relayed<'_> {
-    async fn read(&self, path: &str) -> Result<String, Refusal> {
+    async fn read(&self, path: &str) -> Result<String, Rejection> {
         if path == resources::PATH {
             let page = resources::page(&self.gate.pipeline.cluster()).await;
             return page.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()));

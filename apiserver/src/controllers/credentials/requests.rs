@@ -28,7 +28,7 @@ pub(super) async fn tend(
     let spec = object.sub("spec");
     let usages: Vec<&str> = spec.strings("usages").collect();
     let request = SigningRequest::of(&object).map_err(StatusError::internal)?;
-    match signers::judge(spec.text("signerName"), &request, &usages, &options.requestheader_allowed_names) {
+    match signers::validate(spec.text("signerName"), &request, &usages, &options.requestheader_allowed_names) {
         Ok(()) => {
             let longest = i64::try_from(options.cluster_signing_duration.as_secs()).unwrap_or(i64::MAX);
             let end = now.saturating_add(spec.int("expirationSeconds").map_or(longest, |asked| asked.min(longest)));
@@ -56,7 +56,7 @@ fn is_due(request: &Value) -> bool {
         && !request.sub("status").present("certificate")
 }
 
-/// An answer is kept for an hour, or while its certificate holds if that is shorter; a request waits for one a day.
+/// A response is kept for an hour, or while its certificate holds if that is shorter; a request waits for one a day.
 fn is_over(request: &Value, now: i64) -> bool {
     let is_older = |time: &Value, age: i64| epoch_seconds(time).is_some_and(|time| time + age < now);
     let since = |verdict: &str| condition(request, verdict).map(|condition| condition.sub("lastUpdateTime"));

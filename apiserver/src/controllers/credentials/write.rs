@@ -1,11 +1,11 @@
-//! Writes that hold only while the object is as it was judged.
+//! Writes that succeed only if the object has not changed since it was checked.
 
 use keelson_objects::{meta, status::StatusError};
 use serde_json::{Value, json};
 
 use crate::{cluster::Cluster, registry::Verb, request::Request};
 
-/// `object` carries the resourceVersion that was judged.
+/// `object` carries the resourceVersion that was checked.
 pub(super) async fn update(cluster: &Cluster, mut about: Request, object: &Value) -> Result<(), StatusError> {
     about.body.bytes = object.to_string().into();
     cluster.call(about).await.map(drop)

@@ -19,7 +19,7 @@ use crate::request::{Body, Request};
 const CONCURRENT: usize = 32;
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// After so long people are told that something holds the objects.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const IN_PROGRESS: &str = "InstanceDeletionInProgress";
 
@@ -96,7 +96,7 @@ impl Cleanup {
             let deletes = stream::iter(requests).map(|request| async move { self.cluster.remove(&request).await });
             let ended: Vec<_> = deletes.buffer_unordered(CONCURRENT).collect().await;
             ended.into_iter().collect::<Result<(), StatusError>>()?;
-            if since.elapsed() > PATIENCE {
+            if since.elapsed() > TIMEOUT {
                 let message =
                     "could not confirm zero CustomResources remaining: timed out waiting for the condition".to_owned();
                 self.tell(Progress { status: "True", reason: "InstanceDeletionCheck", message }, false).await?;

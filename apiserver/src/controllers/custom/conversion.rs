@@ -1,4 +1,4 @@
-//! ConversionReview: how a definition's webhook is asked for objects in another version, and what of its answer is believed.
+//! ConversionReview: how a definition's webhook is asked for objects in another version, and what of its response is believed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -16,7 +16,7 @@ use crate::registry::{Converter, Form, Kind, Source};
 use crate::validation::{self, Errors, Path};
 
 /// Upstream's.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const USER_AGENT: &str = "kube-apiserver-admission";
 const V1: &str = "apiextensions.k8s.io/v1";
 const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
@@ -96,18 +96,18 @@ impl ByWebhook {
         let request = json!({ "uid": uid, "desiredAPIVersion": api_version, "objects": objects });
         let mut review = json!({ "kind": "ConversionReview", "apiVersion": self.review });
         review["request"] = request;
-        let answer = self.webhook.post(&cluster, USER_AGENT, review.to_string().into(), PATIENCE).await?;
-        let mut answer =
-            Webhook::parse(&answer).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
-        // Of v1beta1 upstream never asked that the answer says what it is and to which question.
+        let reply = self.webhook.post(&cluster, USER_AGENT, review.to_string().into(), TIMEOUT).await?;
+        let mut reply =
+            Webhook::parse(&reply).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
+        // Of v1beta1 upstream never asked that the response says what it is and to which question.
         let is_strict = self.review == V1;
-        let (version, kind) = (answer.text("apiVersion"), answer.text("kind"));
+        let (version, kind) = (reply.text("apiVersion"), reply.text("kind"));
         if is_strict && (version, kind) != (V1, "ConversionReview") {
             return Err(format!(
                 "expected webhook response of {V1}, Kind=ConversionReview, got {version}, Kind={kind}"
             ));
         }
-        let mut response = answer.remove_field("response").filter(Value::is_object).ok_or("no response provided")?;
+        let mut response = reply.remove_field("response").filter(Value::is_object).ok_or("no response provided")?;
         if is_strict && response.text("uid") != uid {
             return Err(format!("expected response.uid={uid:?}, got {:?}", response.text("uid")));
         }

@@ -7,9 +7,9 @@ use crate::fields::Fields;
 use crate::validation::{Errors, Path, meta};
 
 pub fn check(schema: &Schema, object: &Value, errors: &mut Errors) {
-    for place in schema.embedded(object) {
-        let Some(inner) = object.pointer(&place.pointer) else { continue };
-        let path = Path::root(&place.field);
+    for at in schema.embedded(object) {
+        let Some(inner) = object.pointer(&at.pointer) else { continue };
+        let path = Path::root(&at.field);
         check_version(inner, &path.child("apiVersion"), errors);
         check_kind(inner, &path.child("kind"), errors);
         if inner.get("metadata").is_none() {
@@ -21,7 +21,7 @@ pub fn check(schema: &Schema, object: &Value, errors: &mut Errors) {
         let mut found = found.into_vec();
         // Who is to create it may name it.
         found.retain(|error| error.field != "metadata.name" || error.bad_value.is_some());
-        found.iter_mut().for_each(|error| error.field = format!("{}.{}", place.field, error.field));
+        found.iter_mut().for_each(|error| error.field = format!("{}.{}", at.field, error.field));
         errors.extend(found);
     }
 }

@@ -13,7 +13,7 @@ pub struct Naming {
     pub conditions: Vec<Condition>,
 }
 
-/// A quick answer for most: the kind has all its names and is served by them.
+/// A quick response for most: the kind has all its names and is served by them.
 pub fn is_settled(definition: &Definition) -> bool {
     let is_free = approval::of(&definition.spec.group, "").is_none();
     let is_served = definition.is("NamesAccepted") && definition.is("Established");
@@ -84,7 +84,7 @@ type Conflict = (&'static str, String);
 fn settle(asked: &Names, had: &Names, taken: &Taken<'_>) -> (Names, Option<Conflict>) {
     let mut accepted = Names { categories: asked.categories.clone(), ..had.clone() };
     let claim = |taken: &HashSet<&str>, reason, asked: &str, accepted: &mut String| {
-        let refused = refusal(taken, asked, accepted);
+        let refused = rejection(taken, asked, accepted);
         if refused.is_none() {
             asked.clone_into(accepted);
         }
@@ -93,7 +93,7 @@ fn settle(asked: &Names, had: &Names, taken: &Taken<'_>) -> (Names, Option<Confl
     let plural = claim(&taken.resources, "PluralConflict", &asked.plural, &mut accepted.plural);
     let singular = claim(&taken.resources, "SingularConflict", &asked.singular, &mut accepted.singular);
     let new = asked.short_names.iter().filter(|name| !had.short_names.contains(name));
-    let refused: Vec<String> = new.filter_map(|name| refusal(&taken.resources, name, "")).collect();
+    let refused: Vec<String> = new.filter_map(|name| rejection(&taken.resources, name, "")).collect();
     let short = match &refused[..] {
         [] => {
             accepted.short_names.clone_from(&asked.short_names);
@@ -107,7 +107,7 @@ fn settle(asked: &Names, had: &Names, taken: &Taken<'_>) -> (Names, Option<Confl
     (accepted, list_kind.or(kind).or(short).or(singular).or(plural))
 }
 
-fn refusal(taken: &HashSet<&str>, asked: &str, had: &str) -> Option<String> {
+fn rejection(taken: &HashSet<&str>, asked: &str, had: &str) -> Option<String> {
     (asked != had && taken.contains(asked)).then(|| format!("{asked:?} is already in use"))
 }
 

@@ -27,11 +27,11 @@ impl Strategy for Instances {
     }
 
     fn validate(&self, context: &Context<'_>, object: &Value) -> Vec<FieldError> {
-        self.judge(context, object, None)
+        self.check(context, object, None)
     }
 
     fn judge_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
-        self.judge(context, object, Some(old))
+        self.check(context, object, Some(old))
     }
 
     fn validate_status_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
@@ -71,7 +71,7 @@ fn lists(schema: &Schema, object: &Value, old: Option<&Value>) -> Vec<FieldError
 }
 
 impl Instances {
-    fn judge(&self, context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
+    fn check(&self, context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
         let Some(schema) = schema(context) else { return Vec::new() };
         let mut errors = Errors::new();
         errors.extend(schema.validate(object, old, ""));
@@ -105,7 +105,7 @@ impl Instances {
             )
         };
         if !errors.iter().any(is_misshapen) {
-            let verdict = self.rules.judge(schema, object, old);
+            let verdict = self.rules.evaluate(schema, object, old);
             errors.extend(verdict.errors);
             *context.remarks.lock() = verdict.warnings;
         } else if !self.rules.is_empty(schema) {
@@ -131,13 +131,13 @@ impl Instances {
 
 fn check_replicas(object: &Value, path: &str, errors: &mut Errors) {
     let value = at(object, path.trim_start_matches('.'));
-    let place = Path::root(path);
+    let root = Path::root(path);
     match value.as_i64() {
         None if value.is_null() => {}
-        None => errors.invalid(&place, 0, mistyped(path, value, "int64")),
-        Some(replicas) if replicas < 0 => errors.invalid(&place, replicas, "should be a non-negative integer"),
+        None => errors.invalid(&root, 0, mistyped(path, value, "int64")),
+        Some(replicas) if replicas < 0 => errors.invalid(&root, replicas, "should be a non-negative integer"),
         Some(replicas) if replicas > MOST_REPLICAS => {
-            errors.invalid(&place, replicas, format!("should be less than or equal to {MOST_REPLICAS}"));
+            errors.invalid(&root, replicas, format!("should be less than or equal to {MOST_REPLICAS}"));
         }
         Some(_) => {}
     }

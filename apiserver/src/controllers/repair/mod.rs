@@ -1,7 +1,7 @@
 //! Holds the claims on cluster addresses and node ports against the Services, and puts them right.
 //!
 //! Requests claim in the transaction that writes the Service, so nothing goes wrong by itself: this is for what people
-//! delete, edit or bring back from a backup. Each repair commits only while the Service is as it was judged.
+//! delete, edit or bring back from a backup. Each repair commits only while the Service is as it was checked.
 
 mod plan;
 mod things;

@@ -46,8 +46,8 @@ impl Things for Addresses {
             }
             Mistake::Outside { thing, .. } => {
                 let family = family(thing);
-                let place = "is not within any configured Service CIDR; please recreate service";
-                ("ClusterIPOutOfRange", format!("Cluster IP [{family}]: {thing} {place}"))
+                let location = "is not within any configured Service CIDR; please recreate service";
+                ("ClusterIPOutOfRange", format!("Cluster IP [{family}]: {thing} {location}"))
             }
             Mistake::Twice { thing, .. } => {
                 let family = family(thing);
@@ -92,8 +92,8 @@ impl Things for NodePorts {
     fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
         match mistake {
             Mistake::Outside { thing, .. } => {
-                let place = format!("is not within the port range {}; please recreate service", self.0);
-                Some(("PortOutOfRange", format!("Port {thing} {place}")))
+                let location = format!("is not within the port range {}; please recreate service", self.0);
+                Some(("PortOutOfRange", format!("Port {thing} {location}")))
             }
             Mistake::Twice { thing, .. } => {
                 let message = format!("Port {thing} was assigned to multiple services; please recreate service");

@@ -1,5 +1,7 @@
 //! How a server's automatic backups are doing. The supervisor writes it into a file for `keelson status`, and into a Lease from
 //! which every API server makes its metrics and `keelson why`.
+//!
+//! A Lease is no change that would call for another backup.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

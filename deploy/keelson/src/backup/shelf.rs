@@ -18,22 +18,22 @@ pub enum Shelf {
 }
 
 impl Shelf {
-    pub fn new(place: &str, server: &s3::Server) -> Result<Self> {
-        match place.split_once("://") {
+    pub fn new(location: &str, server: &s3::Server) -> Result<Self> {
+        match location.split_once("://") {
             Some(("s3", rest)) => Bucket::new(rest, server).map(Box::new).map(Self::S3),
             Some((scheme, _)) => {
                 Err(Error::new(format!("backups do not go to {scheme}://")).hint("name a path or s3://BUCKET/KEY"))
             }
-            None => std::path::absolute(place)
+            None => std::path::absolute(location)
                 .map(Self::Directory)
-                .map_err(|error| Error::file("use", Path::new(place), error)),
+                .map_err(|error| Error::file("use", Path::new(location), error)),
         }
     }
 
     /// The shelf of one file, and its name there.
-    pub fn of_file<'a>(place: &'a str, server: &s3::Server) -> Result<(Self, &'a str)> {
-        match place.rfind('/').map_or((".", place), |slash| place.split_at(slash + 1)) {
-            (_, "" | "." | "..") => Err(Error::new(format!("{place} names no file"))),
+    pub fn of_file<'a>(location: &'a str, server: &s3::Server) -> Result<(Self, &'a str)> {
+        match location.rfind('/').map_or((".", location), |slash| location.split_at(slash + 1)) {
+            (_, "" | "." | "..") => Err(Error::new(format!("{location} names no file"))),
             (shelf, name) => Ok((Self::new(shelf, server)?, name)),
         }
     }

@@ -1,11 +1,11 @@
 //! Certificates over the years: `keelson certs`, and what the supervisor does by itself.
 //!
-//! A server signs its own; a worker asks a server's [`door`]. Which CAs count is agreed in the store ([`authorities`]), and each
+//! A server signs its own; a worker asks a server's [`listener`]. Which CAs count is agreed in the store ([`authorities`]), and each
 //! machine says on its Node how far it is ([`report`]). Processes notice new files by themselves.
 
 mod authorities;
 mod copies;
-mod door;
+mod listener;
 mod renewal;
 mod report;
 mod revoke;

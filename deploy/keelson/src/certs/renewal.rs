@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use rand::seq::SliceRandom;
 
 use super::report::{self, Report};
-use super::{authorities, door};
+use super::{authorities, listener};
 use crate::cluster::{Cluster, Network};
 use crate::error::{Error, Result};
 use crate::layout::Layout;
@@ -42,15 +42,15 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
 
 /// The supervisor's part; never returns.
 pub async fn keep(layout: &Layout, cluster: &Cluster) {
-    let door = async {
+    let listening = async {
         while cluster.is_server() && cluster.network == Network::Host {
-            if let Err(error) = door::serve(layout, cluster).await {
+            if let Err(error) = listener::serve(layout, cluster).await {
                 tracing::error!(%error, "workers cannot renew their certificates here");
             }
             tokio::time::sleep(ROUND).await;
         }
     };
-    tokio::join!(door, rounds(layout));
+    tokio::join!(listening, rounds(layout));
 }
 
 async fn rounds(layout: &Layout) {
@@ -92,7 +92,7 @@ pub async fn renew(layout: &Layout, cluster: &Cluster, all: bool) -> Result<()> 
         }
         return Ok(());
     }
-    let mut servers = doors(layout);
+    let mut servers = server_addresses(layout);
     servers.shuffle(&mut rand::rng());
     let mut outcome = Err(Error::new("this machine knows no server").hint("run `keelson up`"));
     for server in servers {
@@ -105,7 +105,7 @@ pub async fn renew(layout: &Layout, cluster: &Cluster, all: bool) -> Result<()> 
     outcome
 }
 
-fn doors(layout: &Layout) -> Vec<SocketAddr> {
+fn server_addresses(layout: &Layout) -> Vec<SocketAddr> {
     crate::servers::known(layout)
         .iter()
         .map(|server| SocketAddr::new(server.address, server.ports().certificates))
@@ -120,11 +120,12 @@ fn sign(layout: &Layout, all: bool) -> Result<()> {
     kubeconfig::write(layout, "admin", &format!("https://127.0.0.1:{}", cluster.ports().api), true)
 }
 
-async fn ask(layout: &Layout, cluster: &Cluster, place: SocketAddr, anyway: bool) -> Result<()> {
+async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: bool) -> Result<()> {
     let node = &cluster.node_names()[0];
     let odd =
-        || Error::new(format!("{place} sent no certificate that is valid now")).hint("compare the machines' clocks");
-    let door::Answer { authorities, cluster_id, virtual_ip, .. } = door::ask(layout, cluster, place, None).await?;
+        || Error::new(format!("{socket} sent no certificate that is valid now")).hint("compare the machines' clocks");
+    let listener::Reply { authorities, cluster_id, virtual_ip, .. } =
+        listener::ask(layout, cluster, socket, None).await?;
     if cluster_id.is_some() {
         incarnation::Contacts::change(layout, |known| (known.cluster_id, known.virtual_ip) = (cluster_id, virtual_ip))?;
     }
@@ -141,7 +142,7 @@ async fn ask(layout: &Layout, cluster: &Cluster, place: SocketAddr, anyway: bool
         return Ok(());
     }
     let SigningRequest { key, pem } = SigningRequest::new(node)?;
-    let certificate = door::ask(layout, cluster, place, Some(pem)).await?.certificate;
+    let certificate = listener::ask(layout, cluster, socket, Some(pem)).await?.certificate;
     let certificate = certificate.filter(|pem| Certificate::all(pem).first().is_some_and(is_good)).ok_or_else(odd)?;
     Pairs::lock(layout)?.write(node, &Pair { certificate, key })
 }

@@ -14,7 +14,7 @@ use crate::{api, files};
 
 const TRUSTS: &str = "keelson.dev/authorities";
 const ENDS: &str = "keelson.dev/certificate-ends";
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 const ALL_MACHINES: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -40,14 +40,14 @@ pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result
     let nodes = api::client(layout)?.all::<Node>();
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { TRUSTS: report.trusts, ENDS: report.ends } } }));
     for node in cluster.node_names() {
-        in_time("note the certificates on the node", PATIENCE, nodes.patch(&node, &patch)).await?;
+        in_time("note the certificates on the node", TIMEOUT, nodes.patch(&node, &patch)).await?;
     }
     Ok(())
 }
 
 /// By the names of the nodes.
 pub async fn all(layout: &Layout) -> Result<Vec<(String, Report)>> {
-    let nodes = in_time("ask the cluster", PATIENCE, api::nodes(&api::client(layout)?)).await?;
+    let nodes = in_time("ask the cluster", TIMEOUT, api::nodes(&api::client(layout)?)).await?;
     let report = |node: Node| {
         let mut annotations = node.metadata.annotations.unwrap_or_default();
         let [trusts, ends] = [TRUSTS, ENDS].map(|key| annotations.remove(key).unwrap_or_else(|| "unknown".to_owned()));

@@ -53,14 +53,14 @@ fn written(layout: &Layout, nodes: &[String]) -> Vec<(PathBuf, &'static [Need])>
 /// Where those of the cluster's directories lead that somebody has replaced by links.
 pub fn link_targets(layout: &Layout) -> Vec<PathBuf> {
     let nodes = files::names(&layout.state().join("nodes"));
-    let mut places = vec![layout.pki(), layout.images(), layout.manifests()];
+    let mut directories = vec![layout.pki(), layout.images(), layout.manifests()];
     for (directory, _) in written(layout, &nodes).into_iter().filter(|(directory, _)| *directory != layout.pod_logs()) {
-        places
+        directories
             .extend(directory.ancestors().skip(1).take_while(|it| it.starts_with(layout.state())).map(Path::to_owned));
-        places.push(directory);
+        directories.push(directory);
     }
-    places.extend(nodes.iter().flat_map(|node| files::entries(&layout.node_state(node).join("agent/volumes"))));
-    let links = places.into_iter().filter(|place| place.is_symlink());
+    directories.extend(nodes.iter().flat_map(|node| files::entries(&layout.node_state(node).join("agent/volumes"))));
+    let links = directories.into_iter().filter(|path| path.is_symlink());
     let mut targets: Vec<PathBuf> = links.filter_map(|link| link.canonicalize().ok()).collect();
     targets.sort();
     targets.dedup_by(|inner, outer| inner.starts_with(outer));

@@ -3,6 +3,8 @@
 //!
 //! The one that runs keeps the identity. A machine that finds another [`holder`], or that has both another address and other
 //! [`hardware`], changes nothing but a mark of its own. The mark keeps it from starting when the original is off for a moment.
+//!
+//! Host names and MAC addresses prove nothing, since they change on one machine too. A certificate, a member ID or a Lease does.
 
 mod hardware;
 mod holder;

@@ -1,4 +1,4 @@
-//! The conversation with the cluster's door, from the side of the machine that joins.
+//! The client of a server's join port, on the machine that joins.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use tokio_rustls::client::TlsStream;
 use super::line::{Returning, Token};
 use super::pinned::fingerprint;
 use super::shared::KNOWS_KEYRING;
-use super::{Answer, PATIENCE, PROTOCOL, Request, Welcome, pinned, reach, receive, send};
+use super::{PROTOCOL, Reply, Request, TIMEOUT, Welcome, pinned, reach, receive, send};
 use crate::error::{Error, Result};
 use crate::families::{OfFamily, PerFamily};
 use crate::machine;
 use crate::pki::SigningRequest;
 use crate::servers::Server;
 
-/// The door closes for a moment when its supervisor takes up a new token.
+/// The listener closes for a moment when its supervisor takes up a new token.
 const REOPENING: Duration = Duration::from_secs(1);
 const REACHABLE: Duration = Duration::from_secs(10);
 
@@ -88,13 +88,13 @@ pub async fn ask(
     };
     let spoken = async {
         send(&mut stream, &question).await?;
-        receive::<Answer>(&mut stream).await
+        receive::<Reply>(&mut stream).await
     };
-    let answer = timeout(PATIENCE, spoken).await.unwrap_or_else(|late| Err(late.into()));
-    match answer.map_err(|error| Error::tried(format!("speak with {server}"), error))? {
-        Answer::Refused { why, what_to_do } => Err(Error::new(why).hint(what_to_do).into()),
-        Answer::OtherCluster => Err(Failure::OtherCluster(Error::new(format!("{server} is of another cluster")))),
-        Answer::Welcome(welcome) => {
+    let response = timeout(TIMEOUT, spoken).await.unwrap_or_else(|late| Err(late.into()));
+    match response.map_err(|error| Error::tried(format!("speak with {server}"), error))? {
+        Reply::Refused { why, what_to_do } => Err(Error::new(why).hint(what_to_do).into()),
+        Reply::OtherCluster => Err(Failure::OtherCluster(Error::new(format!("{server} is of another cluster")))),
+        Reply::Welcome(welcome) => {
             let authority = pinned::certificate(&welcome.authority)?;
             if fingerprint(&authority) != token.authority {
                 return Err(Error::new(format!("{server} sent the certificate of another cluster")).into());
@@ -125,7 +125,7 @@ async fn secure(
 ) -> std::result::Result<TlsStream<TcpStream>, Failure> {
     let connector = TlsConnector::from(Arc::new(pinned::client(&token.authority)));
     let name = ServerName::try_from(pinned::SERVER).expect("a name");
-    let secured = timeout(PATIENCE, connector.connect(name, connect(server, from).await?)).await;
+    let secured = timeout(TIMEOUT, connector.connect(name, connect(server, from).await?)).await;
     secured.unwrap_or_else(|late| Err(late.into())).map_err(|error| distrusted(server, &error))
 }
 
@@ -149,22 +149,22 @@ fn distrusted(server: &str, error: &std::io::Error) -> Failure {
 }
 
 async fn connect(server: &str, from: Option<PerFamily<IpAddr>>) -> Result<TcpStream> {
-    let places = lookup_host(server).await.map_err(|error| {
+    let addresses = lookup_host(server).await.map_err(|error| {
         Error::tried(format!("find {server}"), error).hint("write HOST:PORT, as `keelson token create` did")
     })?;
-    let mut places: Vec<SocketAddr> = places.collect();
-    places.retain(|place| from.is_none_or(|from| from.of(place.ip().family()).is_some()));
+    let mut addresses: Vec<SocketAddr> = addresses.collect();
+    addresses.retain(|address| from.is_none_or(|from| from.of(address.ip().family()).is_some()));
     // The family of the first --node-ip, or else IPv4, is the likelier to be the cluster's primary one.
-    places.sort_by_key(|place| place.is_ipv6() != from.is_some_and(|from| from.first.is_ipv6()));
+    addresses.sort_by_key(|address| address.is_ipv6() != from.is_some_and(|from| from.first.is_ipv6()));
     let mut why = Error::new(format!("{server} has no address of the family of --node-ip"))
         .hint("use the address that `keelson token create` printed, and a --node-ip of that family");
-    for place in places {
+    for address in addresses {
         let connected = async {
-            let socket = if place.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-            let given = from.and_then(|from| from.of(place.ip().family()));
-            let from = given.or_else(|| machine::source_towards(place.ip()).filter(IpAddr::is_ipv6));
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            let given = from.and_then(|from| from.of(address.ip().family()));
+            let from = given.or_else(|| machine::source_towards(address.ip()).filter(IpAddr::is_ipv6));
             from.map(|from| socket.bind(SocketAddr::new(from, 0))).transpose()?;
-            timeout(REACHABLE, socket.connect(place)).await?
+            timeout(REACHABLE, socket.connect(address)).await?
         };
         why = match connected.await {
             Ok(stream) => return Ok(stream),

@@ -3,12 +3,14 @@
 //! A token names the cluster's CA, so the machine knows whom it speaks to, and lets it ask once for an identity. It makes its key
 //! itself and sends a signing request: no key of a machine travels. A server also gets the keys that the cluster's servers share
 //! ([`shared`]). One line of JSON goes each way, over TLS.
+//!
+//! It is not gRPC over mutual TLS, because the machine has no identity yet and knows the CA only by its hash.
 
 mod asking;
-mod door;
 mod encryption;
 mod joiner;
 mod line;
+mod listener;
 mod pinned;
 mod reach;
 mod returning;
@@ -26,20 +28,20 @@ use crate::networking::Networking;
 use crate::ranges::Ranges;
 use crate::servers::Server;
 
-pub use door::serve;
 pub use joiner::{Options, join};
 use line::Request;
+pub use listener::serve;
 pub use token::{TokenAction, act};
 
 /// The version of the two messages.
 const PROTOCOL: u32 = 3;
 /// Longer than any message is.
 const LONGEST: u64 = 64 << 10;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-enum Answer {
+enum Reply {
     Welcome(Box<Welcome>),
     Refused {
         why: String,
@@ -55,7 +57,7 @@ struct Welcome {
     /// In PEM, as the CA's.
     certificate: String,
     authority: String,
-    /// The gRPC door of the API server.
+    /// The gRPC listener of the API server.
     api: String,
     cluster_dns: std::net::IpAddr,
     /// None: the usual one.

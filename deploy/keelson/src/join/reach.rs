@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use crate::servers::Server;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Those that servers call at a machine. Between servers there are the store's too.
 pub fn ports(machine: Server, between_servers: bool) -> Vec<u16> {
@@ -22,7 +22,7 @@ pub fn ports(machine: Server, between_servers: bool) -> Vec<u16> {
 /// The machine's address with those of the ports that take no connection, if there are any.
 pub async fn closed(machine: Server, ports: Vec<u16>) -> Option<String> {
     let closed = |port: u16| async move {
-        let connected = tokio::time::timeout(PATIENCE, TcpStream::connect((machine.address, port))).await;
+        let connected = tokio::time::timeout(TIMEOUT, TcpStream::connect((machine.address, port))).await;
         (!matches!(connected, Ok(Ok(_)))).then(|| port.to_string())
     };
     let closed: Vec<String> =

@@ -170,7 +170,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     let text = serde_json::to_vec(&kept).expect("a token is always JSON");
     crate::files::directory(&directory(layout), 0o700)?;
     crate::files::write(&directory(layout).join(&token.id), &text, 0o600)?;
-    // It opens the door for as long as there are tokens.
+    // It opens the port for as long as there are tokens.
     supervisor::start(layout)?;
     let address = std::net::SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
     // The command may be typed the moment it is printed.
@@ -179,7 +179,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    if tokio::time::timeout(super::PATIENCE.min(ttl.unsigned_abs()), open).await.is_err() {
+    if tokio::time::timeout(super::TIMEOUT.min(ttl.unsigned_abs()), open).await.is_err() {
         let log = layout.log(supervisor::NAME);
         output::warn(format_args!("Port {} is not open yet: check {}", address.port(), log.display()));
     }

@@ -3,6 +3,8 @@
 //! Both are in one [`keyring`], from which each server writes its API server's files ([`local`]). A command changes it step by
 //! step ([`agreed`]) and waits for every API server in between ([`rollout`]). The keyring says which step comes next, so a command
 //! that was cut short goes on when it is run again, on any server.
+//!
+//! Servers agree through a sealed key of the store, because each must be able to read a key before any writes with it.
 
 mod agreed;
 mod encryption;

@@ -172,9 +172,9 @@ pub fn choose_address(layout: &Layout, cluster: &Cluster) -> Result<IpAddr> {
     }
     let servers = servers::known(layout);
     if let Some(before) = cluster.address.filter(|_| !cluster.is_alone() && !servers.is_empty()) {
-        let mut doors = servers.iter().map(|server| SocketAddr::new(server.address, server.ports().api));
-        let reached = doors.find(|door| TcpStream::connect_timeout(door, REACH).is_ok());
-        return reached.and_then(|door| source_towards(door.ip())).ok_or_else(|| lacking(before));
+        let mut addresses = servers.iter().map(|server| SocketAddr::new(server.address, server.ports().api));
+        let reached = addresses.find(|socket| TcpStream::connect_timeout(socket, REACH).is_ok());
+        return reached.and_then(|socket| source_towards(socket.ip())).ok_or_else(|| lacking(before));
     }
     let family = cluster.ranges.primary();
     let routed = of_this_machine(family);

@@ -13,8 +13,8 @@ pub fn advice(networks: &[IpNet]) -> Option<String> {
     }
     let is_trusted = |network: &IpNet| {
         let query = format!("--query-source={network}");
-        let answer = Command::new("firewall-cmd").args(["--zone=trusted", &query]).output();
-        answer.is_ok_and(|answer| answer.status.success())
+        let response = Command::new("firewall-cmd").args(["--zone=trusted", &query]).output();
+        response.is_ok_and(|response| response.status.success())
     };
     let missing: Vec<&IpNet> = networks.iter().filter(|network| !is_trusted(network)).collect();
     (!missing.is_empty()).then(|| words(&missing))

@@ -25,7 +25,7 @@ use crate::standing::REMOVED;
 use crate::store::{self, Access, Report};
 use crate::{api, certs, machine};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const REACH: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -67,12 +67,12 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     let access = Access::new(layout, store::Endpoints::default())?;
     let (leaving, staying): (Vec<_>, Vec<_>) =
         access.reports().await.into_iter().partition(|report| is_of(report, name));
-    quorum::judge(name, &leaving, &staying)?;
+    quorum::check(name, &leaving, &staying)?;
     if cluster.node_names().contains(name) {
         return Err(Error::new(format!("{name} is on this machine")).hint("type the command on a server that stays"));
     }
     let client = api::client(layout)?;
-    let node = in_time("read the node", PATIENCE, client.all::<Node>().find(name)).await?;
+    let node = in_time("read the node", TIMEOUT, client.all::<Node>().find(name)).await?;
     if node.is_none() && leaving.is_empty() {
         return Err(Error::new(format!("the cluster has no node {name}")).hint(format!(
             "`keelson status` shows those that it has; to shut out a deleted one: keelson certs revoke --node {}",
@@ -86,7 +86,7 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     if let Some(advice) = store::advice(voters).filter(|_| !leaving.is_empty()) {
         say!("Without {name}: {advice}");
     }
-    let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(agent_door);
+    let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(agent_address);
     let runs = is_open(agent).await;
     if !runs {
         say!("{name} does not respond, so its pods are deleted without waiting for their end.");
@@ -119,14 +119,14 @@ fn is_of(report: &Report, node: &str) -> bool {
     report.member.name == node || (node == "node-1" && crate::cluster::is_founders_name(&report.member.name))
 }
 
-fn agent_door(node: &Node) -> Option<SocketAddr> {
+fn agent_address(node: &Node) -> Option<SocketAddr> {
     let port = node.status.as_ref()?.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
     Some(SocketAddr::new(api::address(node)?, u16::try_from(port).ok()?))
 }
 
-async fn is_open(door: Option<SocketAddr>) -> bool {
-    let Some(door) = door else { return false };
-    matches!(timeout(REACH, TcpStream::connect(door)).await, Ok(Ok(_)))
+async fn is_open(address: Option<SocketAddr>) -> bool {
+    let Some(address) = address else { return false };
+    matches!(timeout(REACH, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 async fn change(client: &Client, name: &str, patch: Value) -> Result<()> {
@@ -137,7 +137,7 @@ async fn remove_members(access: &Access, name: &str) -> Result<()> {
     // Anew: a drain takes minutes.
     let (mut leaving, staying): (Vec<_>, Vec<_>) =
         access.reports().await.into_iter().partition(|report| is_of(report, name));
-    quorum::judge(name, &leaving, &staying)?;
+    quorum::check(name, &leaving, &staying)?;
     let heir = staying.iter().find(|report| report.status.is_ok() && !report.member.is_learner);
     if let Some(heir) = heir.filter(|_| leaving.iter().any(Report::leads)) {
         // That spares the others an election, which they hold if it fails.
@@ -146,12 +146,12 @@ async fn remove_members(access: &Access, name: &str) -> Result<()> {
     leaving.sort_by_key(|report| report.status.is_ok());
     for report in leaving {
         let started = std::time::Instant::now();
-        // During an election a change is refused, or its answer is lost.
-        while let Err(error) = in_time("change the store", PATIENCE, store::remove(access, report.member.id)).await {
+        // During an election a change is refused, or its response is lost.
+        while let Err(error) = in_time("change the store", TIMEOUT, store::remove(access, report.member.id)).await {
             if access.members_now().await.is_ok_and(|all| all.iter().all(|member| member.id != report.member.id)) {
                 break;
             }
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 return Err(error);
             }
             sleep(PAUSE).await;
@@ -169,7 +169,7 @@ async fn delete(layout: &Layout, client: &Client, name: &str, agent: Option<Sock
             sleep(PAUSE).await;
         }
     };
-    let stopped = timeout(2 * PATIENCE, stopped).await;
+    let stopped = timeout(2 * TIMEOUT, stopped).await;
     certs::revoke_node(layout, name).await?;
     stopped.map_err(|_| {
         Error::new(format!("{name} is shut out, but does not stop"))

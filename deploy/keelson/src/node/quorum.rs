@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::store::{Report, without_quorum};
 
-pub fn judge(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
+pub fn check(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
     let votes = |report: &&Report| !report.member.is_learner;
     let after: Vec<&Report> = staying.iter().filter(votes).collect();
     let now: Vec<&Report> = staying.iter().chain(leaving).filter(votes).collect();
@@ -53,7 +53,7 @@ mod tests {
             ("-", "+", "has lost"),
         ];
         for (leaving, staying, expected) in table {
-            let verdict = judge("blue", &reports(leaving), &reports(staying));
+            let verdict = check("blue", &reports(leaving), &reports(staying));
             let said = verdict.map_or_else(|error| error.to_string(), |()| "safe".to_owned());
             assert!(said.contains(expected), "{leaving} of {staying}: {said}");
         }

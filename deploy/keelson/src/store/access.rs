@@ -23,7 +23,7 @@ use crate::servers;
 /// Each endpoint is asked so much later than the one before it: the nearest is taken if it is well.
 const STAGGER: Duration = Duration::from_millis(50);
 const CONNECT: Duration = Duration::from_secs(3);
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// By URL, the connections whose last request succeeded. The supervisor asks the store every few seconds, and a TLS handshake for
 /// each request would be a large part of what an idle store does.
@@ -104,7 +104,7 @@ impl Access {
         let failed = |error: &dyn std::fmt::Display| Error::tried(format!("reach {url}"), error);
         let endpoint = Channel::from_shared(url.to_owned()).map_err(|error| failed(&error))?;
         // So that no call waits for ever at a member that stops on the way.
-        let endpoint = endpoint.http2_keep_alive_interval(ANSWER);
+        let endpoint = endpoint.http2_keep_alive_interval(RESPONSE_TIMEOUT);
         let endpoint = match &self.tls {
             Some(tls) if url.starts_with("https://") => {
                 // tonic would take the brackets of an IPv6 address for a part of the name.
@@ -132,7 +132,7 @@ impl Access {
         Ok((channel, response))
     }
 
-    /// The first member that answers, if possible one that is in touch with a leader.
+    /// The first member that responds, if possible one that is in touch with a leader.
     pub async fn any(&self) -> Result<Channel> {
         Ok(self.best().await?.0)
     }
@@ -155,23 +155,23 @@ impl Access {
     }
 
     async fn first(&self, linearizable: bool) -> Result<(Channel, Vec<Member>)> {
-        let mut answers = FuturesUnordered::new();
-        for (place, url) in (0..).zip(&self.endpoints) {
-            answers.push(async move {
-                tokio::time::sleep(STAGGER * place).await;
+        let mut responses = FuturesUnordered::new();
+        for (index, url) in (0..).zip(&self.endpoints) {
+            responses.push(async move {
+                tokio::time::sleep(STAGGER * index).await;
                 let list = |channel| async move {
                     let listed = async {
                         let listed = ClusterClient::new(channel).member_list(MemberListRequest { linearizable }).await;
                         listed.map_err(|status| status.message().to_owned())
                     };
-                    Ok(in_time(&format!("ask {url}"), ANSWER, listed).await?.into_inner().members)
+                    Ok(in_time(&format!("ask {url}"), RESPONSE_TIMEOUT, listed).await?.into_inner().members)
                 };
                 self.request(url, list).await
             });
         }
         let mut reasons = Vec::new();
-        while let Some(answer) = answers.next().await {
-            match answer {
+        while let Some(response) = responses.next().await {
+            match response {
                 Ok(found) => return Ok(found),
                 Err(error) => reasons.push(error.to_string()),
             }
@@ -216,9 +216,10 @@ impl Access {
     pub async fn status(&self, url: &str) -> Result<StatusResponse> {
         let ask = |channel| async move {
             // One that has stopped takes the call and says nothing.
-            let answer = tokio::time::timeout(ANSWER, MaintenanceClient::new(channel).status(StatusRequest {})).await;
-            let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
-            answer.map(tonic::Response::into_inner).map_err(|status| refused("ask the member", &status))
+            let response =
+                tokio::time::timeout(RESPONSE_TIMEOUT, MaintenanceClient::new(channel).status(StatusRequest {})).await;
+            let response = response.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
+            response.map(tonic::Response::into_inner).map_err(|status| refused("ask the member", &status))
         };
         Ok(self.request(url, ask).await?.1)
     }

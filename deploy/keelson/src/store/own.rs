@@ -88,7 +88,7 @@ pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Resu
             };
             let why = match tokio::time::timeout(limit, taken).await {
                 Ok(Ok(Step::Nothing)) => break,
-                Ok(Ok(Step::GiveUp)) if cluster.members == 1 => return Err(Mark::Removed.refusal()),
+                Ok(Ok(Step::GiveUp)) if cluster.members == 1 => return Err(Mark::Removed.rejection()),
                 Ok(Ok(Step::GiveUp)) => {
                     return Err(Error::new(format!("the store's member {name} was removed"))
                         .hint(format!("to have it back, empty {}", layout.store(name).display())));
@@ -121,7 +121,7 @@ pub async fn voters(layout: &Layout) -> Result<usize> {
     Ok(members.iter().filter(|member| !member.is_learner).count())
 }
 
-/// Those that do not answer, if the others are no majority.
+/// Those that do not respond, if the others are no majority.
 pub fn without_quorum(voters: &[&Report]) -> Option<String> {
     let silent = voters.iter().filter(|report| report.status.is_err());
     let silent: Vec<String> = silent.map(|report| format!("{} ({})", report.member.name, report.url())).collect();

@@ -16,8 +16,8 @@ use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::firewall;
 use crate::layout::Layout;
-use crate::lookout;
 use crate::plan::{self, ProcessSpec, Stage};
+use crate::surveillance;
 use crate::{backup, certs, images, incarnation, runtime_repair, trial};
 
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -90,11 +90,11 @@ fn note_stop(layout: &Layout, process: &ProcessSpec) {
 }
 
 /// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
-/// `door` lets other machines join, and `stay_stopped` is all that there is to do on a superseded server.
-pub async fn run<Door: Future<Output = ()> + Send + 'static>(
+/// `listener` lets other machines join, and `stay_stopped` is all that there is to do on a superseded server.
+pub async fn run<Listening: Future<Output = ()> + Send + 'static>(
     layout: Layout,
     facts: plan::Facts,
-    door: fn(Layout, Cluster, plan::Facts) -> Door,
+    listener: fn(Layout, Cluster, plan::Facts) -> Listening,
     stay_stopped: impl AsyncFn(&Layout, &Cluster, &plan::Facts),
 ) -> Result<()> {
     let Some(_lock) = lock(&layout)? else {
@@ -129,43 +129,43 @@ pub async fn run<Door: Future<Output = ()> + Send + 'static>(
         }
         end_gateways(&layout, &cluster, &facts, |node| crate::gateway::runs_on(&cluster, node)).await;
         let (stage, stages) = watch::channel(None::<Stage>);
-        let keepers: Vec<_> = plan::processes(&cluster, &layout, &facts)
+        let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
             .into_iter()
             .map(|spec| (spec.stage, tokio::spawn(keep(layout.clone(), spec, stages.clone()))))
             .collect();
         let own = (layout.clone(), cluster.clone(), facts.clone());
-        let door = move || door(own.0.clone(), own.1.clone(), own.2.clone());
-        let door = tokio::spawn(async move { supervised!("join-listener", door()).await });
+        let listener = move || listener(own.0.clone(), own.1.clone(), own.2.clone());
+        let listener = tokio::spawn(async move { supervised!("join-listener", listener()).await });
         let stop = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
             () = supervised!("certificates", certs::keep(&layout, &cluster)), if !cluster.is_trial => false,
             _ = reload.recv() => false,
-            () = supervised!("server-list", lookout::keep(&layout, &cluster)) => false,
+            () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
             () = supervised!("firewall", firewall::keep(&cluster)), if !cluster.is_trial => false,
             () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("trial-relay", trial::relay(&cluster)), if cluster.is_trial => false,
         };
-        door.abort();
+        listener.abort();
         // Its port has to be free for the next one.
-        let _ = door.await;
+        let _ = listener.await;
         if !stop {
             // The processes run on; the next round takes them up, or replaces those whose arguments changed. One that is just
             // being started is waited for, or there would be two.
-            keepers.iter().for_each(|(_, keeper)| keeper.abort());
-            for (_, keeper) in keepers {
-                let _ = keeper.await;
+            tasks.iter().for_each(|(_, task)| task.abort());
+            for (_, task) in tasks {
+                let _ = task.await;
             }
             continue;
         }
         tracing::info!("stopping the cluster's processes");
-        let mut keepers = keepers;
-        keepers.sort_by_key(|(stage, _)| *stage);
-        while let Some(current) = keepers.first().map(|(stage, _)| *stage) {
+        let mut tasks = tasks;
+        tasks.sort_by_key(|(stage, _)| *stage);
+        while let Some(current) = tasks.first().map(|(stage, _)| *stage) {
             let _ = stage.send(Some(current));
-            let rest = keepers.iter().position(|(other, _)| *other != current).unwrap_or(keepers.len());
-            for (_, keeper) in keepers.drain(..rest) {
-                let _ = keeper.await;
+            let rest = tasks.iter().position(|(other, _)| *other != current).unwrap_or(tasks.len());
+            for (_, task) in tasks.drain(..rest) {
+                let _ = task.await;
             }
         }
         return crate::files::remove(&layout.process_record(NAME));

@@ -18,7 +18,7 @@ use crate::layout::Layout;
 const PACKAGED: &str = "/usr/lib/keelson";
 /// Set for what the unit runs.
 pub const IN_UNIT: &str = "KEELSON_IN_UNIT";
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// As long as systemd waits for a unit. The start is slow on a machine that is busy with its own boot.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSE: Duration = Duration::from_millis(10);
@@ -120,9 +120,9 @@ pub fn boot(layout: &Layout, keelson: Option<PathBuf>) -> Result<()> {
 /// until it runs its own program and can be found by it.
 pub async fn end(layout: &Layout) {
     let started = Instant::now();
-    while is_running(layout) && started.elapsed() < PATIENCE {
+    while is_running(layout) && started.elapsed() < TIMEOUT {
         // Either ends it at once. By the first the unit knows that this is wanted; the second also ends one that is stopped.
-        tell(layout, if started.elapsed() < PATIENCE / 5 { Signal::SIGUSR1 } else { Signal::SIGKILL });
+        tell(layout, if started.elapsed() < TIMEOUT / 5 { Signal::SIGUSR1 } else { Signal::SIGKILL });
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -4,6 +4,8 @@
 //! A process outlives its supervisor. Each one leaves a record (pid and the kernel's start time for it, so that a reused
 //! pid is not mistaken for it), and a new supervisor takes up what still runs. Ends are seen through pidfds, which work
 //! for children and for adopted processes alike.
+//!
+//! Keelson supervises its processes itself, so that it needs no systemd.
 
 mod child;
 mod daemon;

@@ -19,12 +19,12 @@ const RETURNED: &str = "returned";
 const FORMATS: &str = "formats";
 const BACKUP: &str = "cluster.backup";
 
-fn place(layout: &Layout, name: &str) -> PathBuf {
+fn path_of(layout: &Layout, name: &str) -> PathBuf {
     layout.state().join("programs").join(name)
 }
 
 fn previous(layout: &Layout, file: &str) -> PathBuf {
-    place(layout, "previous").join(file)
+    path_of(layout, "previous").join(file)
 }
 
 /// The backup from before the last upgrade, if there is one.
@@ -51,7 +51,7 @@ pub fn remember(layout: &Layout, cluster: &Cluster) -> Result<()> {
     if returned_to(layout).is_some() {
         return Ok(());
     }
-    let current = place(layout, "current");
+    let current = path_of(layout, "current");
     files::remove(&current)?;
     for (name, file) in programs(cluster) {
         // Fails on another file system or a full one.
@@ -73,7 +73,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     };
     let (mut old, mut is_changed) = (Vec::new(), false);
     for (name, new) in programs(cluster) {
-        let link = place(layout, "current").join(name);
+        let link = path_of(layout, "current").join(name);
         let (file, stamp) = match running(name) {
             _ if link.exists() => (link.clone(), files::stamp(&link)),
             Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.program),
@@ -90,7 +90,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     if !is_changed {
         return Ok(());
     }
-    let (draft, kept) = (place(layout, "draft"), place(layout, "previous"));
+    let (draft, kept) = (path_of(layout, "draft"), path_of(layout, "previous"));
     files::remove(&draft)?;
     files::directory(&draft, 0o700)?;
     for (name, file) in old {
@@ -173,7 +173,7 @@ mod tests {
         install("good")?;
         remember(&layout, &cluster)?;
         assert!(go_back(&layout, &cluster).is_err());
-        write(place(&layout, "current").join("keelson"), "good")?;
+        write(path_of(&layout, "current").join("keelson"), "good")?;
         for version in ["broken", "broken too"] {
             install(version)?;
             keep_old(&layout, &cluster, &facts).await?;

@@ -18,7 +18,7 @@ use crate::store::{Access, Endpoints};
 use crate::supervisor::{self, Record};
 
 const LIMIT: Duration = Duration::from_secs(120);
-const ANSWER: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
 /// A new program that has ended so often will not do better.
 const ATTEMPTS: u32 = 4;
@@ -52,7 +52,7 @@ pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) 
 async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
     let started = Instant::now();
     while process.stage == Stage::Store && is_needed(layout, process).await.unwrap_or(false) {
-        if started.elapsed() > ANSWER * 3 {
+        if started.elapsed() > RESPONSE_TIMEOUT * 3 {
             return Err(Error::new("without this member the store would have no quorum").hint(
                 "bring back or remove the servers that are away (`keelson store status`), then `keelson upgrade`",
             ));
@@ -61,7 +61,9 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
     }
     supervisor::end_if_outdated(layout, process).await;
     loop {
-        let Err(why) = in_time("reach it", ANSWER, is_well(layout, cluster, process)).await else { return Ok(()) };
+        let Err(why) = in_time("reach it", RESPONSE_TIMEOUT, is_well(layout, cluster, process)).await else {
+            return Ok(());
+        };
         let is_hopeless = keeps_ending(layout, process) && Record::of_running(layout, &process.name).is_none();
         if is_hopeless || started.elapsed() > LIMIT {
             let log = layout.log(&process.name);
@@ -76,12 +78,12 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
 
 async fn is_needed(layout: &Layout, process: &ProcessSpec) -> Result<bool> {
     let access = Access::new(layout, Endpoints::default())?;
-    let mut voters = in_time("list the members", ANSWER, access.members_now()).await?;
+    let mut voters = in_time("list the members", RESPONSE_TIMEOUT, access.members_now()).await?;
     voters.retain(|member| !member.is_learner);
     let others = voters.iter().filter(|member| member.name != process.owner());
     let asked = others.filter_map(|member| member.client_ur_ls.first()).map(|url| access.status(url));
-    let answers = futures::future::join_all(asked).await;
-    Ok(costs_the_quorum(voters.len(), answers.iter().flatten().filter(|status| status.leader != 0).count()))
+    let responses = futures::future::join_all(asked).await;
+    Ok(costs_the_quorum(voters.len(), responses.iter().flatten().filter(|status| status.leader != 0).count()))
 }
 
 /// With fewer than three voters no moment is better than this one.
@@ -115,7 +117,7 @@ fn is_ready(pid: i32, port: u16) -> std::io::Result<()> {
     let asking = std::thread::spawn(move || {
         setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-        stream.set_read_timeout(Some(ANSWER))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n")?;
         let mut status = [0; "HTTP/1.0 200".len()];
         stream.read_exact(&mut status)?;

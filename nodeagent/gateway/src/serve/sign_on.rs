@@ -64,16 +64,16 @@ pub async fn ask(
         StatusCode::GATEWAY_TIMEOUT => Failure(FAILED, "the server of auth-url did not respond in time"),
         _ => Failure(FAILED, "the server of auth-url cannot be reached, or sent no valid response"),
     })?;
-    let (answer, body) = response.into_parts();
+    let (reply, body) = response.into_parts();
     if !body.is_end_stream() && body.size_hint().lower() <= LARGEST_DRAINED {
         tokio::spawn(async move { (timeout(DRAIN, lingering::discard(body)).await, drop(lease)).0 });
     }
-    let values = answer.headers.get_all(header::SET_COOKIE).iter().cloned().collect();
+    let values = reply.headers.get_all(header::SET_COOKIE).iter().cloned().collect();
     let cookies = Cookies { values, are_for_errors: sign_on.always_sets_cookie };
-    let mut response = match (answer.status, &sign_on.sign_in) {
+    let mut response = match (reply.status, &sign_on.sign_in) {
         (status, _) if status.is_success() => {
             for name in &sign_on.response_headers {
-                let given = answer.headers.get_all(name).iter().filter(|value| !value.is_empty());
+                let given = reply.headers.get_all(name).iter().filter(|value| !value.is_empty());
                 given.for_each(|value| _ = request.headers.append(name, value.clone()));
             }
             return Ok(Verdict::Allowed(cookies));
@@ -83,7 +83,7 @@ pub async fn ask(
         }
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), _) => {
             let mut response = text(status, format!("{status}\n"));
-            let challenges = answer.headers.get_all(header::WWW_AUTHENTICATE).iter();
+            let challenges = reply.headers.get_all(header::WWW_AUTHENTICATE).iter();
             challenges.for_each(|value| _ = response.headers_mut().append(header::WWW_AUTHENTICATE, value.clone()));
             response
         }

@@ -103,7 +103,7 @@ impl Gateway {
     /// All that comes back until the connection ends.
     async fn raw(&self, request: &str) -> String {
         let (mut stream, mut response) = (self.connect().await, Vec::new());
-        // A refusal may come before all is written, and as a reset.
+        // The server may reject it before all is written, and by a reset.
         let _ = stream.write_all(request.as_bytes()).await;
         let _ = stream.read_to_end(&mut response).await;
         String::from_utf8_lossy(&response).into_owned()

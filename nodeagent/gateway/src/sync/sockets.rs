@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::serve::listener::Listener;
 
-/// If there are no routes by then, clients are better off with a refusal.
+/// If there are no routes by then, it is better to refuse connections.
 pub const LONGEST_WAIT: Duration = Duration::from_secs(10);
 
 pub struct Sockets {

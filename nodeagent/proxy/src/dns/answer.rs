@@ -107,7 +107,7 @@ impl Answer {
         metadata.recursion_available = true;
         metadata.authoritative = self.is_authoritative;
         metadata.authentic_data = self.is_authentic;
-        // Additional records are a courtesy: nobody has to ask again for them.
+        // Additional records are optional, so the client need not ask again for them.
         metadata.truncation = self.is_truncated || records < self.counts[0] + self.counts[1];
         let additionals = additionals + u16::from(question.edns.is_some());
         Header { metadata, counts: HeaderCounts { queries: 1, answers, authorities, additionals } }

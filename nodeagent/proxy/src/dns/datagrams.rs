@@ -1,4 +1,4 @@
-//! The server's door for datagrams: a thread of its own, so that no other work of the process keeps a question waiting.
+//! The server's listener for datagrams: a thread of its own, so that no other work of the process keeps a question waiting.
 //!
 //! The last byte of a client's address chooses the socket that gets its questions, and the sockets are served in turn. So a
 //! pod that asks without end fills its own queue, and the others find theirs empty.
@@ -79,7 +79,7 @@ pub fn serve(server: Arc<Server>, sockets: Vec<std::net::UdpSocket>) -> io::Resu
 async fn serve_one(server: Arc<Server>, socket: Arc<UdpSocket>) {
     loop {
         let served = match socket.readable().await {
-            Ok(()) => answer_some(&server, &socket),
+            Ok(()) => serve_some(&server, &socket),
             Err(error) => Err(error),
         };
         match served {
@@ -94,7 +94,7 @@ async fn serve_one(server: Arc<Server>, socket: Arc<UdpSocket>) {
 }
 
 /// An error of the kind `WouldBlock` says that nobody waits any more.
-fn answer_some(server: &Server, socket: &Arc<UdpSocket>) -> io::Result<()> {
+fn serve_some(server: &Server, socket: &Arc<UdpSocket>) -> io::Result<()> {
     let mut packet = [0; LONGEST];
     let mut out = Vec::with_capacity(LONGEST);
     for _ in 0..IN_A_ROW {

@@ -2,6 +2,9 @@
 //!
 //! What the cluster has is answered from an index that follows the cluster ([`cluster`]); everything else is asked of the
 //! servers that the node itself has ([`others`]). Both work without an API server, with what was known last.
+//!
+//! It uses hickory's packets and not its server, so that a response is encoded once for all clients, and each pod has a queue of
+//! its own.
 
 mod address;
 mod answer;

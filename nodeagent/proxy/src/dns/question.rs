@@ -15,13 +15,13 @@ const DATAGRAM: u16 = 1232;
 
 /// Why there is no question in a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Unreadable {
     /// Nobody waits for an answer to this, or nobody could tell to whom it belongs.
     Silence,
     Code(ResponseCode),
 }
 
-const MALFORMED: Refusal = Refusal::Code(ResponseCode::FormErr);
+const MALFORMED: Unreadable = Unreadable::Code(ResponseCode::FormErr);
 
 #[derive(Clone)]
 pub struct Question {
@@ -38,13 +38,13 @@ pub struct Question {
 }
 
 impl Question {
-    pub fn read(packet: &[u8]) -> Result<Question, Refusal> {
-        let Header { metadata, counts } = Header::from_bytes(packet).map_err(|_| Refusal::Silence)?;
+    pub fn read(packet: &[u8]) -> Result<Question, Unreadable> {
+        let Header { metadata, counts } = Header::from_bytes(packet).map_err(|_| Unreadable::Silence)?;
         if metadata.message_type == MessageType::Response {
-            return Err(Refusal::Silence);
+            return Err(Unreadable::Silence);
         }
         if metadata.op_code != OpCode::Query {
-            return Err(Refusal::Code(ResponseCode::NotImp));
+            return Err(Unreadable::Code(ResponseCode::NotImp));
         }
         if counts.queries != 1 || counts.answers.max(counts.authorities).max(counts.additionals) > MAX_RECORDS {
             return Err(MALFORMED);
@@ -52,7 +52,7 @@ impl Question {
         let mut message = Message::from_vec(packet).map_err(|_| MALFORMED)?;
         let query = message.queries.pop().ok_or(MALFORMED)?;
         if query.query_class != DNSClass::IN && message.version() == 0 {
-            return Err(Refusal::Code(ResponseCode::Refused));
+            return Err(Unreadable::Code(ResponseCode::Refused));
         }
         Ok(Question::new(metadata, query, message.edns))
     }

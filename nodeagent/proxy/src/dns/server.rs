@@ -17,7 +17,7 @@ use super::cluster::index::Index;
 use super::cluster::zone::{Found, Zone};
 use super::metrics::{self, Query};
 use super::others::Others;
-use super::question::{Question, Refusal};
+use super::question::{Question, Unreadable};
 
 pub struct Server {
     zone: Zone,
@@ -75,9 +75,9 @@ impl Server {
     pub fn answer(&self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Step {
         let question = match Question::read(packet) {
             Ok(question) => question,
-            Err(refusal) => {
+            Err(rejection) => {
                 self.counts.refused.inc();
-                let Refusal::Code(code) = refusal else { return Step::Nothing };
+                let Unreadable::Code(code) = rejection else { return Step::Nothing };
                 return Step::after(answer::refuse(packet, code, out));
             }
         };

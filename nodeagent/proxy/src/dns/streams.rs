@@ -1,4 +1,4 @@
-//! The server's door for TCP: for answers that do not fit into a datagram.
+//! The server's listener for TCP: for answers that do not fit into a datagram.
 
 use std::io;
 use std::net::IpAddr;

@@ -11,7 +11,7 @@ use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord};
 
 use super::answer::{Answer, MAX_PACKET, refuse};
-use super::question::{Question, Refusal};
+use super::question::{Question, Unreadable};
 use super::records::of_addresses;
 
 /// A question as others write it. `size` is the largest datagram that the client takes, if it speaks EDNS.
@@ -91,23 +91,23 @@ fn packets_without_a_question_are_refused_or_ignored() {
         long.extend_from_slice(&[b'a'; 60]);
     }
     long.extend_from_slice(&[0, 0, 1, 0, 1]);
-    let malformed = (Refusal::Code(ResponseCode::FormErr), RCODE::FormatError);
-    let silence = (Refusal::Silence, RCODE::Reserved);
+    let malformed = (Unreadable::Code(ResponseCode::FormErr), RCODE::FormatError);
+    let silence = (Unreadable::Silence, RCODE::Reserved);
     let table = [
         (Vec::new(), silence),
         (good[..11].to_vec(), silence),
         (with(2, 0x81), silence),
-        (with(2, 0x28), (Refusal::Code(ResponseCode::NotImp), RCODE::NotImplemented)),
+        (with(2, 0x28), (Unreadable::Code(ResponseCode::NotImp), RCODE::NotImplemented)),
         (with(5, 0), malformed),
         (with(5, 2), malformed),
         (with(12, 0xc0), malformed),
-        (with(good.len() - 1, 3), (Refusal::Code(ResponseCode::Refused), RCODE::Refused)),
+        (with(good.len() - 1, 3), (Unreadable::Code(ResponseCode::Refused), RCODE::Refused)),
         (good[..good.len() - 1].to_vec(), malformed),
         (long, malformed),
     ];
-    for (packet, (refusal, means)) in table {
-        assert_eq!(Question::read(&packet).err(), Some(refusal), "{packet:?}");
-        if let Refusal::Code(code) = refusal {
+    for (packet, (rejection, means)) in table {
+        assert_eq!(Question::read(&packet).err(), Some(rejection), "{packet:?}");
+        if let Unreadable::Code(code) = rejection {
             let mut out = Vec::new();
             refuse(&packet, code, &mut out).expect("written");
             let reply = Packet::parse(&out).expect("readable");

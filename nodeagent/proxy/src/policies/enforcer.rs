@@ -107,8 +107,8 @@ impl Enforcer {
         let mut is_clear = self.write(Default::default());
         self.close_ports().await;
         for question in self.waiting.drain(..) {
-            // Who no longer waits needs no answer.
-            let _ = question.answer.send(());
+            // Who no longer waits needs no response.
+            let _ = question.response.send(());
         }
         self.gate.pass_all()?;
         while policies.store().is_empty() {
@@ -140,7 +140,7 @@ impl Enforcer {
             self.close_ports().await;
             if in_force {
                 for question in known {
-                    let _ = question.answer.send(());
+                    let _ = question.response.send(());
                 }
             } else {
                 self.waiting.extend(known);
@@ -163,7 +163,7 @@ impl Enforcer {
 
     /// Tells the planner of the addresses of waiting pods. Returns those that it knows.
     fn announce(&mut self, planner: &mut Planner) -> Vec<Question> {
-        self.waiting.retain(|question| !question.answer.is_closed());
+        self.waiting.retain(|question| !question.response.is_closed());
         let is_known = |question: &mut Question| planner.announce(&question.pod, &question.uid, &question.addresses);
         self.waiting.extract_if(.., is_known).collect()
     }

@@ -1,6 +1,6 @@
-//! What stands in a table whatever the policies say: where the kernel asks, and which packets need no judgement.
+//! The part of a table that does not depend on policies: its hooks, and the packets that always pass.
 //!
-//! Only the first packet of a connection is judged. Egress and ingress are chains one after the other, since accepting
+//! Only the first packet of a connection is filtered. Egress and ingress are chains one after the other, since accepting
 //! ends a chain. What the node itself sends to its pods passes unless its gateway sent it. What pods send to their own node
 //! passes, as the API says, but for questions to the node's name server: upstream that is a pod, which policies must admit.
 
@@ -15,10 +15,10 @@ use keelson_nftables::{
 use super::gateways;
 use super::policy::{Direction, Protocol};
 
-/// How long an answer may keep a sender waiting on a bridge; conntrack's own time for a datagram that was answered.
-const ANSWER: Duration = Duration::from_secs(120);
-/// Datagrams that wait for an answer on a bridge, at most.
-const ANSWERS: u32 = 65_536;
+/// How long a response may keep a sender waiting on a bridge; conntrack's own time for a datagram that was answered.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Datagrams that wait for a response on a bridge, at most.
+const MOST_REPLIES: u32 = 65_536;
 
 const TCP_FLAGS: Field = Field::Payload { base: Base::Transport, offset: 13, length: 1 };
 const SYN: u32 = u32::from_ne_bytes([0x02, 0, 0, 0]);
@@ -33,7 +33,7 @@ const ECHO_REPLY_6: u8 = 129;
 const FRAGMENT_6: Field = Field::Payload { base: Base::Network, offset: 42, length: 2 };
 const FRAGMENT_OFFSET_6: u32 = u32::from_ne_bytes([0xff, 0xf8, 0, 0]);
 
-/// From the addresses of pods to the chains that judge them.
+/// From the addresses of pods to the chains that filter their traffic.
 pub fn isolated(version: IpVersion, direction: Direction) -> Set {
     Set::new(format!("isolated-{}", direction.name()), &[version.address_type()]).to_verdicts()
 }
@@ -42,12 +42,12 @@ pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers:
     batch.add_table(table);
     Direction::BOTH.iter().for_each(|direction| batch.add_set(table, &isolated(version, *direction)));
     let (source, destination) = (version.source(), version.destination());
-    let judged = |rule: Rule, direction, field| rule.verdict_by(&[field], &isolated(version, direction));
-    let egress = judged(Rule::new(), Direction::Egress, source);
-    let ingress = judged(Rule::new(), Direction::Ingress, destination);
+    let evaluated = |rule: Rule, direction, field| rule.verdict_by(&[field], &isolated(version, direction));
+    let egress = evaluated(Rule::new(), Direction::Egress, source);
+    let ingress = evaluated(Rule::new(), Direction::Ingress, destination);
     if table.family == Family::Bridge {
-        batch.add_set(table, &answers(version));
-        let expected = [Protocol::Udp, Protocol::Sctp].map(|protocol| expect_answer(version, protocol));
+        batch.add_set(table, &replies(version));
+        let expected = [Protocol::Udp, Protocol::Sctp].map(|protocol| expect_reply(version, protocol));
         let known = known_on_bridge(version);
         base_chain(batch, table, "forward-egress", Hook::Forward, 0, &known, &[egress]);
         base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &known, &[ingress]);
@@ -57,13 +57,13 @@ pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers:
     let known = known(version);
     base_chain(batch, table, "forward-egress", Hook::Forward, 0, &known, &[egress]);
     base_chain(batch, table, "forward-ingress", Hook::Forward, 1, &known, &[ingress]);
-    let from_gateway = judged(Rule::new().has(meta::MARK, gateways::MARK), Direction::Ingress, destination);
+    let from_gateway = evaluated(Rule::new().has(meta::MARK, gateways::MARK), Direction::Ingress, destination);
     base_chain(batch, table, "output-ingress", Hook::Output, 0, &known, &[from_gateway]);
     if !name_servers.is_empty() {
         let servers = Set::new("name-servers", &[version.address_type()]);
         batch.add_set(table, &servers);
         batch.add_elements(table, &servers, name_servers.iter().map(|address| Element::new(*address)));
-        let question = judged(Rule::new().among(&[destination], &servers), Direction::Egress, source);
+        let question = evaluated(Rule::new().among(&[destination], &servers), Direction::Egress, source);
         base_chain(batch, table, "input-egress", Hook::Input, 0, &known, &[question]);
     }
 }
@@ -73,15 +73,15 @@ fn base_chain(
     table: &Table,
     name: &'static str,
     hook: Hook,
-    place: i32,
+    priority: i32,
     known: &[Rule],
     rules: &[Rule],
 ) {
-    batch.add_chain(table, &Chain::filter(name, hook, priority::FILTER + place));
+    batch.add_chain(table, &Chain::filter(name, hook, priority::FILTER + priority));
     known.iter().chain(rules).for_each(|rule| batch.add_rule(table, name, rule));
 }
 
-/// Packets of connections that were judged, errors about them, and what finds a neighbor.
+/// Packets of accepted connections, errors about them, and neighbor discovery.
 fn known(version: IpVersion) -> Vec<Rule> {
     let discovery = (version == IpVersion::V6).then(|| Rule::new().neighbor_discovery());
     let known = [Rule::new().has(ct::STATE, ct::ESTABLISHED | ct::RELATED)].into_iter().chain(discovery);
@@ -89,7 +89,7 @@ fn known(version: IpVersion) -> Vec<Rule> {
 }
 
 /// Few kernels follow connections on a bridge, so the packets themselves must say what they are. A TCP connection comes
-/// about by its first packet alone; who is asked by other protocols may answer for a while.
+/// about by its first packet alone; who is asked by other protocols may respond for a while.
 fn known_on_bridge(version: IpVersion) -> Vec<Rule> {
     let of = |protocol: i32| Rule::new().is(meta::L4PROTO, protocol as u8);
     let mut known = vec![Rule::new().is_not(meta::PROTOCOL, version.ether_type())];
@@ -109,17 +109,17 @@ fn known_on_bridge(version: IpVersion) -> Vec<Rule> {
     known.extend([
         of(libc::IPPROTO_TCP).lacks(TCP_FLAGS, SYN),
         of(libc::IPPROTO_TCP).has(TCP_FLAGS, ACK),
-        Rule::new().among(&packet, &answers(version)),
+        Rule::new().among(&packet, &replies(version)),
     ]);
     known.into_iter().map(|rule| rule.verdict(Verdict::Accept)).collect()
 }
 
-fn answers(version: IpVersion) -> Set {
+fn replies(version: IpVersion) -> Set {
     let key = [version.address_type(), DataType::Port, version.address_type(), DataType::Port, DataType::Protocol];
-    Set::new("answers", &key).dynamic(ANSWERS).timeouts(ANSWER)
+    Set::new("answers", &key).dynamic(MOST_REPLIES).timeouts(RESPONSE_TIMEOUT)
 }
 
-fn expect_answer(version: IpVersion, protocol: Protocol) -> Rule {
-    let answer = [version.destination(), th::DPORT, version.source(), th::SPORT, meta::L4PROTO];
-    Rule::new().is(meta::L4PROTO, protocol.number()).update(&answers(version), &answer, &[], ANSWER)
+fn expect_reply(version: IpVersion, protocol: Protocol) -> Rule {
+    let response = [version.destination(), th::DPORT, version.source(), th::SPORT, meta::L4PROTO];
+    Rule::new().is(meta::L4PROTO, protocol.number()).update(&replies(version), &response, &[], RESPONSE_TIMEOUT)
 }

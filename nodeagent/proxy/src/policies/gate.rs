@@ -1,4 +1,4 @@
-//! Where the node's agent asks before it starts a pod's containers: the answer says that the pod's rules are in force.
+//! Where the node's agent asks before it starts a pod's containers: the response says that the pod's rules are in force.
 //!
 //! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, is answered by another, `ready`. The socket is
 //! there while there are policies, and while it is not known whether there are any: who finds none need not ask.
@@ -23,7 +23,7 @@ pub const SOCKET: &str = "policies.sock";
 const QUESTIONS: usize = 256;
 const LONGEST_LINE: u64 = 4096;
 /// Nobody waits as long as this.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pod that may not start before its rules are in force.
 pub struct Question {
@@ -31,7 +31,7 @@ pub struct Question {
     pub uid: String,
     pub addresses: Vec<IpAddr>,
     /// To drop it is to say that it is worth asking again.
-    pub answer: oneshot::Sender<()>,
+    pub response: oneshot::Sender<()>,
 }
 
 /// For a proxy that enforces no policies: no pod waits for it.
@@ -43,7 +43,7 @@ pub struct Gate {
     path: PathBuf,
     sender: mpsc::Sender<Question>,
     questions: mpsc::Receiver<Question>,
-    door: Option<JoinHandle<()>>,
+    listener: Option<JoinHandle<()>>,
 }
 
 /// The socket stays: pods that start meanwhile wait a little for the next process.
@@ -58,14 +58,14 @@ impl Gate {
     pub fn open(directory: &Path) -> io::Result<Gate> {
         fs::create_dir_all(directory)?;
         let (sender, questions) = mpsc::channel(QUESTIONS);
-        let mut gate = Gate { path: directory.join(SOCKET), sender, questions, door: None };
+        let mut gate = Gate { path: directory.join(SOCKET), sender, questions, listener: None };
         gate.ask_all()?;
         Ok(gate)
     }
 
     /// From now on pods ask.
     pub fn ask_all(&mut self) -> io::Result<()> {
-        if self.door.is_some() {
+        if self.listener.is_some() {
             return Ok(());
         }
         // In place of an earlier process' socket without a moment between them.
@@ -75,7 +75,7 @@ impl Gate {
         fs::set_permissions(&new, Permissions::from_mode(0o600))?;
         keelson_files::Volatile.rename(&new, &self.path)?;
         let questions = self.sender.clone();
-        self.door = Some(tokio::spawn(async move {
+        self.listener = Some(tokio::spawn(async move {
             keelson_process::supervised!("policy-listener", listen(&listener, &questions)).await
         }));
         Ok(())
@@ -86,15 +86,15 @@ impl Gate {
         remove(&self.path)?;
         self.shut();
         while let Ok(question) = self.questions.try_recv() {
-            // Who no longer waits needs no answer.
-            let _ = question.answer.send(());
+            // Who no longer waits needs no response.
+            let _ = question.response.send(());
         }
         Ok(())
     }
 
     fn shut(&mut self) {
-        if let Some(door) = self.door.take() {
-            door.abort();
+        if let Some(listener) = self.listener.take() {
+            listener.abort();
         }
     }
 
@@ -115,16 +115,16 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 async fn listen(listener: &UnixListener, questions: &mpsc::Sender<Question>) {
-    let places = Arc::new(Semaphore::new(QUESTIONS));
+    let permits = Arc::new(Semaphore::new(QUESTIONS));
     loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
                 let questions = questions.clone();
                 tokio::spawn(async move {
                     // A caller that hears nothing asks again.
-                    let _ = tokio::time::timeout(PATIENCE, serve(stream, questions)).await;
-                    drop(place);
+                    let _ = tokio::time::timeout(TIMEOUT, serve(stream, questions)).await;
+                    drop(permit);
                 });
             }
             Err(error) => {
@@ -139,8 +139,8 @@ async fn serve(stream: UnixStream, questions: mpsc::Sender<Question>) -> io::Res
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     (&mut stream).take(LONGEST_LINE).read_line(&mut line).await?;
-    let (answer, answered) = oneshot::channel();
-    let Some(question) = read(&line, answer) else {
+    let (response, answered) = oneshot::channel();
+    let Some(question) = read(&line, response) else {
         return stream.write_all(b"not NAMESPACE/NAME UID ADDRESS\n").await;
     };
     if questions.send(question).await.is_ok() && answered.await.is_ok() {
@@ -149,12 +149,12 @@ async fn serve(stream: UnixStream, questions: mpsc::Sender<Question>) -> io::Res
     Ok(())
 }
 
-fn read(line: &str, answer: oneshot::Sender<()>) -> Option<Question> {
+fn read(line: &str, response: oneshot::Sender<()>) -> Option<Question> {
     let mut words = line.strip_suffix('\n')?.split(' ');
     let (namespace, name) = words.next()?.split_once('/')?;
     let uid = words.next()?.to_owned();
     let addresses = words.map(|word| word.parse().ok()).collect::<Option<Vec<IpAddr>>>()?;
-    Some(Question { pod: ObjectKey::new(namespace, name), uid, addresses, answer })
+    Some(Question { pod: ObjectKey::new(namespace, name), uid, addresses, response })
 }
 
 #[cfg(test)]
@@ -164,30 +164,30 @@ mod tests {
     async fn ask(directory: &Path, line: &str) -> io::Result<String> {
         let mut stream = UnixStream::connect(directory.join(SOCKET)).await?;
         stream.write_all(line.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok(response)
     }
 
     #[tokio::test]
-    async fn who_asks_waits_for_the_answer() {
+    async fn who_asks_waits_for_the_response() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut gate = Gate::open(directory.path()).expect("a gate");
-        let answer = ask(directory.path(), "x/a uid 10.0.0.1\n");
+        let response = ask(directory.path(), "x/a uid 10.0.0.1\n");
         let answering = async {
             let question = gate.next().await;
             assert_eq!((question.pod.to_string().as_str(), question.uid.as_str()), ("x/a", "uid"));
             assert_eq!(question.addresses, [IpAddr::from([10, 0, 0, 1])]);
-            question.answer.send(()).expect("it waits");
+            question.response.send(()).expect("it waits");
         };
-        assert_eq!(tokio::join!(answer, answering).0.expect("an answer"), "ready\n");
+        assert_eq!(tokio::join!(response, answering).0.expect("an answer"), "ready\n");
         for nonsense in ["", "x a\n", "x/a uid 1.2.3\n", "x/a uid 10.0.0.1"] {
             let mut stream = UnixStream::connect(directory.path().join(SOCKET)).await.expect("a socket");
             stream.write_all(nonsense.as_bytes()).await.expect("written");
             stream.shutdown().await.expect("shut");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.expect("an answer");
-            assert!(answer.starts_with("not "), "{nonsense:?}: {answer:?}");
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.expect("an answer");
+            assert!(response.starts_with("not "), "{nonsense:?}: {response:?}");
         }
     }
 

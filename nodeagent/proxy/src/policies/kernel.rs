@@ -1,7 +1,7 @@
 //! The ruleset in nftables: written whole once, and as differences from then on.
 //!
-//! Each IP family has a table that judges what the node forwards. Packets between two pods on one bridge come there too if the kernel
-//! has br_netfilter and it is switched on for the family. Where it is not, a second table judges them on the bridge itself.
+//! Each IP family has a table that filters what the node forwards. Packets between two pods on one bridge come there too if the kernel
+//! has br_netfilter and it is switched on for the family. Where it is not, a second table filters them on the bridge itself.
 //! While no pod is isolated there is no table at all.
 
 use std::net::IpAddr;

@@ -19,7 +19,7 @@ pub struct Pod {
     pub labels: LabelList,
     /// Empty while it is not bound.
     pub node: Box<str>,
-    /// None for pods that have ended, and for those that share their node's: there is nothing of their own to judge.
+    /// None for pods that have ended, and for those that share their node's: no policy applies to them.
     pub addresses: Vec<IpAddr>,
     pub ports: Vec<NamedPort>,
     pub ended: bool,

@@ -15,7 +15,7 @@ use super::policy::{Direction, Protocol};
 pub struct Ruleset {
     pub sets: BTreeMap<Arc<str>, Set>,
     pub chains: BTreeMap<String, Vec<Rule>>,
-    /// Addresses of this node's pods whose traffic is judged, each by the chain of [`chain_of`].
+    /// Addresses of this node's pods whose traffic is filtered, each by the chain of [`chain_of`].
     pub isolated: BTreeSet<(Direction, IpAddr)>,
 }
 
@@ -25,7 +25,7 @@ impl Ruleset {
     }
 }
 
-/// The chain that judges what an isolated pod gets or sends.
+/// The chain that filters what an isolated pod gets or sends.
 pub fn chain_of(direction: Direction, address: IpAddr) -> String {
     // `nft` reads no colon in a name.
     format!("{}-{address}", direction.name()).replace(':', "_")

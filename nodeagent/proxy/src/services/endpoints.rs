@@ -13,7 +13,7 @@ use super::frontend::{Protocol, Target};
 
 /// This node, as endpoints are near to it or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Locality {
     pub node: String,
     /// Empty where the node's labels do not say.
     pub zone: String,
@@ -54,7 +54,7 @@ impl Hint {
 }
 
 impl State {
-    fn new(endpoint: &discovery::Endpoint, place: &Place) -> State {
+    fn new(endpoint: &discovery::Endpoint, locality: &Locality) -> State {
         let conditions = endpoint.conditions.clone().unwrap_or_default();
         let (ready, serving) = (conditions.ready.unwrap_or(true), conditions.serving.unwrap_or(true));
         let hints = endpoint.hints.as_ref();
@@ -64,9 +64,9 @@ impl State {
             ready,
             serving,
             ending: !ready && serving && conditions.terminating == Some(true),
-            local: endpoint.node_name.as_deref() == Some(&place.node),
-            for_nodes: Hint::new(nodes.map(|nodes| nodes.iter().map(|node| node.name == place.node))),
-            for_zones: Hint::new(zones.map(|zones| zones.iter().map(|zone| zone.name == place.zone))),
+            local: endpoint.node_name.as_deref() == Some(&locality.node),
+            for_nodes: Hint::new(nodes.map(|nodes| nodes.iter().map(|node| node.name == locality.node))),
+            for_zones: Hint::new(zones.map(|zones| zones.iter().map(|zone| zone.name == locality.zone))),
         }
     }
 }
@@ -80,7 +80,7 @@ pub fn collect<'a>(
     name: &str,
     protocol: Protocol,
     version: IpVersion,
-    place: &Place,
+    locality: &Locality,
 ) -> Endpoints {
     let mut endpoints = Endpoints::new();
     for slice in slices {
@@ -99,7 +99,7 @@ pub fn collect<'a>(
                 let Some(address) = address.filter(|address| may_serve(address) && version.has(*address)) else {
                     continue;
                 };
-                let state = State::new(endpoint, place);
+                let state = State::new(endpoint, locality);
                 // While an endpoint moves from one slice to another it stands in both.
                 let known = endpoints.entry(SocketAddr::new(address, number)).or_insert(state);
                 if state.ready && !known.ready {

@@ -90,16 +90,16 @@ impl Exposure {
         Some(self.guard.filter(&key.namespace, plan))
     }
 
-    /// Records an event for each refusal that is new.
-    pub fn report(&mut self, key: &ObjectKey, service: &Service, refusals: BTreeSet<String>) {
+    /// Records an event for each rejection that is new.
+    pub fn report(&mut self, key: &ObjectKey, service: &Service, rejections: BTreeSet<String>) {
         /// Of one Service, which may have thousands of addresses and ports.
         const REPORTED: usize = 10;
-        let refusals: BTreeSet<String> = refusals.into_iter().take(REPORTED).collect();
+        let rejections: BTreeSet<String> = rejections.into_iter().take(REPORTED).collect();
         let told = self.exposed.entry(key.clone()).or_default();
-        for refusal in refusals.difference(told) {
-            self.events.warning(&reference(service), REASON, refusal);
+        for rejection in rejections.difference(told) {
+            self.events.warning(&reference(service), REASON, rejection);
         }
-        *told = refusals;
+        *told = rejections;
     }
 }
 

@@ -101,7 +101,7 @@ pub struct Route {
     pub cluster_ip: bool,
     /// Endpoints on this node. They may be clients of their own Service.
     pub local: Vec<IpAddr>,
-    /// Of UDP, who still answers, new clients or not. What clients sent elsewhere is sent anew.
+    /// Of UDP, who still responds, new clients or not. What clients sent elsewhere is sent anew.
     pub serving: Vec<SocketAddr>,
 }
 

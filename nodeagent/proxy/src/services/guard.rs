@@ -2,6 +2,8 @@
 //!
 //! Whoever writes a Service chooses its `externalIPs` and ports, and may be able to write its status. Upstream translates whatever
 //! stands there (CVE-2020-8554). Here the addresses of Services, of pods and of the nodes' own processes cannot be taken.
+//!
+//! The proxy decides this and not admission, which cannot know what listens on a node.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -78,18 +80,18 @@ enum Verdict {
 impl Guard {
     /// Takes from the plan what this node does not serve, and returns what its Service is to be told.
     pub fn filter(&self, namespace: &str, plan: &mut Plan) -> BTreeSet<String> {
-        let mut refusals = BTreeSet::new();
+        let mut rejections = BTreeSet::new();
         plan.routes.retain(|frontend, route| {
             match if route.cluster_ip { Verdict::Serve } else { self.verdict(namespace, frontend) } {
                 Verdict::Serve => return true,
                 Verdict::LeaveToOwner => {}
                 // A pod in the node's network that listens on its Service's own port is reached all the same.
                 Verdict::Refuse(_) if route.endpoints().any(|endpoint| *endpoint == frontend.socket()) => {}
-                Verdict::Refuse(why) => drop(refusals.insert(format!("{frontend} is not served: {why}"))),
+                Verdict::Refuse(why) => drop(rejections.insert(format!("{frontend} is not served: {why}"))),
             }
             false
         });
-        refusals
+        rejections
     }
 
     fn verdict(&self, namespace: &str, frontend: &Frontend) -> Verdict {

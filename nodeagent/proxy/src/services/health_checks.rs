@@ -25,15 +25,15 @@ const RETRY: Duration = Duration::from_secs(5);
 
 pub struct HealthChecks {
     process: Process,
-    doors: HashMap<ObjectKey, Door>,
+    listeners: HashMap<ObjectKey, Listener>,
 }
 
-struct Door {
+struct Listener {
     check: Arc<Mutex<HealthCheck>>,
     closing: Shutdown,
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
         self.closing.begin();
     }
@@ -41,44 +41,45 @@ impl Drop for Door {
 
 impl HealthChecks {
     pub fn new(process: Process) -> HealthChecks {
-        HealthChecks { process, doors: HashMap::new() }
+        HealthChecks { process, listeners: HashMap::new() }
     }
 
     /// Answers for a Service as `wanted` says, or no longer.
     pub fn set(&mut self, service: &ObjectKey, wanted: Option<HealthCheck>) {
         let Some(wanted) = wanted else {
-            self.doors.remove(service);
+            self.listeners.remove(service);
             return;
         };
-        if let Some(door) = self.doors.get(service).filter(|door| door.check.lock().port == wanted.port) {
-            *door.check.lock() = wanted;
+        if let Some(listener) = self.listeners.get(service).filter(|listener| listener.check.lock().port == wanted.port)
+        {
+            *listener.check.lock() = wanted;
             return;
         }
         let closing = self.process.shutdown.child();
         let (port, closed) = (wanted.port, closing.clone());
         let check = Arc::new(Mutex::new(wanted));
-        let answers = Answers { service: service.clone(), check: check.clone(), process: self.process.clone() };
+        let responder = Responder { service: service.clone(), check: check.clone(), process: self.process.clone() };
         tokio::spawn(async move {
-            keelson_process::supervised!("service-health-checks", serve(port, answers.clone(), closed.clone())).await
+            keelson_process::supervised!("service-health-checks", serve(port, responder.clone(), closed.clone())).await
         });
-        self.doors.insert(service.clone(), Door { check, closing });
+        self.listeners.insert(service.clone(), Listener { check, closing });
     }
 }
 
 #[derive(Clone)]
-struct Answers {
+struct Responder {
     service: ObjectKey,
     check: Arc<Mutex<HealthCheck>>,
     process: Process,
 }
 
-async fn serve(port: u16, answers: Answers, closing: Shutdown) {
+async fn serve(port: u16, responder: Responder, closing: Shutdown) {
     let listener = loop {
-        // A door that is just being closed, or a program that has no business there.
+        // A listener that is just being closed, or another process, has the port.
         match listen(port).await {
             Ok(listener) => break listener,
             Err(error) => {
-                tracing::warn!(%error, port, service = %answers.service, "cannot open the health check of a Service");
+                tracing::warn!(%error, port, service = %responder.service, "cannot open the health check of a Service");
             }
         }
         tokio::select! {
@@ -97,11 +98,11 @@ async fn serve(port: u16, answers: Answers, closing: Shutdown) {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let answers = answers.clone();
+        let responder = responder.clone();
         tokio::spawn(async move {
             let _slot = slot;
             // A peer that breaks off is its own affair.
-            let _ = tokio::time::timeout(CONNECTION_TIME, answers.converse(stream)).await;
+            let _ = tokio::time::timeout(CONNECTION_TIME, responder.converse(stream)).await;
         });
     }
 }
@@ -116,11 +117,11 @@ async fn listen(port: u16) -> std::io::Result<TcpListener> {
     }
 }
 
-impl Answers {
+impl Responder {
     async fn converse(self, stream: TcpStream) -> Result<(), hyper::Error> {
         let own = stream.local_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |own| own.ip());
         let service = service_fn(|_| {
-            let response = self.answer(own);
+            let response = self.respond(own);
             async move { Ok::<_, Infallible>(response) }
         });
         let mut http = http1::Builder::new();
@@ -130,7 +131,7 @@ impl Answers {
         http.serve_connection(TokioIo::new(stream), service).await
     }
 
-    fn answer(&self, own: IpAddr) -> Response<String> {
+    fn respond(&self, own: IpAddr) -> Response<String> {
         let endpoints = self.check.lock().endpoints_at(own);
         let healthy = self.process.health.is_ready();
         let status = if endpoints > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_is_kube_proxys() {
+    fn the_response_is_kube_proxys() {
         let expected = "{\n\t\"service\": {\n\t\t\"namespace\": \"shop\",\n\t\t\"name\": \"web\"\n\t},\n\
                         \t\"localEndpoints\": 2,\n\t\"serviceProxyHealthy\": true\n}";
         assert_eq!(body(&ObjectKey::new("shop", "web"), 2, true), expected);

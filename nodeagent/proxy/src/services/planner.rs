@@ -10,7 +10,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_claims::names::FOREIGN_LABELS;
 use keelson_nftables::IpVersion;
 
-use super::endpoints::{self, Endpoints, Place, State};
+use super::endpoints::{self, Endpoints, Locality, State};
 use super::frontend::{Frontend, Protocol, Route, Target};
 
 const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -21,7 +21,7 @@ const AFFINITY_SECONDS: u32 = 10800;
 /// What a plan depends on beside the Service.
 #[derive(Clone, Debug, Default)]
 pub struct Node {
-    pub place: Place,
+    pub locality: Locality,
     /// Where node ports are.
     pub addresses: Vec<IpAddr>,
     /// Services at these addresses are answered by the proxy itself.
@@ -74,7 +74,7 @@ pub fn plan(service: &Service, slices: &[&EndpointSlice], node: &Node) -> Plan {
         for port in spec.ports.iter().flatten() {
             let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
             let name = port.name.as_deref().unwrap_or_default();
-            let endpoints = endpoints::collect(slices.clone(), name, protocol, version, &node.place);
+            let endpoints = endpoints::collect(slices.clone(), name, protocol, version, &node.locality);
             let ready = endpoints.iter().filter(|(_, state)| state.ready && state.local);
             ready_here.extend(ready.map(|(endpoint, _)| endpoint.ip()));
 

@@ -1,4 +1,4 @@
-//! Follows the caches and keeps the kernel, and the answers to load balancers, as they want it.
+//! Follows the caches and keeps the kernel, and the responses to load balancers, as they want it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
 use super::claims::{Claims, Wanted};
-use super::endpoints::Place;
+use super::endpoints::Locality;
 use super::exposure::{self, Exposure};
 use super::frontend::{Frontend, Route};
 use super::guard::Reserved;
@@ -66,7 +66,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         is_reserved_outdated: true,
         health_checks: HealthChecks::new(context.process.clone()),
         node: planner::Node {
-            place: Place { node: context.node.clone(), zone: String::new() },
+            locality: Locality { node: context.node.clone(), zone: String::new() },
             addresses: context.families.node_ips.clone(),
             dns: context.options.cluster_dns.clone(),
         },
@@ -250,12 +250,12 @@ impl Proxy {
             Event::Applied { old: Some(old), new } => old.spec != new.spec || old.status != new.status,
             _ => true,
         });
-        let node = self.nodes.get("", &self.node.place.node);
+        let node = self.nodes.get("", &self.node.locality.node);
         self.virtual_ips.set_node(node.as_deref());
         let labels = node.as_ref().and_then(|node| node.metadata.labels.as_ref());
         let zone = labels.and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default();
-        if zone != self.node.place.zone {
-            self.node.place.zone = zone;
+        if zone != self.node.locality.zone {
+            self.node.locality.zone = zone;
             self.look_at_all();
         }
     }
@@ -328,9 +328,9 @@ impl Proxy {
             let slices: Vec<&EndpointSlice> = slices.iter().map(Arc::as_ref).collect();
             let service = self.context.services.get_key(&key);
             let mut plan = service.as_ref().map(|one| planner::plan(one, &slices, &self.node)).unwrap_or_default();
-            let mut refusals = self.exposure.filter(&key, &mut plan).await;
-            if let Some((refusals, service)) = refusals.as_mut().zip(service.as_ref()) {
-                refusals.extend(virtual_ips::refuse_unassigned(&self.pools, service, &mut plan));
+            let mut rejections = self.exposure.filter(&key, &mut plan).await;
+            if let Some((rejections, service)) = rejections.as_mut().zip(service.as_ref()) {
+                rejections.extend(virtual_ips::refuse_unassigned(&self.pools, service, &mut plan));
             }
             self.virtual_ips.set_service(&key, &self.pools, &plan);
             self.health_checks.set(&key, plan.health_check.take());
@@ -341,10 +341,10 @@ impl Proxy {
             for gained in self.claims.owned(&key).filter(|frontend| !had.contains(frontend)) {
                 self.waiting.extend(self.claims.losers(gained).cloned());
             }
-            if let Some((mut refusals, service)) = refusals.zip(service) {
+            if let Some((mut rejections, service)) = rejections.zip(service) {
                 let taken = |frontend| format!("{frontend} is not served: another Service has this address and port");
-                refusals.extend(self.claims.lost(&key).map(taken));
-                self.exposure.report(&key, &service, refusals);
+                rejections.extend(self.claims.lost(&key).map(taken));
+                self.exposure.report(&key, &service, rejections);
             }
         }
         changed

@@ -127,12 +127,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::services::endpoints::Place;
+    use crate::services::endpoints::Locality;
 
     #[test]
     fn a_node_stands_for_an_assigned_address_as_well_as_its_endpoints_allow() {
         let pools = Pools::parse([(&"lan".to_owned(), &"192.0.2.0/28".to_owned())]).expect("valid");
-        let here = planner::Node { place: Place { node: "here".to_owned(), ..Place::default() }, ..Default::default() };
+        let here = planner::Node {
+            locality: Locality { node: "here".to_owned(), ..Locality::default() },
+            ..Default::default()
+        };
         for (policy, node, terminating, expected) in [
             ("Cluster", "there", false, Fitness::Fit),
             ("Local", "here", false, Fitness::Fit),

@@ -1,6 +1,6 @@
 //! The ways to the pods of other nodes: by a plain route to a node on the same link, through a tunnel to one elsewhere.
 //!
-//! Which one it is follows from addresses and a label, so both ends of a pair come to the same answer: two nodes share a link if
+//! Which one it is follows from addresses and a label, so both ends of a pair come to the same result: two nodes share a link if
 //! the one's address lies in the network of the interface that has the other's. The tunnel is VXLAN in its form for IP packets
 //! (VXLAN-GPE): one device for all nodes, and each route says where its packets are sent, so nothing else has to be kept for
 //! a node. The tunnel runs between the nodes' first addresses and carries both families, so pods have the second family also
@@ -79,7 +79,7 @@ pub fn ways_by<'a>(
 ) -> Ways {
     let mut routes = Ways::new();
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name.as_deref() == Some(own_name));
-    let own_wish = own.into_iter().any(wants_tunnels);
+    let wants_own_tunnel = own.into_iter().any(wants_tunnels);
     for node in others {
         let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
         let internal: Vec<IpAddr> = addresses
@@ -93,7 +93,7 @@ pub fn ways_by<'a>(
         let of_family = |like: IpNet| internal.iter().copied().find(|ip| ip.is_ipv4() == like.addr().is_ipv4());
         let is_near = |ip: &IpAddr| {
             let shares_a_link = uplinks.iter().any(|uplink| uplink.network.contains(ip));
-            uplinks.is_empty() || (shares_a_link && !own_wish && !wants_tunnels(node))
+            uplinks.is_empty() || (shares_a_link && !wants_own_tunnel && !wants_tunnels(node))
         };
         let tunnel = uplinks.first().and_then(|uplink| of_family(uplink.network)).map(Way::Tunnel);
         for subnet in subnets(node) {

@@ -1,4 +1,4 @@
-//! What the end of an operation changes in the actor's picture.
+//! What the end of an operation changes in the actor's state.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
@@ -207,12 +207,12 @@ impl PodRole {
     }
 
     /// A pod that a device plugin rejects ends as one that was not admitted.
-    fn refuse_late(&mut self, refusal: Option<&Reason>, now: Timestamp) {
-        let Some(refusal) = refusal else { return };
+    fn refuse_late(&mut self, rejection: Option<&Reason>, now: Timestamp) {
+        let Some(rejection) = rejection else { return };
         let mut owners = self.pod.metadata.owner_references.iter().flatten();
         let owner = owners.find(|owner| owner.controller == Some(true));
-        self.factory.silent_until = owner.map(|owner| self.context().late_refusals.lock().add(&owner.uid, now));
-        self.condemn_pod(admission::verdict(refusal));
+        self.factory.silent_until = owner.map(|owner| self.context().late_rejections.lock().add(&owner.uid, now));
+        self.condemn_pod(admission::verdict(rejection));
     }
 
     fn fail_image(&mut self, name: &str, failure: Failure, now: Timestamp) {

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::super::qos::{self, Class};
 use super::resources::{Amounts, lacks, taken_by};
-use super::{Host, refusal};
+use super::{Host, rejection};
 use crate::spec;
 
 /// Nothing where the pod is not critical, or where it would be refused all the same.
@@ -32,7 +32,7 @@ pub fn victims(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Vec<Arc
     let victims: Vec<Arc<Pod>> = classes.into_iter().flatten().cloned().collect();
     let stays = |other: &&Arc<Pod>| !victims.iter().any(|victim| Arc::ptr_eq(victim, other));
     let staying: Vec<Arc<Pod>> = others.iter().filter(stays).cloned().collect();
-    refusal(pod, host, &staying).is_none().then_some(victims)
+    rejection(pod, host, &staying).is_none().then_some(victims)
 }
 
 /// What still lacks when so much is freed.
@@ -51,8 +51,8 @@ fn nearest(pods: Vec<&Arc<Pod>>, mut lacking: Amounts) -> Option<Vec<&Arc<Pod>>>
             less(&lacking, taken).iter().map(|(name, left)| (*left as f64 / lacking[name] as f64).powi(2)).sum()
         };
         let distances = pods.iter().map(|(_, taken)| distance(taken)).enumerate();
-        let (place, _) = distances.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
-        let (pod, taken) = pods.remove(place);
+        let (index, _) = distances.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
+        let (pod, taken) = pods.remove(index);
         lacking = less(&lacking, &taken);
         chosen.push(pod);
     }

@@ -10,7 +10,7 @@ use crate::node::pressure::Pressure;
 use crate::spec;
 
 /// Want of memory keeps out only pods that ask for nothing; they may bear it.
-pub fn refusal(pod: &Pod, pressure: Pressure) -> Option<Reason> {
+pub fn rejection(pod: &Pod, pressure: Pressure) -> Option<Reason> {
     let conditions = pressure.conditions();
     if conditions.is_empty() || spec::is_critical(pod) {
         return None;
@@ -44,7 +44,7 @@ mod tests {
         critical["priority"] = json!(2_000_000_000);
         let message = |spec: &Value, pressure| {
             let pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
-            refusal(&pod, pressure).map(|reason| reason.message)
+            rejection(&pod, pressure).map(|reason| reason.message)
         };
         let refused = Some("The node had condition: [MemoryPressure DiskPressure]. ".to_owned());
         for (spec, under_memory, under_both) in [

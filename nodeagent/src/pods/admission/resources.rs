@@ -1,6 +1,6 @@
 //! What pods ask for, against what the node has for them.
 //!
-//! Pods are counted as the scheduler counts them: whoever it sent here on good grounds must not be turned away.
+//! Pods are counted as the scheduler counts them, so that one which it has rightly placed here is admitted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
 
 use super::super::fixtures;
-use super::{Host, ended_elsewhere, refusal, verdict};
+use super::{Host, ended_elsewhere, rejection, verdict};
 
 fn allocatable() -> BTreeMap<String, Quantity> {
     let amounts = [("cpu", "2"), ("memory", "1Gi"), ("ephemeral-storage", "10Gi"), ("pods", "3")];
@@ -38,10 +38,12 @@ fn asking(requests: Value) -> Value {
 fn look(pod: &Pod, node: Option<&Node>, others: &[Pod]) -> String {
     let others: Vec<Arc<Pod>> = others.iter().cloned().map(Arc::new).collect();
     let host = Host { node, allocatable: &allocatable(), apparmor: false, sysctls: &[] };
-    refusal(pod, host, &others).map(|refusal| format!("{}: {}", refusal.reason, refusal.message)).unwrap_or_default()
+    rejection(pod, host, &others)
+        .map(|rejection| format!("{}: {}", rejection.reason, rejection.message))
+        .unwrap_or_default()
 }
 
-fn judge(spec: Value, others: &[Pod]) -> String {
+fn evaluate(spec: Value, others: &[Pod]) -> String {
     look(&pod(spec), Some(&node()), others)
 }
 
@@ -57,7 +59,7 @@ fn what_fits_is_let_in() {
         asking(json!({"example.com/other": "7"})),
     ];
     for spec in table {
-        assert_eq!(judge(spec.clone(), &[]), "", "{spec}");
+        assert_eq!(evaluate(spec.clone(), &[]), "", "{spec}");
     }
 }
 
@@ -76,12 +78,12 @@ fn what_the_pod_asks_for_must_be_free() {
         (asking(json!({"hugepages-2Mi": "2Mi"})), short("hugepages-2Mi", "requested: 2097152, used: 0, capacity: 0")),
     ];
     for (spec, want) in table {
-        assert_eq!(judge(spec.clone(), std::slice::from_ref(&half)), want, "{spec}");
+        assert_eq!(evaluate(spec.clone(), std::slice::from_ref(&half)), want, "{spec}");
     }
     let small = pod(json!({}));
     let full = [small.clone(), small.clone(), small];
-    assert_eq!(judge(json!({}), &full[1..]), "");
-    assert_eq!(judge(json!({}), &full), short("pods", "requested: 1, used: 3, capacity: 3"));
+    assert_eq!(evaluate(json!({}), &full[1..]), "");
+    assert_eq!(evaluate(json!({}), &full), short("pods", "requested: 1, used: 3, capacity: 3"));
 }
 
 #[test]
@@ -100,8 +102,8 @@ fn a_pods_greediest_moment_counts() {
     // With that much taken already, nothing fits, and the message tells what was asked for.
     let full = pod(asking(json!({"cpu": "2"})));
     for (spec, milli) in table {
-        let answer = judge(spec.clone(), std::slice::from_ref(&full));
-        assert!(answer.contains(&format!("requested: {milli}, used: 2000")), "{spec}: {answer}");
+        let response = evaluate(spec.clone(), std::slice::from_ref(&full));
+        assert!(response.contains(&format!("requested: {milli}, used: 2000")), "{spec}: {response}");
     }
 }
 
@@ -131,7 +133,7 @@ fn the_node_must_be_one_that_the_pod_wants() {
     ];
     let want = "NodeAffinity: Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
     for (spec, fits) in table {
-        assert_eq!(judge(spec.clone(), &[]), if fits { "" } else { want }, "{spec}");
+        assert_eq!(evaluate(spec.clone(), &[]), if fits { "" } else { want }, "{spec}");
         assert_eq!(look(&pod(spec), None, &[]), "", "without a Node nothing is held against the pod");
     }
 }
@@ -150,8 +152,8 @@ fn a_host_port_is_had_by_one_pod() {
     ];
     let want = "NodePorts: Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports";
     for (spec, free) in table {
-        let answer = judge(spec.clone(), std::slice::from_ref(&taken));
-        assert_eq!(answer, if free { "" } else { want }, "{spec}");
+        let response = evaluate(spec.clone(), std::slice::from_ref(&taken));
+        assert_eq!(response, if free { "" } else { want }, "{spec}");
     }
 }
 
@@ -166,7 +168,7 @@ fn only_taints_that_evict_count() {
         (json!([{"key": "dead", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 1}]), ""),
     ];
     for (tolerations, want) in table {
-        assert_eq!(judge(json!({"tolerations": tolerations}), &[]), want, "{tolerations}");
+        assert_eq!(evaluate(json!({"tolerations": tolerations}), &[]), want, "{tolerations}");
     }
 }
 
@@ -205,7 +207,7 @@ fn what_this_node_cannot_do_is_refused() {
         (json!({"securityContext": confined, "containers": [{"name": "a", "securityContext": free}]}), ""),
     ];
     for (spec, want) in table {
-        assert_eq!(judge(spec.clone(), &[]), want, "{spec}");
+        assert_eq!(evaluate(spec.clone(), &[]), want, "{spec}");
     }
     let mut labelled = pod(json!({}));
     labelled.metadata.labels = Some(BTreeMap::from([("kubernetes.io/os".to_owned(), "windows".to_owned())]));
@@ -214,7 +216,7 @@ fn what_this_node_cannot_do_is_refused() {
 }
 
 #[test]
-fn a_refusal_becomes_a_verdict() {
+fn a_rejection_becomes_a_verdict() {
     let reason = super::Reason::new("OutOfcpu", "no");
     let given = verdict(&reason);
     assert_eq!((given.reason.as_str(), given.message.as_str()), ("OutOfcpu", "Pod was rejected: no"));

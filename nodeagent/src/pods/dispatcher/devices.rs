@@ -17,7 +17,7 @@ impl Dispatcher {
             let used = others.iter().map(|other| admission::requested(other, &resource)).fold(0, i64::saturating_add);
             let available = supply.saturating_sub(used).max(0);
             (requested > available)
-                .then(|| devices::refusal(&devices::shortage(&resource, requested, available, supply)))
+                .then(|| devices::rejection(&devices::shortage(&resource, requested, available, supply)))
         })
     }
 

@@ -32,11 +32,11 @@ impl Dispatcher {
                 self.send(uid, Mail::Gone).await;
             }
         }
-        let place = |pod: &Pod| (pod.metadata.namespace.clone(), pod.metadata.name.clone());
+        let key = |pod: &Pod| (pod.metadata.namespace.clone(), pod.metadata.name.clone());
         for pod in self.in_files.clone() {
-            if !self.context.is_shutting_down() && !running.iter().any(|other| place(other) == place(&pod)) {
-                let refusal = self.judge(&pod).await;
-                self.admit(pod, true, false, refusal);
+            if !self.context.is_shutting_down() && !running.iter().any(|other| key(other) == key(&pod)) {
+                let rejection = self.evaluate(&pod).await;
+                self.admit(pod, true, false, rejection);
             }
         }
         self.mirrored.send_replace(self.static_pods());

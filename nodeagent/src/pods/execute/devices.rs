@@ -15,9 +15,9 @@ impl Job {
         match devices.allocate(&self.pod).await {
             Ok(()) => {}
             Err(AllocationError::Rejected(cause)) if self.sandbox.is_none() => {
-                let refusal = crate::devices::refusal(&cause);
-                self.events.pod_warning(&refusal.reason, &refusal.message);
-                return Err(Failure { retry: false, ..Failure::because(&refusal.reason, refusal.message) });
+                let rejection = crate::devices::rejection(&cause);
+                self.events.pod_warning(&rejection.reason, &rejection.message);
+                return Err(Failure { retry: false, ..Failure::because(&rejection.reason, rejection.message) });
             }
             Err(error) => {
                 return Err(self.warn("FailedAllocateDevices", format!("Failed to allocate devices: {error}")));

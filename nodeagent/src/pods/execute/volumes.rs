@@ -157,7 +157,7 @@ impl Job {
                 found.metadata.deletion_timestamp = None;
             }
         }
-        let name = claimed::judge(found.as_ref(), claim)?;
+        let name = claimed::evaluate(found.as_ref(), claim)?;
         let volume = self.context.client.all::<PersistentVolume>().get(&name).await;
         let volume = volume.map_err(|error| format!("failed to fetch PV {name:?} from API server: {error}"))?;
         claimed::confirm(&volume, &found.unwrap_or_default())?;

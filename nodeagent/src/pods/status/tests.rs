@@ -213,7 +213,7 @@ fn an_ended_pod_stays_ended() {
 }
 
 #[test]
-fn a_refused_pod_shows_the_refusal_and_nothing_else() {
+fn a_refused_pod_shows_the_rejection_and_nothing_else() {
     let scheduled = json!([{"type": "PodScheduled", "status": "True"}]);
     let mut pod = simple("Always");
     pod.status = serde_json::from_value(json!({"phase": "Pending", "conditions": scheduled})).expect("a status");

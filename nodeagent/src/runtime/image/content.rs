@@ -59,17 +59,17 @@ pub struct Blob<'a> {
 impl Containerd {
     pub async fn blob_info(&self, digest: &str) -> Result<Option<Info>, Error> {
         let request = self.request(InfoRequest { digest: digest.to_string() });
-        let answer = missing_is_fine(self.content().info(request).await, "looking for content")?;
-        Ok(answer.and_then(|answer| answer.into_inner().info))
+        let response = missing_is_fine(self.content().info(request).await, "looking for content")?;
+        Ok(response.and_then(|response| response.into_inner().info))
     }
 
     /// A manifest or a config; `None` where the store does not have it.
     pub async fn read_document(&self, digest: &str) -> Result<Option<Vec<u8>>, Error> {
         let request = self.request(ReadContentRequest { digest: digest.to_string(), offset: 0, size: 0 });
-        let Some(answer) = missing_is_fine(self.content().read(request).await, "reading content")? else {
+        let Some(response) = missing_is_fine(self.content().read(request).await, "reading content")? else {
             return Ok(None);
         };
-        let mut stream = answer.into_inner();
+        let mut stream = response.into_inner();
         let mut document = Vec::new();
         loop {
             match stream.message().await {
@@ -165,8 +165,8 @@ impl Containerd {
         let mut client = self.content();
         let call = client.write(self.leased(ReceiverStream::new(receiver), lease));
         let write = async move {
-            let mut answers = call.await?.into_inner();
-            while answers.message().await?.is_some() {}
+            let mut responses = call.await?.into_inner();
+            while responses.message().await?.is_some() {}
             Ok::<(), tonic::Status>(())
         };
         let feed = async {

@@ -118,8 +118,8 @@ impl Images {
 
     pub(super) async fn record(&self, name: &str) -> Result<Option<Record>, Error> {
         let request = self.containerd.request(GetImageRequest { name: name.to_string() });
-        let answer = missing_is_fine(self.containerd.images().get(request).await, "looking for image")?;
-        Ok(answer.and_then(|answer| answer.into_inner().image))
+        let response = missing_is_fine(self.containerd.images().get(request).await, "looking for image")?;
+        Ok(response.and_then(|response| response.into_inner().image))
     }
 
     /// Checks the image of a record, and unpacks the layers that are damaged or were only imported. `None` where something of it is
@@ -266,9 +266,9 @@ impl Images {
     /// One entry for each image, with all its names.
     pub async fn list(&self) -> Result<Vec<Image>, Error> {
         let request = self.containerd.request(ListImagesRequest { filters: Vec::new() });
-        let answer = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
+        let response = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
         let mut images: BTreeMap<String, Image> = BTreeMap::new();
-        for record in answer.into_inner().images {
+        for record in response.into_inner().images {
             let target = record.target.unwrap_or_default();
             let Ok(reference) = reference::parse(&record.name) else { continue };
             if record.name == PAUSE {
@@ -293,8 +293,8 @@ impl Images {
     pub async fn remove(&self, text: &str) -> Result<(), Error> {
         let Some(named) = self.record(&reference::name(&reference::parse(text)?)).await? else { return Ok(()) };
         let request = self.containerd.request(ListImagesRequest { filters: Vec::new() });
-        let answer = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
-        for record in answer.into_inner().images {
+        let response = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
+        for record in response.into_inner().images {
             if digest_of(&record) == digest_of(&named) {
                 self.damage.forget_image(&record.name);
                 // With its content gone from the disk when this returns.

@@ -12,7 +12,7 @@ use crate::runtime::{Error, Seccomp, Security};
 
 const ALLOW: &str = "SCMP_ACT_ALLOW";
 const REFUSE: &str = "SCMP_ACT_ERRNO";
-/// "There is no such call": the C library then takes `clone`, whose flags can be judged.
+/// "There is no such call": the C library then takes `clone`, whose flags seccomp can filter.
 const ENOSYS: i32 = 38;
 /// CLONE_NEWNS, _NEWCGROUP, _NEWUTS, _NEWIPC, _NEWUSER, _NEWPID and _NEWNET.
 const NEW_NAMESPACES: u32 = 0x7e02_0000;

@@ -26,7 +26,7 @@ struct Literals<'c> {
 
 impl Literals<'_> {
     fn wrong(&mut self, at: &Expression, message: String) {
-        self.issues.add(Some(self.checked.places[at.id as usize]), message);
+        self.issues.add(Some(self.checked.offsets[at.id as usize]), message);
     }
 
     fn call(&mut self, node: &Expression, call: &Call) {

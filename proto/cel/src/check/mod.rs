@@ -31,7 +31,7 @@ pub(crate) enum Reference {
 #[derive(Debug)]
 pub(crate) struct Checked {
     pub root: Expression,
-    pub places: Vec<u32>,
+    pub offsets: Vec<u32>,
     /// By the numbers of the nodes.
     pub types: Vec<Type>,
     pub references: HashMap<u32, Reference>,
@@ -55,12 +55,12 @@ impl Checked {
 /// # Errors
 /// Everything that is wrong with it.
 pub(crate) fn check(environment: &Environment, text: &str) -> Result<Checked, Issues> {
-    let Parsing { root, places } = parse(text, environment.has_bind)?;
+    let Parsing { root, offsets } = parse(text, environment.has_bind)?;
     let mut checker = Checker {
         environment,
-        places: &places,
+        offsets: &offsets,
         issues: Issues::new(text),
-        types: vec![Type::Error; places.len()],
+        types: vec![Type::Error; offsets.len()],
         references: HashMap::new(),
         unifier: Unifier::default(),
         locals: Vec::new(),
@@ -69,14 +69,14 @@ pub(crate) fn check(environment: &Environment, text: &str) -> Result<Checked, Is
     let Checker { types, references, unifier, issues, .. } = checker;
     issues.into_result()?;
     let types = types.iter().map(|found| unifier.resolve(found, true)).collect();
-    let checked = Checked { root, places, types, references };
+    let checked = Checked { root, offsets, types, references };
     literals::check(&checked, text)?;
     Ok(checked)
 }
 
 struct Checker<'e> {
     environment: &'e Environment,
-    places: &'e [u32],
+    offsets: &'e [u32],
     issues: Issues,
     types: Vec<Type>,
     references: HashMap<u32, Reference>,
@@ -87,7 +87,7 @@ struct Checker<'e> {
 
 impl Checker<'_> {
     fn wrong(&mut self, id: u32, message: String) {
-        self.issues.add(Some(self.places[id as usize]), message);
+        self.issues.add(Some(self.offsets[id as usize]), message);
     }
 
     fn undeclared(&mut self, id: u32, name: &str) -> Type {
@@ -169,13 +169,13 @@ impl Checker<'_> {
     fn name(&mut self, id: u32, name: &str) -> Option<Type> {
         let plain = name.strip_prefix('.');
         let local = self.locals.iter().rposition(|(known, _)| **known == *name);
-        if let Some(place) = local {
-            self.references.insert(id, Reference::Local(place as u32));
-            return Some(self.locals[place].1.clone());
+        if let Some(slot) = local {
+            self.references.insert(id, Reference::Local(slot as u32));
+            return Some(self.locals[slot].1.clone());
         }
         let name = plain.unwrap_or(name);
-        if let Some((place, variable)) = self.environment.find(name) {
-            self.references.insert(id, Reference::Variable(place));
+        if let Some((slot, variable)) = self.environment.find(name) {
+            self.references.insert(id, Reference::Variable(slot));
             return Some(variable.clone());
         }
         let named = named_type(name)?;

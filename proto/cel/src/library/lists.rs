@@ -50,8 +50,8 @@ pub(super) const TABLE: &[Row] = &[
     ),
     ("max", |it| extreme(it, "max", Ordering::Less), ordered!("list_", "_max_", same)),
     ("min", |it| extreme(it, "min", Ordering::Greater), ordered!("list_", "_min_", same)),
-    ("indexOf", |it| find(it, |places| places.next()), &[("list_a_index_of_int", ".list(A) A -> int")]),
-    ("lastIndexOf", |it| find(it, |places| places.last()), &[("list_a_last_index_of_int", ".list(A) A -> int")]),
+    ("indexOf", |it| find(it, |indices| indices.next()), &[("list_a_index_of_int", ".list(A) A -> int")]),
+    ("lastIndexOf", |it| find(it, |indices| indices.last()), &[("list_a_last_index_of_int", ".list(A) A -> int")]),
     ("slice", slice, &[("list_slice", ".list(T) int int -> list(T)")]),
     (
         "flatten",
@@ -108,12 +108,12 @@ fn extreme<'a>(it: &[Value<'a>], name: &str, replace: Ordering) -> Result<'a> {
     best.ok_or_else(|| Error::new(format!("{name} called on empty list")))
 }
 
-type Places<'p> = &'p mut dyn Iterator<Item = usize>;
+type Indices<'p> = &'p mut dyn Iterator<Item = usize>;
 
-fn find<'a>(it: &[Value<'a>], pick: fn(Places<'_>) -> Option<usize>) -> Result<'a> {
+fn find<'a>(it: &[Value<'a>], pick: fn(Indices<'_>) -> Option<usize>) -> Result<'a> {
     let items = items(&it[0])?;
-    let mut places = items.iter().enumerate().filter(|(_, item)| equal(item, &it[1])).map(|(at, _)| at);
-    Ok(Value::Int(pick(&mut places).map_or(-1, |at| at as i64)))
+    let mut indices = items.iter().enumerate().filter(|(_, item)| equal(item, &it[1])).map(|(at, _)| at);
+    Ok(Value::Int(pick(&mut indices).map_or(-1, |at| at as i64)))
 }
 
 fn slice<'a>(it: &[Value<'a>]) -> Result<'a> {

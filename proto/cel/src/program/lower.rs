@@ -38,11 +38,11 @@ impl Lowering<'_> {
 
     fn node(&mut self, expression: &Expression) -> Node {
         match self.checked.references.get(&expression.id) {
-            Some(Reference::Variable(place)) => {
+            Some(Reference::Variable(slot)) => {
                 let points = expression.qualified_name().map_or(0, |name| name.matches('.').count());
-                return Node::Variable { place: *place, cost: 1 + points as u8 };
+                return Node::Variable { slot: *slot, cost: 1 + points as u8 };
             }
-            Some(Reference::Local(place)) => return Node::Local(*place),
+            Some(Reference::Local(slot)) => return Node::Local(*slot),
             Some(Reference::Type(found)) => return Node::Constant(Value::Type(Arc::new(found.clone()))),
             _ => (),
         }
@@ -154,16 +154,16 @@ impl Lowering<'_> {
     fn in_place(&mut self, call: &tree::Call) -> Option<Node> {
         let accumulator = call.arguments.first()?;
         let Kind::Ident(name) = &accumulator.kind else { return None };
-        let Some(Reference::Local(place)) = self.checked.references.get(&accumulator.id) else { return None };
+        let Some(Reference::Local(slot)) = self.checked.references.get(&accumulator.id) else { return None };
         if &**name != ACCUMULATOR {
             return None;
         }
         match (&*call.function, &call.arguments.get(1)?.kind) {
             (operator::ADD, Kind::List(elements)) => {
-                Some(Node::Append(Box::new(Append { place: *place, element: self.node(&elements[0].value) })))
+                Some(Node::Append(Box::new(Append { slot: *slot, element: self.node(&elements[0].value) })))
             }
             (operator::MAP_INSERT, _) => {
-                Some(Node::Insert(Box::new(Insert { place: *place, entry: self.nodes(&call.arguments[1..]) })))
+                Some(Node::Insert(Box::new(Insert { slot: *slot, entry: self.nodes(&call.arguments[1..]) })))
             }
             _ => None,
         }
@@ -188,7 +188,7 @@ impl Lowering<'_> {
         match value {
             Ok(value) => Node::Constant(value),
             Err(error) => {
-                self.issues.add(Some(self.checked.places[expression.id as usize]), error.to_string());
+                self.issues.add(Some(self.checked.offsets[expression.id as usize]), error.to_string());
                 node
             }
         }

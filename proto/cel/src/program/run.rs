@@ -51,13 +51,13 @@ impl<'a> Run<'a, '_> {
     pub(super) fn node(&mut self, node: &'a Node) -> Result<Value<'a>> {
         match node {
             Node::Constant(value) => Ok(value.clone()),
-            Node::Variable { place, cost } => {
+            Node::Variable { slot, cost } => {
                 self.pay((*cost).into())?;
-                self.scope.get(*place)
+                self.scope.get(*slot)
             }
-            Node::Local(place) => {
+            Node::Local(slot) => {
                 self.pay(1)?;
-                self.locals[*place as usize].clone()
+                self.locals[*slot as usize].clone()
             }
             Node::Select(select) => self.select(select),
             Node::Index(index) => self.index(index),
@@ -210,14 +210,14 @@ impl<'a> Run<'a, '_> {
         Ok(result)
     }
 
-    fn take(&mut self, place: u32) -> Result<Value<'a>> {
-        std::mem::replace(&mut self.locals[place as usize], Ok(Value::Null))
+    fn take(&mut self, slot: u32) -> Result<Value<'a>> {
+        std::mem::replace(&mut self.locals[slot as usize], Ok(Value::Null))
     }
 
     fn append(&mut self, append: &'a Append) -> Result<Value<'a>> {
         let element = self.node(&append.element)?;
         self.pay(2 + LIST)?;
-        match self.take(append.place)? {
+        match self.take(append.slot)? {
             Value::List(List::Made(mut items)) => {
                 Arc::make_mut(&mut items).push(element);
                 Ok(Value::List(List::Made(items)))
@@ -229,7 +229,7 @@ impl<'a> Run<'a, '_> {
     fn insert(&mut self, insert: &'a Insert) -> Result<Value<'a>> {
         let entry = self.nodes(&insert.entry)?;
         self.pay(2)?;
-        match self.take(insert.place)? {
+        match self.take(insert.slot)? {
             Value::Map(Map::Made(mut entries)) => {
                 insert_into(Arc::<Entries<'a>>::make_mut(&mut entries), &entry)?;
                 Ok(Value::Map(Map::Made(entries)))

@@ -60,8 +60,8 @@ impl<'a> Scope<'a> {
         self.spent.take()
     }
 
-    pub(super) fn get(&self, place: u32) -> Result<Value<'a>, Error> {
-        match self.slots.get(place as usize) {
+    pub(super) fn get(&self, slot: u32) -> Result<Value<'a>, Error> {
+        match self.slots.get(slot as usize) {
             Some(Slot::Value(value)) => Ok(value.clone()),
             Some(Slot::Failed(error)) => Err(error.clone()),
             Some(Slot::Program(name, program, state)) => {

@@ -14,14 +14,14 @@ type Unchanged = (Option<Expression>, Vec<Expression>);
 /// What the call stands for; the call's parts as they were, where it is no macro.
 pub(super) fn expand(
     parser: &mut Parser<'_>,
-    place: u32,
+    offset: u32,
     function: &str,
     target: Option<Expression>,
     arguments: Vec<Expression>,
 ) -> Result<Expression, Unchanged> {
     let count = arguments.len();
     let depth = 1 + target.iter().chain(&arguments).map(|part| part.depth).max().unwrap_or_default();
-    let mut make = Maker { parser, place, depth };
+    let mut make = Maker { parser, offset, depth };
     let Some(target) = target else {
         if (function, count) != ("has", 1) {
             return Err((None, arguments));

@@ -5,14 +5,14 @@ use super::tree::{ACCUMULATOR, Call, Comprehension, Element, Expression, Kind, L
 
 pub(super) struct Maker<'p, 't> {
     pub parser: &'p mut Parser<'t>,
-    pub place: u32,
+    pub offset: u32,
     /// How deep the call is: what it stands for counts as much.
     pub depth: u16,
 }
 
 impl Maker<'_, '_> {
     pub fn node(&mut self, kind: Kind) -> Expression {
-        Expression { id: self.parser.id(self.place), depth: self.depth, kind }
+        Expression { id: self.parser.id(self.offset), depth: self.depth, kind }
     }
 
     pub fn literal(&mut self, literal: Literal) -> Expression {
@@ -42,8 +42,8 @@ impl Maker<'_, '_> {
     }
 
     pub fn broken(&mut self, at: u32, message: &str) -> Expression {
-        let place = self.parser.place(at);
-        self.parser.issues.add(Some(place), message);
+        let offset = self.parser.offset(at);
+        self.parser.issues.add(Some(offset), message);
         self.node(Kind::Broken)
     }
 
@@ -52,7 +52,7 @@ impl Maker<'_, '_> {
         if self.parser.is_full() {
             return self.node(Kind::Broken);
         }
-        let id = self.parser.id(self.parser.place(of.id));
+        let id = self.parser.id(self.parser.offset(of.id));
         let kind = match &of.kind {
             Kind::Select(it) => Kind::Select(Box::new(Select {
                 operand: self.copy(&it.operand),
@@ -77,7 +77,7 @@ impl Maker<'_, '_> {
             Kind::Struct(name, it) => {
                 let mut fields = it.clone();
                 for field in &mut fields {
-                    field.id = self.parser.id(self.parser.place(field.id));
+                    field.id = self.parser.id(self.parser.offset(field.id));
                     field.value = self.copy(&field.value);
                 }
                 Kind::Struct(name.clone(), fields)

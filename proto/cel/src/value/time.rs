@@ -67,7 +67,7 @@ impl Timestamp {
             let digits = bytes.get(from..to)?;
             digits.iter().try_fold(0, |sum: i16, byte| byte.is_ascii_digit().then(|| sum * 10 + i16::from(byte - b'0')))
         };
-        let at = |place: usize, sign: u8| bytes.get(place) == Some(&sign);
+        let at = |index: usize, sign: u8| bytes.get(index) == Some(&sign);
         if !(at(4, b'-') && at(7, b'-') && at(10, b'T') && at(13, b':') && at(16, b':')) {
             return None;
         }

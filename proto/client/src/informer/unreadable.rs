@@ -59,10 +59,11 @@ impl Unreadable {
         let component = client.component();
         let recorder = self.recorder.get_or_init(|| EventRecorder::new(client, component, "", shutdown));
         // The decoder's words may quote a Secret's data, and more people can read events than logs.
-        let place = error.to_string().rsplit_once(" at line ").map(|(_, place)| format!(" (JSON line {place})"));
+        let location =
+            error.to_string().rsplit_once(" at line ").map(|(_, location)| format!(" (JSON line {location})"));
         let message = format!(
             "{component} cannot read this object{} and ignores its present state; correct or replace it",
-            place.unwrap_or_default()
+            location.unwrap_or_default()
         );
         recorder.warning(&object.reference, "Unreadable", message);
     }

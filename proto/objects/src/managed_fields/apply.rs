@@ -12,7 +12,7 @@ use super::last_applied;
 use super::merge::merge;
 use super::own::{check, fields};
 use super::prune::prune;
-use super::refusal::{Conflict, Conflicts, Refusal};
+use super::rejection::{Conflict, Conflicts, Rejection};
 use super::versions::{Versions, converted};
 use crate::meta;
 
@@ -43,7 +43,7 @@ pub async fn update(
     entries: &mut Entries,
     who: &Identity,
     now: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     if entries.is_empty() && !meta::uid(live).is_empty() {
         return Ok(());
     }
@@ -57,7 +57,7 @@ async fn take(
     entries: &mut Entries,
     who: &Identity,
     now: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let effects = Effects::of(versions, live, new, entries, who).await?;
     for entry in entries.others(who) {
         let changes = effects.on(&entry.who);
@@ -91,9 +91,9 @@ pub async fn apply(
     who: &Identity,
     force: bool,
     now: &str,
-) -> Result<Applied, Refusal> {
-    let place = versions.own();
-    check(place, config)?;
+) -> Result<Applied, Rejection> {
+    let node = versions.own();
+    check(node, config)?;
     if entries.is_empty() && !meta::uid(live).is_empty() {
         let before = Identity { manager: BEFORE_FIRST_APPLY.to_owned(), operation: Operation::Update, ..who.clone() };
         take(versions, &json!({}), live, &mut entries, &before, now).await?;
@@ -102,9 +102,9 @@ pub async fn apply(
         return merged(versions, live, config, entries, who, force, now).await;
     }
     let mut applied = match merged(versions, live, config, entries.clone(), who, force, now).await {
-        Err(Refusal::Conflicts(conflicts)) => {
+        Err(Rejection::Conflicts(conflicts)) => {
             // What the same client applied in its old way is its own.
-            let Some(own) = last_applied::fields(place, live, &who.api_version) else { return Err(conflicts.into()) };
+            let Some(own) = last_applied::fields(node, live, &who.api_version) else { return Err(conflicts.into()) };
             let left: Vec<_> = conflicts.0.into_iter().filter(|conflict| !own.contains(&conflict.path)).collect();
             if !left.is_empty() {
                 return Err(Conflicts(left).into());
@@ -125,15 +125,15 @@ async fn merged(
     who: &Identity,
     force: bool,
     now: &str,
-) -> Result<Applied, Refusal> {
-    let (place, has_applied) = (versions.own(), entries.find(who).is_some());
-    let mut object = merge(place, live, config)?;
+) -> Result<Applied, Rejection> {
+    let (node, has_applied) = (versions.own(), entries.find(who).is_some());
+    let mut object = merge(node, live, config)?;
     let own = entries.entry(who);
     let last_fields = std::mem::take(&mut own.fields);
     let mut last = own.clone();
     last.fields = last_fields;
     own.who.api_version = who.api_version.clone();
-    own.fields = fields(place, config)?;
+    own.fields = fields(node, config)?;
     if has_applied {
         // Mostly a manager applies the fields that it applied before.
         if !own.fields.covers(&last.fields) || last.who.api_version != who.api_version {
@@ -179,11 +179,11 @@ impl Effects {
         new: &Value,
         entries: &Entries,
         who: &Identity,
-    ) -> Result<Effects, Refusal> {
-        let changes = |place, live: &Value, new: &Value| {
-            let mut changes = compare(place, live, new)?;
+    ) -> Result<Effects, Rejection> {
+        let changes = |node, live: &Value, new: &Value| {
+            let mut changes = compare(node, live, new)?;
             changes.set.subtract(&OWNERLESS);
-            Ok::<_, Refusal>(changes)
+            Ok::<_, Rejection>(changes)
         };
         let mut effects = Effects { own: changes(versions.own(), live, new)?, others: BTreeMap::new() };
         if effects.own == Changes::default() || meta::uid(live).is_empty() {
@@ -191,9 +191,9 @@ impl Effects {
         }
         for entry in &entries.0 {
             let version = &entry.who.api_version;
-            if let Some(place) = versions.other(version).filter(|_| !effects.others.contains_key(version)) {
+            if let Some(node) = versions.other(version).filter(|_| !effects.others.contains_key(version)) {
                 let [live, new] = converted(versions, [live.clone(), new.clone()], &who.api_version, version).await?;
-                effects.others.insert(version.clone(), changes(place, &live, &new)?);
+                effects.others.insert(version.clone(), changes(node, &live, &new)?);
             }
         }
         Ok(effects)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::field_set::{FieldSet, Node};
-use super::place::{Form, Place};
+use super::schema_node::{Form, SchemaNode};
 use super::{Malformed, PathElement, list};
 use crate::value::equal;
 
@@ -16,17 +16,17 @@ pub(super) struct Changes {
     pub removed: FieldSet,
 }
 
-pub(super) fn compare(place: Place<'_>, old: &Value, new: &Value) -> Result<Changes, Malformed> {
+pub(super) fn compare(node: SchemaNode<'_>, old: &Value, new: &Value) -> Result<Changes, Malformed> {
     let mut changes = (Node::default(), Node::default());
     if !equal(old, new) {
-        walk(place, Some(old), Some(new), &mut changes)?;
+        walk(node, Some(old), Some(new), &mut changes)?;
     }
     Ok(Changes { set: changes.0.below, removed: changes.1.below })
 }
 
 /// Fills the nodes of one place: of what was set, and of what was removed.
 fn walk(
-    place: Place<'_>,
+    node: SchemaNode<'_>,
     old: Option<&Value>,
     new: Option<&Value>,
     (set, removed): &mut (Node, Node),
@@ -35,7 +35,7 @@ fn walk(
     let form = match (old, new) {
         // A value that changed between a scalar and an object, where the schema leaves it open.
         (Some(old), Some(new)) if old.is_object() != new.is_object() && !old.is_null() && !new.is_null() => Form::Whole,
-        _ => place.form(shown),
+        _ => node.form(shown),
     };
     let is_blank = |value: Option<&Value>| match value {
         Some(Value::Object(members)) => members.is_empty(),
@@ -52,9 +52,9 @@ fn walk(
         return Ok(());
     }
     if matches!(form, Form::Members) {
-        members(place, old, new, set, removed)?
+        members(node, old, new, set, removed)?
     } else {
-        items(place, old, new, set, removed)?
+        items(node, old, new, set, removed)?
     }
     set.member |= old.is_none();
     removed.member |= new.is_none();
@@ -62,7 +62,7 @@ fn walk(
 }
 
 fn members(
-    place: Place<'_>,
+    node: SchemaNode<'_>,
     old: Option<&Value>,
     new: Option<&Value>,
     set: &mut Node,
@@ -77,18 +77,18 @@ fn members(
         if before.zip(after).is_some_and(|(before, after)| equal(before, after)) {
             continue;
         }
-        let (place, _) = place.member(name);
-        if let Some(unset) = place.unset() {
+        let (node, _) = node.member(name);
+        if let Some(unset) = node.unset() {
             before = before.or(old.and(Some(unset)));
             after = after.or(new.and(Some(unset)));
         }
-        descend(place, PathElement::Field(name.clone()), before, after, set, removed)?;
+        descend(node, PathElement::Field(name.clone()), before, after, set, removed)?;
     }
     Ok(())
 }
 
 fn items(
-    place: Place<'_>,
+    schema_node: SchemaNode<'_>,
     old: Option<&Value>,
     new: Option<&Value>,
     set: &mut Node,
@@ -96,7 +96,7 @@ fn items(
 ) -> Result<(), Malformed> {
     let mut by_name: BTreeMap<PathElement, [Vec<&Value>; 2]> = BTreeMap::new();
     for (side, list) in [old, new].into_iter().enumerate() {
-        for (element, item) in list::items(place, list)? {
+        for (element, item) in list::items(schema_node, list)? {
             by_name.entry(element).or_default()[side].push(item);
         }
     }
@@ -105,7 +105,7 @@ fn items(
             continue;
         }
         if before.len() <= 1 && after.len() <= 1 {
-            descend(place.item(), element, before.first().copied(), after.first().copied(), set, removed)?;
+            descend(schema_node.item(), element, before.first().copied(), after.first().copied(), set, removed)?;
             continue;
         }
         // What stands twice is compared as a whole.
@@ -116,7 +116,7 @@ fn items(
 }
 
 fn descend(
-    place: Place<'_>,
+    node: SchemaNode<'_>,
     element: PathElement,
     old: Option<&Value>,
     new: Option<&Value>,
@@ -124,7 +124,7 @@ fn descend(
     removed: &mut Node,
 ) -> Result<(), Malformed> {
     let mut below = (Node::default(), Node::default());
-    walk(place, old, new, &mut below).map_err(|wrong| wrong.below(&element))?;
+    walk(node, old, new, &mut below).map_err(|wrong| wrong.below(&element))?;
     if !below.1.is_empty() {
         removed.below.put(element.clone(), below.1);
     }

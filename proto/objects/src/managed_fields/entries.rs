@@ -63,7 +63,7 @@ impl Entries {
     /// Reads `metadata.managedFields`, in which null is nothing.
     pub fn decode(managed_fields: &Value) -> Result<Entries, String> {
         let entries = managed_fields.as_array().map_or(&[][..], Vec::as_slice).iter().enumerate();
-        entries.map(|(place, entry)| Entry::decode(place, entry)).collect::<Result<_, _>>().map(Entries)
+        entries.map(|(index, entry)| Entry::decode(index, entry)).collect::<Result<_, _>>().map(Entries)
     }
 
     /// The same of a stored list, for nothing but an [`update`](super::update) from `live` to `new` by a writer of `api_version`. Most
@@ -91,7 +91,7 @@ impl Entries {
                 None => false,
             }
         };
-        let decode = |(place, entry): (usize, &mut Value)| {
+        let decode = |(index, entry): (usize, &mut Value)| {
             let mut untouched = Vec::new();
             if let Some(fields) = entry.get_mut("fieldsV1").and_then(Value::as_object_mut) {
                 fields.retain(|key, below| {
@@ -102,7 +102,7 @@ impl Entries {
                     !is_untouched
                 });
             }
-            Ok(Entry { untouched, ..Entry::decode(place, entry)? })
+            Ok(Entry { untouched, ..Entry::decode(index, entry)? })
         };
         entries.iter_mut().enumerate().map(decode).collect::<Result<_, _>>().map(Entries)
     }
@@ -126,7 +126,7 @@ impl Entries {
 
     /// The entry of this one, made if there is none.
     pub(super) fn entry(&mut self, who: &Identity) -> &mut Entry {
-        let place = self.0.iter().position(|entry| entry.who.is(who)).unwrap_or_else(|| {
+        let index = self.0.iter().position(|entry| entry.who.is(who)).unwrap_or_else(|| {
             self.0.push(Entry {
                 who: who.clone(),
                 time: String::new(),
@@ -135,7 +135,7 @@ impl Entries {
             });
             self.0.len() - 1
         });
-        &mut self.0[place]
+        &mut self.0[index]
     }
 
     pub(super) fn others(&mut self, who: &Identity) -> impl Iterator<Item = &mut Entry> {
@@ -175,7 +175,7 @@ impl Entries {
 }
 
 impl Entry {
-    fn decode(place: usize, entry: &Value) -> Result<Entry, String> {
+    fn decode(index: usize, entry: &Value) -> Result<Entry, String> {
         let text = |field: &str| entry.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
         let operation = match text("operation").as_str() {
             "Apply" => Operation::Apply,
@@ -188,8 +188,8 @@ impl Entry {
         }
         match text("fieldsType").as_str() {
             "FieldsV1" => {}
-            "" => return Err(format!("missing fieldsType in managed fields entry {place}")),
-            other => return Err(format!("invalid fieldsType {other:?} in managed fields entry {place}")),
+            "" => return Err(format!("missing fieldsType in managed fields entry {index}")),
+            other => return Err(format!("invalid fieldsType {other:?} in managed fields entry {index}")),
         }
         let fields = match entry.get("fieldsV1") {
             None | Some(Value::Null) => FieldSet::default(),

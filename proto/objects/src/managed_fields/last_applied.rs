@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::compare::compare;
 use super::own;
-use super::place::Place;
+use super::schema_node::SchemaNode;
 use crate::meta;
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -16,13 +16,13 @@ pub(super) const MANAGER: &str = "kubectl";
 const ANNOTATIONS: usize = 256 * 1024;
 
 /// The fields that were applied last and still are as they were applied. None: there is no such configuration.
-pub(super) fn fields(place: Place<'_>, live: &Value, api_version: &str) -> Option<BTreeSet<String>> {
+pub(super) fn fields(node: SchemaNode<'_>, live: &Value, api_version: &str) -> Option<BTreeSet<String>> {
     let last: Value = serde_json::from_str(meta::annotation(live, ANNOTATION)?).ok()?;
     if meta::api_version(&last) != api_version {
         return None;
     }
-    let mut own = own::fields(place, &last).ok()?;
-    let changes = compare(place, &last, live).ok()?;
+    let mut own = own::fields(node, &last).ok()?;
+    let changes = compare(node, &last, live).ok()?;
     own.subtract(&changes.set);
     own.subtract(&changes.removed);
     Some(own.paths().into_iter().collect())

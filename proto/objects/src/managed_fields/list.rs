@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::path::Scalar;
-use super::place::Place;
+use super::schema_node::SchemaNode;
 use super::{Malformed, PathElement};
 
 /// The items of a list by what they are called, in the list's order. One that stands twice is there twice.
-pub(super) fn items<'v>(place: Place<'_>, list: Option<&'v Value>) -> Result<Vec<(PathElement, &'v Value)>, Malformed> {
+pub(super) fn items<'v>(
+    node: SchemaNode<'_>,
+    list: Option<&'v Value>,
+) -> Result<Vec<(PathElement, &'v Value)>, Malformed> {
     let list = list.and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-    let name = |(index, item): (usize, &'v Value)| match element(place, item) {
+    let name = |(index, item): (usize, &'v Value)| match element(node, item) {
         Ok(element) => Ok((element, item)),
         Err(problem) => Err(Malformed::new(format!("element {index}: {problem}"))),
     };
@@ -20,10 +23,10 @@ pub(super) fn items<'v>(place: Place<'_>, list: Option<&'v Value>) -> Result<Vec
 
 /// The same, where no item may stand twice.
 pub(super) fn distinct<'v>(
-    place: Place<'_>,
+    node: SchemaNode<'_>,
     list: Option<&'v Value>,
 ) -> Result<Vec<(PathElement, &'v Value)>, Malformed> {
-    let items = items(place, list)?;
+    let items = items(node, list)?;
     let mut seen = BTreeMap::new();
     for (element, _) in &items {
         if seen.insert(element, ()).is_some() {
@@ -33,11 +36,11 @@ pub(super) fn distinct<'v>(
     Ok(items)
 }
 
-fn element(place: Place<'_>, item: &Value) -> Result<PathElement, String> {
-    if matches!(place, Place::Open) {
+fn element(node: SchemaNode<'_>, item: &Value) -> Result<PathElement, String> {
+    if matches!(node, SchemaNode::Open) {
         return Err("invalid indexing of non-associative list".to_owned());
     }
-    let mut keys = place.keys().peekable();
+    let mut keys = node.keys().peekable();
     if keys.peek().is_none() {
         return match item {
             Value::Object(_) => Err("associative list without keys has an element that's a map type".to_owned()),
@@ -50,13 +53,13 @@ fn element(place: Place<'_>, item: &Value) -> Result<PathElement, String> {
         let what = if item.is_null() { "a null element" } else { "non-map elements" };
         return Err(format!("associative list with keys may not have {what}"));
     };
-    let default = |key: &str| place.item().member(key).0.default();
+    let default = |key: &str| node.item().member(key).0.default();
     // A key that is neither given nor has a default is no part of the name.
     let given =
         keys.filter_map(|key| Some((key.to_owned(), Scalar(members.get(key).or_else(|| default(key))?.clone()))));
     let mut given: Vec<_> = given.collect();
     if given.is_empty() {
-        let keys: Vec<_> = place.keys().map(|key| format!("{key:?}")).collect();
+        let keys: Vec<_> = node.keys().map(|key| format!("{key:?}")).collect();
         return Err(format!(
             "associative list with keys has an element that omits all key fields [{}] (and doesn't have default values for any \
              key fields)",

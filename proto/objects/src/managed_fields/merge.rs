@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Map, Value};
 
-use super::place::{Form, Place};
+use super::schema_node::{Form, SchemaNode};
 use super::{Malformed, PathElement, list};
 use crate::value::{equal, find};
 
 /// The live value with what the configuration says.
-pub(super) fn merge(place: Place<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
-    let has_parts = |value: &Value| match (place.form(value), value) {
+pub(super) fn merge(node: SchemaNode<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
+    let has_parts = |value: &Value| match (node.form(value), value) {
         (Form::Members, Value::Object(members)) => !members.is_empty(),
         (Form::Items, Value::Array(items)) => !items.is_empty(),
         _ => false,
@@ -19,20 +19,20 @@ pub(super) fn merge(place: Place<'_>, live: &Value, config: &Value) -> Result<Va
     if config.is_null() && has_parts(live) {
         return Ok(live.clone());
     }
-    match (place.form(config), live, config) {
-        (Form::Members, Value::Object(live), Value::Object(config)) => members(place, live, config),
+    match (node.form(config), live, config) {
+        (Form::Members, Value::Object(live), Value::Object(config)) => members(node, live, config),
         (Form::Items, Value::Array(old), Value::Array(new)) if !old.is_empty() || !new.is_empty() => {
-            items(place, live, config)
+            items(node, live, config)
         }
         _ => Ok(config.clone()),
     }
 }
 
-fn members(place: Place<'_>, live: &Map<String, Value>, config: &Map<String, Value>) -> Result<Value, Malformed> {
+fn members(node: SchemaNode<'_>, live: &Map<String, Value>, config: &Map<String, Value>) -> Result<Value, Malformed> {
     let mut merged = Map::with_capacity(live.len());
     for (name, live) in live {
         let value = match find(config, name) {
-            Some(value) if !equal(live, value) => merge(place.member(name).0, live, value)
+            Some(value) if !equal(live, value) => merge(node.member(name).0, live, value)
                 .map_err(|wrong| wrong.below(&PathElement::Field(name.clone())))?,
             _ => live.clone(),
         };
@@ -44,9 +44,9 @@ fn members(place: Place<'_>, live: &Map<String, Value>, config: &Map<String, Val
 }
 
 /// The items of the configuration in its order; those that only the live list has stay where they stand among them.
-fn items(place: Place<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
-    let live = list::items(place, Some(live))?;
-    let config = list::distinct(place, Some(config))?;
+fn items(node: SchemaNode<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
+    let live = list::items(node, Some(live))?;
+    let config = list::distinct(node, Some(config))?;
     let mut lives: BTreeMap<&PathElement, Option<&Value>> = BTreeMap::new();
     for (element, item) in &live {
         // What stands twice is not merged, but replaced.
@@ -82,7 +82,7 @@ fn items(place: Place<'_>, live: &Value, config: &Value) -> Result<Value, Malfor
             continue;
         };
         merged.push(match lives.get(element) {
-            Some(Some(live)) => merge(place.item(), live, item).map_err(|wrong| wrong.below(element))?,
+            Some(Some(live)) => merge(node.item(), live, item).map_err(|wrong| wrong.below(element))?,
             _ => (*item).clone(),
         });
         done.insert(element);

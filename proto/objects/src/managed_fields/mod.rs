@@ -13,10 +13,10 @@ mod merge;
 mod overlay;
 mod own;
 mod path;
-mod place;
 mod prune;
-mod refusal;
+mod rejection;
 mod remove;
+mod schema_node;
 mod versions;
 
 pub use self::apply::{Applied, apply, update};
@@ -24,8 +24,8 @@ pub use self::entries::{Entries, Identity, Operation, is_reset};
 pub use self::field_set::FieldSet;
 pub use self::overlay::{Misfit, overlay};
 pub use self::path::PathElement;
-pub use self::place::Place;
-pub use self::refusal::{Conflict, Conflicts, Refusal};
+pub use self::rejection::{Conflict, Conflicts, Rejection};
+pub use self::schema_node::SchemaNode;
 pub use self::versions::Versions;
 
 /// Why an object cannot be compared or merged: the place, and what is wrong there.
@@ -50,3 +50,9 @@ impl Malformed {
 
 #[cfg(test)]
 mod tests;
+
+// Their names in earlier releases.
+#[doc(hidden)]
+pub use Rejection as Refusal;
+#[doc(hidden)]
+pub use SchemaNode as Place;

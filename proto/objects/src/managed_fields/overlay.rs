@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::merge::merge;
 use super::own::check;
-use super::place::{Form, Place};
+use super::schema_node::{Form, SchemaNode};
 use super::{Malformed, PathElement};
 
 /// Why a configuration cannot be applied.
@@ -19,27 +19,27 @@ pub enum Misfit {
 }
 
 /// The object with what the configuration says, which may say nothing of what has one owner as a whole.
-pub fn overlay<'s>(schema: impl Into<Place<'s>>, object: &Value, config: &Value) -> Result<Value, Misfit> {
-    let place = schema.into();
-    check(place, config).map_err(Misfit::Unknown)?;
+pub fn overlay<'s>(schema: impl Into<SchemaNode<'s>>, object: &Value, config: &Value) -> Result<Value, Misfit> {
+    let node = schema.into();
+    check(node, config).map_err(Misfit::Unknown)?;
     let mut atomic = Vec::new();
-    find_atomic(place, config, "", &mut atomic);
+    find_atomic(node, config, "", &mut atomic);
     if !atomic.is_empty() {
         return Err(Misfit::Atomic(atomic));
     }
-    merge(place, object, config).map_err(Misfit::Unmergeable)
+    merge(node, object, config).map_err(Misfit::Unmergeable)
 }
 
-fn find_atomic(place: Place<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
-    if (value.is_object() || value.is_array()) && matches!(place.form(value), Form::Whole) {
+fn find_atomic(node: SchemaNode<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
+    if (value.is_object() || value.is_array()) && matches!(node.form(value), Form::Whole) {
         found.push(path.to_owned());
     }
     for (name, value) in value.as_object().into_iter().flatten() {
         let below = format!("{path}{}", PathElement::Field(name.clone()));
-        find_atomic(place.member(name).0, value, &below, found);
+        find_atomic(node.member(name).0, value, &below, found);
     }
     for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-        find_atomic(place.item(), item, &format!("{path}[{index}]"), found);
+        find_atomic(node.item(), item, &format!("{path}[{index}]"), found);
     }
 }
 

@@ -60,8 +60,8 @@ impl fmt::Display for PathElement {
         match self {
             PathElement::Field(name) => write!(formatter, ".{name}"),
             PathElement::Key(fields) => {
-                for (place, (name, value)) in fields.iter().enumerate() {
-                    write!(formatter, "{}{name}={}", if place == 0 { "[" } else { "," }, value.0)?;
+                for (position, (name, value)) in fields.iter().enumerate() {
+                    write!(formatter, "{}{name}={}", if position == 0 { "[" } else { "," }, value.0)?;
                 }
                 write!(formatter, "]")
             }

@@ -8,22 +8,22 @@ use super::entries::{Entries, Entry};
 use super::own::{fields, with_named};
 use super::remove::remove;
 use super::versions::{Versions, converted};
-use super::{FieldSet, Malformed, Place, Refusal};
+use super::{FieldSet, Malformed, Rejection, SchemaNode};
 
 /// The merged object in one version.
 struct Whole<'a> {
-    place: Place<'a>,
+    node: SchemaNode<'a>,
     object: Value,
 }
 
 impl Whole<'_> {
     fn without(&self, set: &FieldSet) -> Result<Value, Malformed> {
-        Ok(remove(self.place, &self.object, set)?.unwrap_or_else(|| json!({})))
+        Ok(remove(self.node, &self.object, set)?.unwrap_or_else(|| json!({})))
     }
 
     /// The fields that a part of it lacks.
     fn beyond(&self, part: &Value) -> Result<FieldSet, Malformed> {
-        let named = |value| Ok::<_, Malformed>(with_named(&fields(self.place, value)?, self.place));
+        let named = |value| Ok::<_, Malformed>(with_named(&fields(self.node, value)?, self.node));
         let mut lacking = named(&self.object)?;
         lacking.subtract(&named(part)?);
         Ok(lacking)
@@ -32,7 +32,7 @@ impl Whole<'_> {
     /// The part with the fields that have an owner.
     fn completed(&self, part: &Value, owned: &FieldSet) -> Result<Value, Malformed> {
         let mut ownerless = self.beyond(part)?;
-        ownerless.subtract(&with_named(owned, self.place));
+        ownerless.subtract(&with_named(owned, self.node));
         self.without(&ownerless)
     }
 }
@@ -44,18 +44,18 @@ pub(super) async fn prune<'a>(
     entries: &'a Entries,
     last: &'a Entry,
     own: &'a str,
-) -> Result<Value, Refusal> {
+) -> Result<Value, Rejection> {
     let version_of = |entry: &'a Entry| versions.other(&entry.who.api_version).map_or(own, |_| &entry.who.api_version);
     let mut owned: BTreeMap<&str, FieldSet> = BTreeMap::new();
     for entry in &entries.0 {
         owned.entry(version_of(entry)).or_default().add(&entry.fields);
     }
     let whole =
-        |version, [object]: [Value; 1]| Whole { place: versions.other(version).unwrap_or(versions.own()), object };
+        |version, [object]: [Value; 1]| Whole { node: versions.other(version).unwrap_or(versions.own()), object };
 
     let former = version_of(last);
     let first = whole(former, converted(versions, [merged.clone()], own, former).await?);
-    let last = with_named(&last.fields, first.place);
+    let last = with_named(&last.fields, first.node);
     let mut part = first.completed(&first.without(&last)?, &owned.remove(former).unwrap_or_default())?;
     let mut present = former;
     for (version, owned) in owned {

@@ -3,15 +3,19 @@
 use serde_json::{Value, json};
 
 use super::field_set::FieldSet;
-use super::place::{Form, Place};
+use super::schema_node::{Form, SchemaNode};
 use super::{Malformed, PathElement, list};
 
 /// What is left of a value; None where nothing is.
-pub(super) fn remove(place: Place<'_>, value: &Value, fields: &FieldSet) -> Result<Option<Value>, Malformed> {
+pub(super) fn remove(
+    schema_node: SchemaNode<'_>,
+    value: &Value,
+    fields: &FieldSet,
+) -> Result<Option<Value>, Malformed> {
     if fields.is_empty() {
         return Ok(Some(value.clone()));
     }
-    match (place.form(value), value) {
+    match (schema_node.form(value), value) {
         // The set is of a time at which the parts had owners.
         (Form::Whole, Value::Object(_) | Value::Array(_)) => Ok(None),
         (Form::Members, Value::Object(members)) if !members.is_empty() => {
@@ -21,8 +25,8 @@ pub(super) fn remove(place: Place<'_>, value: &Value, fields: &FieldSet) -> Resu
                 let kept = match fields.get(&element) {
                     Some(node) if node.member => None,
                     Some(node) => {
-                        let left =
-                            remove(place.member(name).0, value, &node.below).map_err(|wrong| wrong.below(&element))?;
+                        let left = remove(schema_node.member(name).0, value, &node.below)
+                            .map_err(|wrong| wrong.below(&element))?;
                         // Only its parts are named, so it stays: somebody may own it as an empty map or list.
                         left.or_else(|| Some(if value.is_array() { json!([]) } else { json!({}) }))
                     }
@@ -36,12 +40,11 @@ pub(super) fn remove(place: Place<'_>, value: &Value, fields: &FieldSet) -> Resu
         }
         (Form::Items, Value::Array(items)) if !items.is_empty() => {
             let mut left = Vec::new();
-            for (element, item) in list::items(place, Some(value))? {
+            for (element, item) in list::items(schema_node, Some(value))? {
                 match fields.get(&element) {
                     Some(node) if node.member => {}
-                    Some(node) => {
-                        left.extend(remove(place.item(), item, &node.below).map_err(|wrong| wrong.below(&element))?)
-                    }
+                    Some(node) => left
+                        .extend(remove(schema_node.item(), item, &node.below).map_err(|wrong| wrong.below(&element))?),
                     None => left.push(item.clone()),
                 }
             }

@@ -9,11 +9,11 @@ const NOW: &str = "2026-01-02T03:04:05Z";
 struct Deployment;
 
 impl Versions for Deployment {
-    fn own(&self) -> Place<'_> {
+    fn own(&self) -> SchemaNode<'_> {
         schema::builtin().kind("apps", "v1", "Deployment").into()
     }
 
-    fn other(&self, _: &str) -> Option<Place<'_>> {
+    fn other(&self, _: &str) -> Option<SchemaNode<'_>> {
         None
     }
 
@@ -43,7 +43,7 @@ fn created(spec: Value) -> (Value, Entries) {
     (object, entries)
 }
 
-fn applied(live: &(Value, Entries), manager: &str, spec: Value, force: bool) -> Result<(Value, Entries), Refusal> {
+fn applied(live: &(Value, Entries), manager: &str, spec: Value, force: bool) -> Result<(Value, Entries), Rejection> {
     let who = who(manager, Operation::Apply);
     block_on(apply(&Deployment, &live.0, &config(spec), live.1.clone(), &who, force, NOW))
         .map(|new| (new.object, new.entries))

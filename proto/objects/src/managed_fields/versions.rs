@@ -2,16 +2,16 @@
 
 use serde_json::Value;
 
-use super::Place;
+use super::SchemaNode;
 use crate::status::StatusError;
 
 /// The versions of a kind, as the writer of one of them sees them.
 pub trait Versions: Sync {
     /// The writer's schema.
-    fn own(&self) -> Place<'_>;
+    fn own(&self) -> SchemaNode<'_>;
 
     /// The schema of a version whose fields may have other names than the writer's.
-    fn other(&self, api_version: &str) -> Option<Place<'_>>;
+    fn other(&self, api_version: &str) -> Option<SchemaNode<'_>>;
 
     /// States or parts of one object in another version, as many and in their order. No defaults are filled in.
     fn convert(

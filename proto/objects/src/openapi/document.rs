@@ -21,8 +21,8 @@ use super::resource::{Foreign, Served};
 
 /// What clients ask for the v2 document in protobuf by.
 pub const V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
-/// What the answer to it is called.
-pub const V2_PROTOBUF_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+/// What the response to it is called.
+pub const V2_PROTOBUF_RESPONSE: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 const TITLE: &str = "Kubernetes";
 
@@ -97,7 +97,7 @@ impl Documents {
         Documents { resources, others, version: version.to_owned(), groups, digest, made: Mutex::new(made) }
     }
 
-    /// The answer to `/openapi/v3`: where each group version's document is, with a hash to cache it by.
+    /// The response to `/openapi/v3`: where each group version's document is, with a hash to cache it by.
     pub fn v3_index(&self) -> Value {
         let mut paths = Map::new();
         for (path, digest) in &self.groups {

@@ -141,9 +141,9 @@ fn operation(out: &mut Buffer, value: &Value) {
                 nested(out, 2, |out| {
                     nested(out, 1, |out| {
                         text(out, 1, &response["description"]);
-                        if let Some(answer) = response.get("schema") {
+                        if let Some(reply) = response.get("schema") {
                             // SchemaItem.schema
-                            nested(out, 2, |out| nested(out, 1, |out| schema(out, answer)));
+                            nested(out, 2, |out| nested(out, 1, |out| schema(out, reply)));
                         }
                     });
                 });

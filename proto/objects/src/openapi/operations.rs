@@ -27,7 +27,7 @@ struct Operation {
     action: &'static str,
     parameters: Vec<&'static Parameter>,
     body: Option<String>,
-    answer: String,
+    response: String,
     codes: &'static [(&'static str, &'static str)],
 }
 
@@ -77,7 +77,7 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
             action: "post",
             parameters: WRITE.iter().collect(),
             body: Some(own.clone()),
-            answer: own.clone(),
+            response: own.clone(),
             codes: &[OK, CREATED, ACCEPTED],
         });
     }
@@ -88,7 +88,7 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
             action: "deletecollection",
             parameters: DELETE.iter().chain(LIST.iter().filter(|listed| listed.name != "watch")).collect(),
             body: Some(DELETE_OPTIONS.to_owned()),
-            answer: STATUS.to_owned(),
+            response: STATUS.to_owned(),
             codes: &[OK],
         });
     }
@@ -110,7 +110,7 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
             action: "delete",
             parameters: DELETE.iter().collect(),
             body: Some(DELETE_OPTIONS.to_owned()),
-            answer: STATUS.to_owned(),
+            response: STATUS.to_owned(),
             codes: &[OK, ACCEPTED],
         });
     }
@@ -132,7 +132,7 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
                 action: "post",
                 parameters: WRITE.iter().collect(),
                 body: Some(body.clone()),
-                answer: body.clone(),
+                response: body.clone(),
                 codes: &[OK, CREATED, ACCEPTED],
             });
         }
@@ -152,7 +152,7 @@ fn listing(list: &str) -> Operation {
         action: "list",
         parameters: LIST.iter().collect(),
         body: None,
-        answer: list.to_owned(),
+        response: list.to_owned(),
         codes: &[OK],
     }
 }
@@ -167,7 +167,7 @@ fn named_operations(has: &dyn Fn(&str) -> bool, body: &str) -> Vec<Operation> {
             action: "get",
             parameters: Vec::new(),
             body: None,
-            answer: body.to_owned(),
+            response: body.to_owned(),
             codes: &[OK],
         });
     }
@@ -178,7 +178,7 @@ fn named_operations(has: &dyn Fn(&str) -> bool, body: &str) -> Vec<Operation> {
             action: "put",
             parameters: WRITE.iter().collect(),
             body: Some(body.to_owned()),
-            answer: body.to_owned(),
+            response: body.to_owned(),
             codes: &[OK, CREATED],
         });
     }
@@ -189,7 +189,7 @@ fn named_operations(has: &dyn Fn(&str) -> bool, body: &str) -> Vec<Operation> {
             action: "patch",
             parameters: WRITE.iter().chain([&FORCE]).collect(),
             body: Some(PATCH.to_owned()),
-            answer: body.to_owned(),
+            response: body.to_owned(),
             codes: &[OK, CREATED],
         });
     }
@@ -242,7 +242,7 @@ impl Writer<'_> {
             ("patch", false) => PATCHES,
             _ => &["*/*"],
         };
-        let answer = json!({"$ref": self.dialect.reference(&operation.answer)});
+        let response = json!({"$ref": self.dialect.reference(&operation.response)});
         let body = operation.body.as_ref().map(|body| json!({"$ref": self.dialect.reference(body)}));
         // A body of delete options may be left out.
         let is_required = !operation.action.starts_with("delete");
@@ -260,7 +260,7 @@ impl Writer<'_> {
                 out["produces"] = json!(produces);
                 out["schemes"] = json!(["https"]);
                 for (code, text) in operation.codes {
-                    responses.insert((*code).to_owned(), json!({"description": text, "schema": answer}));
+                    responses.insert((*code).to_owned(), json!({"description": text, "schema": response}));
                 }
             }
             Dialect::V3 => {
@@ -273,7 +273,7 @@ impl Writer<'_> {
                     }
                 }
                 let content: Map<String, Value> =
-                    produces.iter().map(|media| ((*media).to_owned(), json!({"schema": answer}))).collect();
+                    produces.iter().map(|media| ((*media).to_owned(), json!({"schema": response}))).collect();
                 for (code, text) in operation.codes {
                     responses.insert((*code).to_owned(), json!({"description": text, "content": content}));
                 }

@@ -7,19 +7,19 @@ use super::definitions::Dialect;
 pub(super) struct Parameter {
     pub name: &'static str,
     kind: &'static str,
-    place: &'static str,
+    location: &'static str,
     description: &'static str,
 }
 
 const fn query(name: &'static str, kind: &'static str, description: &'static str) -> Parameter {
-    Parameter { name, kind, place: "query", description }
+    Parameter { name, kind, location: "query", description }
 }
 
 pub(super) static PRETTY: Parameter = query("pretty", "string", "If 'true', the response is indented.");
 pub(super) static NAMESPACE: Parameter =
-    Parameter { name: "namespace", kind: "string", place: "path", description: "namespace of the object" };
+    Parameter { name: "namespace", kind: "string", location: "path", description: "namespace of the object" };
 pub(super) static NAME: Parameter =
-    Parameter { name: "name", kind: "string", place: "path", description: "name of the object" };
+    Parameter { name: "name", kind: "string", location: "path", description: "name of the object" };
 
 /// Of POST, PUT and PATCH. kubectl looks for `fieldValidation` and `dryRun` on PATCH to learn what the server can do.
 pub(super) static WRITE: &[Parameter] = &[
@@ -61,8 +61,8 @@ pub(super) static DELETE: &[Parameter] = &[
 
 impl Parameter {
     pub fn write(&self, dialect: Dialect) -> Value {
-        let mut out = json!({"name": self.name, "in": self.place, "description": self.description});
-        if self.place == "path" {
+        let mut out = json!({"name": self.name, "in": self.location, "description": self.description});
+        if self.location == "path" {
             out["required"] = Value::Bool(true);
         }
         match dialect {

@@ -62,14 +62,14 @@ fn standard(mut operation: Value, object: &Value) -> Option<Value> {
 
 /// The pointer with its negative indexes counted from the start. Who `inserts` counts from the end that the list will have.
 fn from_start(pointer: &str, object: &Value, inserts: bool) -> String {
-    let (mut resolved, mut place) = (String::new(), Some(object));
+    let (mut resolved, mut node) = (String::new(), Some(object));
     let mut tokens = pointer.split('/').skip(1).peekable();
     while let Some(token) = tokens.next() {
         let grows = usize::from(inserts && tokens.peek().is_none());
-        let length = place.and_then(Value::as_array).map(|items| items.len() + grows);
+        let length = node.and_then(Value::as_array).map(|items| items.len() + grows);
         let index = length.and_then(|length| length.checked_sub(token.strip_prefix('-')?.parse().ok()?));
         let step = index.map_or_else(|| format!("/{token}"), |index| format!("/{index}"));
-        place = place.and_then(|place| place.pointer(&step));
+        node = node.and_then(|node| node.pointer(&step));
         resolved.push_str(&step);
     }
     resolved

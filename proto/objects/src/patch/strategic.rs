@@ -69,7 +69,7 @@ fn no_merge_key(item: &Map<String, Value>, key: &str) -> Error {
 }
 
 fn rule_of<R: PatchRules>(rules: Option<&R>, field: &str) -> FieldRule<R> {
-    // A field outside the schema merges as a merge patch would: decoding judges it afterwards.
+    // A field outside the schema merges as a merge patch would: decoding validates it afterwards.
     rules.and_then(|rules| rules.field(field)).unwrap_or(FieldRule {
         strategy: ListStrategy::Atomic,
         merge_key: None,

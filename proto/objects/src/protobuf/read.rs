@@ -69,8 +69,8 @@ impl<'d> Reader<'d> {
         while let Some((number, part)) = parts.next()? {
             self.count(1)?;
             // Unknown numbers are skipped: a newer client may know more.
-            let Ok(place) = fields.binary_search_by_key(&number, |field| u32::from(field.number)) else { continue };
-            let field = &fields[place];
+            let Ok(index) = fields.binary_search_by_key(&number, |field| u32::from(field.number)) else { continue };
+            let field = &fields[index];
             if number == 0 {
                 return Err(Error::WireType(part.wire_type()));
             }

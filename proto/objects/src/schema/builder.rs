@@ -132,16 +132,16 @@ impl Builder {
         let mut has_protobuf = true;
         let mut pending = vec![definitions.types[index].fields];
         while let Some(fields) = pending.pop() {
-            for place in fields.range() {
-                let field = &definitions.fields[place];
+            for position in fields.range() {
+                let field = &definitions.fields[position];
                 if field.flags.has(FieldFlags::INLINE) {
                     let inner = TypeId(definitions.node(field.node).inner);
                     pending.push(definitions.type_of(inner).fields);
                     continue;
                 }
                 has_protobuf &= field.number != 0;
-                let place = u32::try_from(place).map_err(|_| BuildError::TooLarge("too many fields"))?;
-                properties.push(Property { name: field.name, field: place });
+                let position = u32::try_from(position).map_err(|_| BuildError::TooLarge("too many fields"))?;
+                properties.push(Property { name: field.name, field: position });
             }
         }
         properties.sort_by(|left, right| definitions.text(left.name).cmp(definitions.text(right.name)));

@@ -66,8 +66,8 @@ pub fn decode_with(
         strict: duplicates.to_vec(),
         names_strict: validation != FieldValidation::Ignore,
     };
-    let place = Place { owner: None, fields: Fields::Root };
-    decoder.value(value, schema.node_id(), &Path::Root, &place).map_err(DecodeError::Type)?;
+    let position = Position { owner: None, fields: Fields::Root };
+    decoder.value(value, schema.node_id(), &Path::Root, &position).map_err(DecodeError::Type)?;
     if let Some(error) = decoder.type_error {
         return Err(DecodeError::Type(error));
     }
@@ -81,7 +81,7 @@ pub fn decode_with(
 
 /// The struct that is being filled and the fields that led to it, as Go's decoder remembers them.
 #[derive(Clone, Copy)]
-struct Place<'p> {
+struct Position<'p> {
     owner: Option<TypeId>,
     fields: Fields<'p>,
 }
@@ -114,15 +114,15 @@ struct Decoder<'d> {
 
 impl Decoder<'_> {
     /// An error from here ends decoding at once: it comes from a type with a decoder of its own.
-    fn value(&mut self, value: &mut Value, id: NodeId, path: &Path<'_>, place: &Place<'_>) -> Result<(), String> {
+    fn value(&mut self, value: &mut Value, id: NodeId, path: &Path<'_>, position: &Position<'_>) -> Result<(), String> {
         let node = self.definitions.node(id);
         if value.is_null() {
             *value = normalize::zero(self.definitions, id);
         }
         match node.shape {
             Shape::Object => match value {
-                Value::Object(map) => return self.object(map, TypeId(node.inner), path, place),
-                other => self.mismatch(other, id, place),
+                Value::Object(map) => return self.object(map, TypeId(node.inner), path, position),
+                other => self.mismatch(other, id, position),
             },
             Shape::Map => match value {
                 Value::Object(map) => {
@@ -131,7 +131,7 @@ impl Decoder<'_> {
                         if is_resources && !value.is_null() {
                             quantity(value, Quantity::rounded_to_milli)?;
                         } else {
-                            self.value(value, NodeId(node.inner), &Path::Key(path, key), place)?;
+                            self.value(value, NodeId(node.inner), &Path::Key(path, key), position)?;
                         }
                     }
                     // Zero times, which typed clients other than Go's cannot read as null.
@@ -139,23 +139,23 @@ impl Decoder<'_> {
                         map.retain(|_, value| !value.is_null());
                     }
                 }
-                other => self.mismatch(other, id, place),
+                other => self.mismatch(other, id, position),
             },
             Shape::List => match value {
                 Value::Array(items) => {
                     for (index, item) in items.iter_mut().enumerate() {
-                        self.value(item, NodeId(node.inner), &Path::Index(path, index), place)?;
+                        self.value(item, NodeId(node.inner), &Path::Index(path, index), position)?;
                     }
                 }
                 Value::Null => {}
-                other => self.mismatch(other, id, place),
+                other => self.mismatch(other, id, position),
             },
             Shape::String if value.is_string() => {}
             Shape::Boolean if value.is_boolean() => {}
             Shape::Number if value.is_number() => {}
             Shape::Integer32 => match value.as_i64() {
                 Some(number) if i32::try_from(number).is_ok() => {}
-                _ => self.mismatch(value, id, place),
+                _ => self.mismatch(value, id, position),
             },
             Shape::Integer64 if value.as_i64().is_some() => {}
             Shape::Bytes => match (value.as_str().and_then(base64_error), canonical_bytes(value)) {
@@ -164,7 +164,7 @@ impl Decoder<'_> {
                 }
                 (None, Some(canonical)) => *value = canonical,
                 (None, None) if value.is_string() => {}
-                (None, None) => self.mismatch(value, id, place),
+                (None, None) => self.mismatch(value, id, position),
             },
             Shape::IntOrString => match value {
                 Value::String(_) => {}
@@ -182,25 +182,25 @@ impl Decoder<'_> {
             Shape::MicroTime => return time(value, Layout::Micro),
             Shape::RawObject | Shape::FieldsV1 | Shape::Json => {}
             Shape::PropsOrArray => match value {
-                Value::Object(_) => return self.value(value, NodeId(node.inner), path, place),
+                Value::Object(_) => return self.value(value, NodeId(node.inner), path, position),
                 Value::Array(items) => {
                     for (index, item) in items.iter_mut().enumerate() {
-                        self.value(item, NodeId(node.inner), &Path::Index(path, index), place)?;
+                        self.value(item, NodeId(node.inner), &Path::Index(path, index), position)?;
                     }
                 }
                 other => *other = Value::Null,
             },
             Shape::PropsOrBool => match value {
-                Value::Object(_) => return self.value(value, NodeId(node.inner), path, place),
+                Value::Object(_) => return self.value(value, NodeId(node.inner), path, position),
                 Value::Bool(_) => {}
                 _ => return Err("boolean or JSON schema expected".to_owned()),
             },
             Shape::PropsOrStringArray => match value {
-                Value::Object(_) => return self.value(value, NodeId(node.inner), path, place),
+                Value::Object(_) => return self.value(value, NodeId(node.inner), path, position),
                 Value::Array(items) if items.iter().all(Value::is_string) => {}
                 other => *other = Value::Null,
             },
-            Shape::String | Shape::Boolean | Shape::Number | Shape::Integer64 => self.mismatch(value, id, place),
+            Shape::String | Shape::Boolean | Shape::Number | Shape::Integer64 => self.mismatch(value, id, position),
         }
         Ok(())
     }
@@ -210,7 +210,7 @@ impl Decoder<'_> {
         map: &mut Map<String, Value>,
         id: TypeId,
         path: &Path<'_>,
-        place: &Place<'_>,
+        position: &Position<'_>,
     ) -> Result<(), String> {
         let definitions = self.definitions;
         let mut failed = None;
@@ -222,7 +222,7 @@ impl Decoder<'_> {
             let Some(index) = definitions.find_property(id, key) else {
                 let of = definitions.type_of(id);
                 if let Some(additional) = of.additional {
-                    failed = self.value(value, additional, &here, place).err();
+                    failed = self.value(value, additional, &here, position).err();
                 } else if !of.preserve_unknown {
                     self.unknown(&here);
                     return false;
@@ -233,7 +233,7 @@ impl Decoder<'_> {
             if value.is_null() {
                 return normalize::keeps_null(field);
             }
-            let inside = Place { owner: Some(id), fields: Fields::Field(&place.fields, key) };
+            let inside = Position { owner: Some(id), fields: Fields::Field(&position.fields, key) };
             failed = self.value(value, field.node, &here, &inside).err();
             !value.is_null() && !normalize::is_omitted(definitions, field, value)
         });
@@ -250,18 +250,18 @@ impl Decoder<'_> {
         }
     }
 
-    fn mismatch(&mut self, value: &Value, id: NodeId, place: &Place<'_>) {
+    fn mismatch(&mut self, value: &Value, id: NodeId, position: &Position<'_>) {
         if self.type_error.is_some() {
             return;
         }
         let wanted = go::type_name(self.definitions, id);
-        let target = match place.owner {
+        let target = match position.owner {
             None => "value".to_owned(),
             Some(owner) => {
                 let go_name = self.definitions.text(self.definitions.type_of(owner).go_name);
                 let name = go_name.split_once('.').map_or(go_name, |(_, name)| name);
                 let mut fields = String::new();
-                place.fields.write(&mut fields);
+                position.fields.write(&mut fields);
                 format!("struct field {name}.{fields}")
             }
         };

@@ -239,8 +239,8 @@ impl Definitions {
     /// Index of the field behind a JSON property.
     pub(crate) fn find_property(&self, id: TypeId, name: &str) -> Option<u32> {
         let properties = self.properties_of(id);
-        let place = properties.binary_search_by(|property| self.text(property.name).cmp(name)).ok()?;
-        Some(properties[place].field)
+        let index = properties.binary_search_by(|property| self.text(property.name).cmp(name)).ok()?;
+        Some(properties[index].field)
     }
 
     pub(crate) fn field(&self, index: u32) -> &Field {

@@ -49,7 +49,7 @@ impl Selector {
         self.terms.is_empty()
     }
 
-    /// `value_of` answers with a field's value; an absent field is the empty string.
+    /// `value_of` responds with a field's value; an absent field is the empty string.
     pub fn matches<'a>(&self, mut value_of: impl FnMut(&str) -> Option<&'a str>) -> bool {
         self.terms.iter().all(|term| (value_of(&term.field).unwrap_or_default() == term.value) == term.equal)
     }

@@ -1,6 +1,6 @@
 //! Label selectors: the string form of queries (`app in (a,b),!canary`) and the object form of specs.
 //!
-//! A [`Selector`] is a conjunction of requirements. Parsing answers with upstream's texts.
+//! A [`Selector`] is a conjunction of requirements. Parsing fails with upstream's texts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -77,7 +77,7 @@ pub struct Requirement {
 }
 
 impl Requirement {
-    /// Judges key, values and their number; `path` is what errors name.
+    /// Validates key, values and their number; `path` is what errors name.
     pub fn new(key: String, operator: Operator, values: Vec<String>, path: &Path) -> Result<Requirement, Error> {
         let mut errors = Vec::new();
         let broken = names::qualified_name(&key);
@@ -197,7 +197,7 @@ impl Selector {
         Selector { requirements, nothing: false }
     }
 
-    /// Exactly these labels, unjudged.
+    /// Exactly these labels, without validation.
     pub fn from_labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> Selector {
         let exact = |(key, value): (&String, &String)| Requirement {
             key: key.clone(),

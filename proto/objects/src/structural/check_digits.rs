@@ -18,9 +18,9 @@ fn digits_of(text: &str) -> String {
 
 pub(super) fn is_isbn10(text: &str) -> bool {
     let text = digits_of(text);
-    let value = |(place, digit): (usize, u8)| match digit {
+    let value = |(index, digit): (usize, u8)| match digit {
         b'0'..=b'9' => Some(u32::from(digit - b'0')),
-        b'X' if place == 9 => Some(10),
+        b'X' if index == 9 => Some(10),
         _ => None,
     };
     let digits: Option<Vec<u32>> = text.bytes().enumerate().map(value).collect();
@@ -40,8 +40,8 @@ pub(super) fn is_isbn13(text: &str) -> bool {
 /// Luhn's rule over the digits, whatever stands between them.
 pub(super) fn is_credit_card(text: &str) -> bool {
     let digits: String = text.chars().filter(char::is_ascii_digit).collect();
-    let doubled = |(place, digit): (usize, u8)| {
-        let digit = u32::from(digit - b'0') * if place % 2 == 1 { 2 } else { 1 };
+    let doubled = |(index, digit): (usize, u8)| {
+        let digit = u32::from(digit - b'0') * if index % 2 == 1 { 2 } else { 1 };
         digit / 10 + digit % 10
     };
     let sum: u32 = digits.bytes().rev().enumerate().map(doubled).sum();

@@ -49,8 +49,8 @@ const OF_TEXT: &[(&str, Rule)] = &[
 
 fn rule(format: &str) -> Option<Rule> {
     let name = format.replace('-', "");
-    let place = OF_TEXT.binary_search_by(|(known, _)| (*known).cmp(&name)).ok()?;
-    Some(OF_TEXT[place].1)
+    let index = OF_TEXT.binary_search_by(|(known, _)| (*known).cmp(&name)).ok()?;
+    Some(OF_TEXT[index].1)
 }
 
 /// Whether the format means something for values of this type.

@@ -131,8 +131,8 @@ impl Pattern {
 
 impl Schema {
     pub fn property(&self, name: &str) -> Option<&Schema> {
-        let place = self.properties.binary_search_by(|(known, _)| (**known).cmp(name)).ok()?;
-        Some(&self.properties[place].1)
+        let index = self.properties.binary_search_by(|(known, _)| (**known).cmp(name)).ok()?;
+        Some(&self.properties[index].1)
     }
 
     /// Sorted by name.

@@ -11,7 +11,7 @@ pub const METADATA: [&str; 3] = ["apiVersion", "kind", "metadata"];
 const MOST_NAMED: usize = 100;
 
 impl Schema {
-    /// Takes unknown fields out of a whole object, and nulls where there may be none. The answer names up to 100, sorted, as
+    /// Takes unknown fields out of a whole object, and nulls where there may be none. The result names up to 100, sorted, as
     /// `spec.parts[0].typo`.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         let mut pruner = Pruner::default();

@@ -1,6 +1,6 @@
 //! From a definition's `openAPIV3Schema` to a [`Schema`].
 //!
-//! What a definition may say was judged when it was written. Here all is taken that can be: an old definition in a store must
+//! What a definition may say was validated when it was written. Here all is taken that can be: an old definition in a store must
 //! not keep a server from starting.
 
 use serde_json::{Map, Value};

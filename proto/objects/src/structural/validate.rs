@@ -1,4 +1,4 @@
-//! Judging an object by its schema, in the words of upstream's validators.
+//! Validates an object against its schema, with the messages of upstream's validators.
 //!
 //! Clients and people know the texts, so they are upstream's to the letter, also where a better one could be thought of. The
 //! errors of an object come in the order of its schema, which upstream leaves to chance.
@@ -16,7 +16,7 @@ impl Schema {
     /// What is wrong with the value. `old` is what an update replaces: what was wrong in it already may stay. `field` is where the
     /// value lies in its object, empty for an object itself.
     pub fn validate(&self, value: &Value, old: Option<&Value>, field: &str) -> Vec<FieldError> {
-        let findings = self.judge(value, old, &Path::Root);
+        let findings = self.check_changed(value, old, &Path::Root);
         let placed = |mut error: FieldError| {
             error.field = match (field, error.field.as_str()) {
                 // Go's word for a path that is not there.
@@ -30,7 +30,7 @@ impl Schema {
         findings.errors.into_iter().map(placed).collect()
     }
 
-    fn judge(&self, value: &Value, old: Option<&Value>, path: &Path<'_>) -> Findings {
+    fn check_changed(&self, value: &Value, old: Option<&Value>, path: &Path<'_>) -> Findings {
         let mut findings = self.check(value, old, path);
         if !findings.is_valid() && old == Some(value) {
             findings.errors.clear();
@@ -77,7 +77,7 @@ impl Schema {
         if let Some(schema) = &self.items {
             let known = OldItems::new(self, old);
             for (index, item) in items.iter().enumerate() {
-                findings.merge(schema.judge(item, known.find(item), &Path::Index(path, index)));
+                findings.merge(schema.check_changed(item, known.find(item), &Path::Index(path, index)));
             }
         }
         let Some(rules) = &self.rules else { return findings };
@@ -106,8 +106,8 @@ impl Schema {
             let here = Path::Key(path, name);
             let was = old.and_then(|old| old.get(name));
             match (self.property(name), &self.additional) {
-                (Some(schema), _) => findings.merge(schema.judge(value, was, &here)),
-                (None, Additional::Like(schema)) => findings.merge(schema.judge(value, was, &here)),
+                (Some(schema), _) => findings.merge(schema.check_changed(value, was, &here)),
+                (None, Additional::Like(schema)) => findings.merge(schema.check_changed(value, was, &here)),
                 (None, Additional::Allowed(false)) => {
                     let text = format!("{here} in body is a forbidden property");
                     findings.add(FieldError::invalid(&crate::field::Path::new(path.to_string()), name.as_str(), text));
@@ -141,25 +141,25 @@ impl Rules {
     /// anyOf, oneOf, allOf and not.
     fn check_alternatives(&self, value: &Value, old: Option<&Value>, path: &Path<'_>) -> Findings {
         let mut findings = Findings { weight: 1, ..Findings::default() };
-        let judged = |schemas: &[Schema]| -> Vec<Findings> {
+        let validated = |schemas: &[Schema]| -> Vec<Findings> {
             schemas.iter().map(|schema| schema.check(value, old, path)).collect()
         };
         let whole = crate::field::quote(&path.to_string());
         if !self.any_of.is_empty() {
-            let judged = judged(&self.any_of);
-            if !judged.iter().any(Findings::is_valid) {
+            let validated = validated(&self.any_of);
+            if !validated.iter().any(Findings::is_valid) {
                 findings.add(about(format!("{whole} must validate at least one schema (anyOf)")));
-                findings.merge(closest(judged));
+                findings.merge(closest(validated));
             }
         }
         if !self.one_of.is_empty() {
-            let judged = judged(&self.one_of);
-            match judged.iter().filter(|findings| findings.is_valid()).count() {
+            let validated = validated(&self.one_of);
+            match validated.iter().filter(|findings| findings.is_valid()).count() {
                 1 => {}
                 0 => {
                     let text = format!("{whole} must validate one and only one schema (oneOf). Found none valid");
                     findings.add(about(text));
-                    findings.merge(closest(judged));
+                    findings.merge(closest(validated));
                 }
                 count => findings.add(about(format!(
                     "{whole} must validate one and only one schema (oneOf). Found {count} valid alternatives"
@@ -167,10 +167,10 @@ impl Rules {
             }
         }
         if !self.all_of.is_empty() {
-            let judged = judged(&self.all_of);
-            let valid = judged.iter().filter(|findings| findings.is_valid()).count();
-            let count = judged.len();
-            judged.into_iter().for_each(|each| findings.merge(each));
+            let validated = validated(&self.all_of);
+            let valid = validated.iter().filter(|findings| findings.is_valid()).count();
+            let count = validated.len();
+            validated.into_iter().for_each(|each| findings.merge(each));
             if valid < count {
                 let none = if valid == 0 { ". None validated" } else { "" };
                 findings.add(about(format!("{whole} must validate all the schemas (allOf){none}")));
@@ -184,8 +184,8 @@ impl Rules {
 }
 
 /// Of alternatives of which none fits, the first that comes closest.
-fn closest(judged: Vec<Findings>) -> Findings {
-    let best = judged.into_iter().reduce(|best, next| if next.weight > best.weight { next } else { best });
+fn closest(validated: Vec<Findings>) -> Findings {
+    let best = validated.into_iter().reduce(|best, next| if next.weight > best.weight { next } else { best });
     best.unwrap_or_default()
 }
 

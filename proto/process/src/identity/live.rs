@@ -119,7 +119,7 @@ impl<Made: ?Sized> Live<Made> {
         last.1.clone()
     }
 
-    /// For questions whose answer does not hang on the files.
+    /// For questions whose response does not hang on the files.
     fn any(&self) -> Arc<Made> {
         self.last.lock().1.clone()
     }

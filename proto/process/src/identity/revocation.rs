@@ -1,4 +1,6 @@
 //! The list of revoked certificates, which `keelson` writes and API servers read, and the serial numbers that it relies on.
+//!
+//! The list is one key of the store and no object, so no role can change it, and backups have it.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

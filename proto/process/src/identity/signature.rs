@@ -70,7 +70,7 @@ impl Authorities {
         self.certificates.iter().any(|certificate| verify(certificate, purpose, message, signature))
     }
 
-    /// Whether one of them has issued a certificate in DER form. The answer does not depend on this machine's clock.
+    /// Whether one of them has issued a certificate in DER form. The result does not depend on this machine's clock.
     pub fn have_issued(&self, certificate: &[u8]) -> bool {
         let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
         let begins = Duration::from_secs(parsed.validity().not_before.timestamp().try_into().unwrap_or(0));

@@ -37,15 +37,15 @@ impl Arbiters {
 
     /// The next arbiter in turn, by its place.
     pub(super) fn pick(&self) -> (usize, ArbiterHandle) {
-        let place = self.next.fetch_add(1, Ordering::Relaxed) % ARBITERS;
-        (place, self.handles.read()[place].clone())
+        let index = self.next.fetch_add(1, Ordering::Relaxed) % ARBITERS;
+        (index, self.handles.read()[index].clone())
     }
 
-    /// Puts a fresh thread in the place of one that does not answer. Only the first report of a handle replaces it.
-    pub(super) fn replace(&self, place: usize) {
+    /// Puts a fresh thread in the place of one that does not respond. Only the first report of a handle replaces it.
+    pub(super) fn replace(&self, index: usize) {
         System::set_current(self.system.clone());
         let fresh = Arbiter::new().handle();
-        let old = std::mem::replace(&mut self.handles.write()[place], fresh);
+        let old = std::mem::replace(&mut self.handles.write()[index], fresh);
         // It ends when what blocks it ends.
         old.stop();
     }

@@ -1,4 +1,6 @@
 //! Roles and their mail without their types: the supervisor and the actor below are compiled once, and not for each role.
+//!
+//! Without this, the copies for each role are half of the controllers' code.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -107,10 +107,10 @@ impl Supervisor {
     /// Makes the role until one starts.
     async fn incarnate(&mut self) -> Result<Incarnation, GiveUp> {
         loop {
-            let (place, arbiter) = self.arbiters.pick();
+            let (index, arbiter) = self.arbiters.pick();
             let factory = self.factory.clone();
             let address = RoleActor::start_in_arbiter(&arbiter, move |_| RoleActor { role: None, factory });
-            let incarnation = Incarnation { place, address };
+            let incarnation = Incarnation { index, address };
             match self.deliver(&incarnation, Work::Start).await {
                 Ok(()) => return Ok(incarnation),
                 Err(failure) => self.record(&failure, &incarnation).await?,
@@ -128,7 +128,7 @@ impl Supervisor {
         abort.abort();
         if tokio::time::timeout(ABORT_GRACE, outcome).await.is_err() {
             tracing::error!(role = self.spec.name, "an actor blocks its thread; replacing the thread");
-            self.arbiters.replace(incarnation.place);
+            self.arbiters.replace(incarnation.index);
         }
         Err(Failure::Stuck)
     }
@@ -165,14 +165,14 @@ fn settled(outcome: Result<Outcome, MailboxError>) -> Result<(), Failure> {
         Ok(Outcome::Failed(error)) => Err(Failure::Error(error)),
         Ok(Outcome::Panicked(message)) => Err(Failure::Panic(message)),
         Ok(Outcome::Aborted) => Err(Failure::Stuck),
-        // The actor went without an answer: its factory panicked, or its arbiter is gone.
+        // The actor went without a response: its factory panicked, or its arbiter is gone.
         Err(_) => Err(Failure::Panic("outside of a message handler".to_owned())),
     }
 }
 
 /// One life of a role.
 struct Incarnation {
-    place: usize,
+    index: usize,
     address: Addr<RoleActor>,
 }
 

@@ -66,7 +66,7 @@ fn every_sort() -> Vec<Step> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_picked_by_hand_is_answered_alike() {
+async fn chosen_requests_get_the_same_responses() {
     let mut pair = Pair::started().await;
     let lease = |id, ttl| Step::Grant(etcd::LeaseGrantRequest { id, ttl });
     let mut steps = vec![

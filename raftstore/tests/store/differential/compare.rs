@@ -8,16 +8,16 @@ use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::response_op::Response as Answered;
 use tonic::{Response, Status};
 
-/// An answer or a refusal, in words.
+/// A response or an error, as text.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Reply {
     pub text: String,
-    /// The header's, if it was no refusal.
+    /// The header's, unless it was an error.
     pub revision: Option<i64>,
 }
 
 pub trait Described {
-    fn described(self) -> Answer;
+    fn described(self) -> Reply;
 }
 
 pub trait Comparable: std::fmt::Debug {
@@ -27,15 +27,15 @@ pub trait Comparable: std::fmt::Debug {
 }
 
 impl<Message: Comparable> Described for Result<Response<Message>, Status> {
-    fn described(self) -> Answer {
+    fn described(self) -> Reply {
         match self {
             Ok(response) => {
                 let mut message = response.into_inner();
                 let revision = message.header().map(|header| header.revision);
                 message.strip();
-                Answer { text: format!("{message:?}"), revision }
+                Reply { text: format!("{message:?}"), revision }
             }
-            Err(status) => Answer { text: format!("{:?}: {}", status.code(), status.message()), revision: None },
+            Err(status) => Reply { text: format!("{:?}: {}", status.code(), status.message()), revision: None },
         }
     }
 }

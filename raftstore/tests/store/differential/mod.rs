@@ -1,6 +1,6 @@
 //! The same requests to etcd and to raftstore, answers compared field by field.
 //!
-//! Debian's etcd 3.4 is the judge. What is left out of the comparison is in [`compare`], with its reason; where the two
+//! Debian's etcd 3.4 is the reference. What is left out of the comparison is in [`compare`], with its reason; where the two
 //! differ on purpose, raftstore's README says why, and the tests here hold both sides of the difference.
 
 mod by_hand;
@@ -19,7 +19,7 @@ const STEPS: u64 = 1_500;
 /// Seeded requests, one after the other. A longer run: `DIFFERENTIAL_STEPS=100000 DIFFERENTIAL_SEED=7 cargo nextest run
 /// -p raftstore the_same_requests`.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_requests_get_the_same_answers() {
+async fn the_same_requests_get_the_same_responses() {
     let number = |name: &str, default: u64| {
         std::env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}: a number")))
     };
@@ -28,7 +28,7 @@ async fn the_same_requests_get_the_same_answers() {
     let mut generator = Generator::new(seed);
     for step in 0..steps {
         let request = generator.next();
-        pair.judge(&request, &format!("seed {seed}, step {step}")).await;
+        pair.check(&request, &format!("seed {seed}, step {step}")).await;
         generator.heed(&pair);
     }
 }

@@ -11,8 +11,8 @@ use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::compare::{Answer, Described};
-use crate::harness::{Cluster, PATIENCE, own_loopback, own_port};
+use super::compare::{Described, Reply};
+use crate::harness::{Cluster, TIMEOUT, own_loopback, own_port};
 
 /// A real etcd of one member. It ends with the test.
 pub struct Etcd {
@@ -47,7 +47,7 @@ impl Etcd {
         loop {
             match endpoint.connect().await {
                 Ok(channel) => return channel,
-                Err(error) => assert!(started.elapsed() < PATIENCE, "etcd does not answer: {error}"),
+                Err(error) => assert!(started.elapsed() < TIMEOUT, "etcd does not answer: {error}"),
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
@@ -104,8 +104,8 @@ impl Side {
         }
     }
 
-    pub async fn ask(&mut self, step: &Step) -> Answer {
-        let answered = tokio::time::timeout(PATIENCE, async {
+    pub async fn ask(&mut self, step: &Step) -> Reply {
+        let answered = tokio::time::timeout(TIMEOUT, async {
             // etcd responds to a change of members before Raft counts it as applied, and drops a second one that comes in between
             // (etcd-io/etcd#14040). An entry of the log that changes nothing keeps the two apart.
             if matches!(
@@ -117,10 +117,10 @@ impl Side {
             }
             self.ask_once(step).await
         });
-        answered.await.unwrap_or_else(|_| Answer { text: "no answer".to_owned(), revision: None })
+        answered.await.unwrap_or_else(|_| Reply { text: "no answer".to_owned(), revision: None })
     }
 
-    async fn ask_once(&mut self, step: &Step) -> Answer {
+    async fn ask_once(&mut self, step: &Step) -> Reply {
         match step.clone() {
             Step::Range(request) => self.kv.range(request).await.described(),
             Step::Put(request) => self.kv.put(request).await.described(),
@@ -146,9 +146,9 @@ impl Side {
 
     async fn keep_alive(&mut self, id: i64) -> Result<tonic::Response<etcd::LeaseKeepAliveResponse>, Status> {
         let once = tokio_stream::once(etcd::LeaseKeepAliveRequest { id });
-        let mut answers = self.lease.lease_keep_alive(once).await?.into_inner();
-        let answer = answers.message().await?;
-        answer.map(tonic::Response::new).ok_or_else(|| Status::unknown("the stream ended without an answer"))
+        let mut responses = self.lease.lease_keep_alive(once).await?.into_inner();
+        let response = responses.message().await?;
+        response.map(tonic::Response::new).ok_or_else(|| Status::unknown("the stream ended without an answer"))
     }
 
     pub async fn own_id(&mut self) -> u64 {
@@ -180,16 +180,16 @@ impl Pair {
             _etcd: etcd,
             _cluster: cluster,
         };
-        // etcd opens its door before it has a leader.
+        // etcd opens its port before it has a leader.
         let ready = etcd::RangeRequest { key: "ready".into(), ..Default::default() };
-        pair.judge(&Step::Range(ready), "ready").await;
+        pair.check(&Step::Range(ready), "ready").await;
         pair
     }
 
     /// Asks both and compares. Returns what they answered.
-    pub async fn judge(&mut self, step: &Step, place: &str) -> Answer {
+    pub async fn check(&mut self, step: &Step, location: &str) -> Reply {
         let (theirs, ours) = tokio::join!(self.etcd.ask(step), self.ours.ask(step));
-        assert_eq!(theirs.text, ours.text, "{place}: {step:?}: left is etcd's answer, right is raftstore's");
+        assert_eq!(theirs.text, ours.text, "{location}: {step:?}: left is etcd's answer, right is raftstore's");
         self.revision = theirs.revision.unwrap_or(self.revision);
         theirs
     }

@@ -37,7 +37,7 @@ impl Change<'_> {
 }
 
 fn collect<'t>(operations: &'t [etcd::RequestOp], path: &[(usize, bool)], all: &mut Vec<Change<'t>>) {
-    for (place, operation) in operations.iter().enumerate() {
+    for (index, operation) in operations.iter().enumerate() {
         let mut add = |what| all.push(Change { path: path.to_vec(), what });
         match &operation.request {
             Some(Request::RequestPut(put)) => add(What::Put(&put.key)),
@@ -46,7 +46,7 @@ fn collect<'t>(operations: &'t [etcd::RequestOp], path: &[(usize, bool)], all: &
             }
             Some(Request::RequestTxn(nested)) => {
                 for (branch, operations) in [(true, &nested.success), (false, &nested.failure)] {
-                    let inside: Vec<_> = path.iter().copied().chain([(place, branch)]).collect();
+                    let inside: Vec<_> = path.iter().copied().chain([(index, branch)]).collect();
                     collect(operations, &inside, all);
                 }
             }
@@ -59,8 +59,8 @@ pub fn may_change_a_key_twice(txn: &etcd::TxnRequest) -> bool {
     [&txn.success, &txn.failure].into_iter().any(|branch| {
         let mut changes = Vec::new();
         collect(branch, &[], &mut changes);
-        changes.iter().enumerate().any(|(place, change)| {
-            changes[place + 1..].iter().any(|other| !change.excludes(other) && change.meets(other))
+        changes.iter().enumerate().any(|(index, change)| {
+            changes[index + 1..].iter().any(|other| !change.excludes(other) && change.meets(other))
         })
     })
 }

@@ -1,4 +1,4 @@
-//! The same watches on both: each must be told the same, in the same order, however it is cut into answers.
+//! The same watches on both: each must be told the same, in the same order, however it is cut into responses.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use tonic::Streaming;
 
 use super::generate::Generator;
 use super::sides::{Pair, Side, Step};
-use crate::harness::{PATIENCE, put};
+use crate::harness::{TIMEOUT, put};
 
 /// What each watch was told, in words, by its id.
 type Told = BTreeMap<i64, Vec<String>>;
@@ -77,39 +77,41 @@ impl Watches {
         self.ours.ask(request).await;
     }
 
-    /// Asks for a watch and listens until both have answered: the answer tells the revision of its moment, so nothing may
+    /// Asks for a watch and listens until both have responded: the response tells the revision of its moment, so nothing may
     /// change before.
-    async fn create(&mut self, creation: etcd::WatchCreateRequest, place: &str) {
+    async fn create(&mut self, creation: etcd::WatchCreateRequest, location: &str) {
         self.ask(RequestUnion::CreateRequest(creation)).await;
         self.created += 1;
-        self.listen(place, |watches| {
+        self.listen(location, |watches| {
             watches.etcd.created == watches.created && watches.ours.created == watches.created
         })
         .await;
     }
 
     /// Listens until both were told the same, at least this much in all.
-    async fn settle(&mut self, at_least: usize, place: &str) {
-        self.listen(place, |watches| watches.etcd.told == watches.ours.told && heard(&watches.etcd.told) >= at_least)
-            .await;
+    async fn settle(&mut self, at_least: usize, location: &str) {
+        self.listen(location, |watches| {
+            watches.etcd.told == watches.ours.told && heard(&watches.etcd.told) >= at_least
+        })
+        .await;
     }
 
-    async fn listen(&mut self, place: &str, until: impl Fn(&Self) -> bool) {
+    async fn listen(&mut self, location: &str, until: impl Fn(&Self) -> bool) {
         let started = std::time::Instant::now();
         while !until(self) {
-            let listened = tokio::time::timeout(PATIENCE / 3, async {
+            let listened = tokio::time::timeout(TIMEOUT / 3, async {
                 tokio::select! {
                     () = self.etcd.hear() => {}
                     () = self.ours.hear() => {}
                 }
             });
-            if listened.await.is_err() || started.elapsed() > PATIENCE {
-                self.differ(place);
+            if listened.await.is_err() || started.elapsed() > TIMEOUT {
+                self.differ(location);
             }
         }
     }
 
-    fn differ(&self, place: &str) -> ! {
+    fn differ(&self, location: &str) -> ! {
         let ids = self.etcd.told.keys().chain(self.ours.told.keys());
         for id in ids {
             let of = |told: &Told| told.get(id).cloned().unwrap_or_default();
@@ -117,10 +119,10 @@ impl Watches {
             let same = theirs.iter().zip(&ours).take_while(|(one, other)| one == other).count();
             if theirs != ours {
                 let (theirs, ours) = (&theirs[same..], &ours[same..]);
-                panic!("{place}: watch {id} after {same} of the same: etcd told {theirs:#?}, raftstore {ours:#?}");
+                panic!("{location}: watch {id} after {same} of the same: etcd told {theirs:#?}, raftstore {ours:#?}");
             }
         }
-        panic!("{place}: both say the same, and too little: {:#?}", self.etcd.told);
+        panic!("{location}: both say the same, and too little: {:#?}", self.etcd.told);
     }
 }
 
@@ -138,9 +140,9 @@ async fn watches_picked_by_hand_are_told_the_same() {
     let mut pair = Pair::started().await;
     let mut watches = Watches::open(&pair).await;
     for value in ["1", "2", "3"] {
-        pair.judge(&Step::Put(put("k", value)), "before").await;
+        pair.check(&Step::Put(put("k", value)), "before").await;
     }
-    pair.judge(&Step::DeleteRange(etcd::DeleteRangeRequest { key: "k".into(), ..Default::default() }), "before").await;
+    pair.check(&Step::DeleteRange(etcd::DeleteRangeRequest { key: "k".into(), ..Default::default() }), "before").await;
     let creations = [
         create(b"k", b""),
         create(b"", b""),
@@ -163,8 +165,8 @@ async fn watches_picked_by_hand_are_told_the_same() {
         etcd::WatchCreateRequest { progress_notify: true, ..create(b"k", b"l") },
     ];
     for creation in creations {
-        let place = format!("{creation:?}");
-        watches.create(creation, &place).await;
+        let location = format!("{creation:?}");
+        watches.create(creation, &location).await;
     }
     let delete = etcd::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
     let puts = ["k", "k1", "k2"].map(|key| etcd::request_op::Request::RequestPut(put(key, "5")));
@@ -175,7 +177,7 @@ async fn watches_picked_by_hand_are_told_the_same() {
         Step::Txn(etcd::TxnRequest { success, ..Default::default() }),
         Step::DeleteRange(delete),
     ] {
-        pair.judge(&step, "watched").await;
+        pair.check(&step, "watched").await;
     }
     // All that there is to tell, so that no cancellation comes before it.
     watches.settle(114, "watched").await;
@@ -185,16 +187,16 @@ async fn watches_picked_by_hand_are_told_the_same() {
     watches.settle(0, "cancelled").await;
     watches.create(create(b"k", b"l"), "an id is given again").await;
     watches.ask(RequestUnion::ProgressRequest(etcd::WatchProgressRequest {})).await;
-    pair.judge(&Step::Compact(etcd::CompactionRequest { revision: 7, physical: false }), "compacted").await;
+    pair.check(&Step::Compact(etcd::CompactionRequest { revision: 7, physical: false }), "compacted").await;
     for start_revision in [1, 6, 7, 8] {
         let creation = etcd::WatchCreateRequest { start_revision, ..create(b"k", b"l") };
         watches.create(creation, &format!("compacted, from {start_revision}")).await;
     }
-    // Fragments are another number of answers with the same events.
+    // Fragments are another number of responses with the same events.
     let creation = etcd::WatchCreateRequest { fragment: true, ..create(b"large", b"larger") };
     watches.create(creation, "fragments").await;
     for number in 0..4 {
-        pair.judge(&Step::Put(put("large", vec![b'0' + number; 1_000_000])), "large").await;
+        pair.check(&Step::Put(put("large", vec![b'0' + number; 1_000_000])), "large").await;
     }
     watches.settle(0, "large").await;
 }
@@ -207,11 +209,11 @@ async fn seeded_watches_are_told_the_same() {
     let mut watches = Watches::open(&pair).await;
     let mut generator = Generator::new(11);
     for step in 0..400 {
-        let place = format!("step {step}");
+        let location = format!("step {step}");
         if generator.chance(15) {
-            watches.create(generator.watch_creation(), &place).await;
+            watches.create(generator.watch_creation(), &location).await;
         }
-        pair.judge(&generator.change(), &place).await;
+        pair.check(&generator.change(), &location).await;
         generator.heed(&pair);
     }
     watches.settle(100, "the end").await;

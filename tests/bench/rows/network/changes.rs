@@ -22,7 +22,7 @@ use crate::rows::schedule::make_node;
 use crate::table::Table;
 
 const ROUNDS: usize = 20;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two looks: the kernel refuses no more than a thousand times a second, and what is measured needs the processors too.
 const PAUSE: Duration = Duration::from_millis(2);
 const PORT: u16 = 8099;
@@ -135,7 +135,7 @@ impl Client {
             let socket = UdpSocket::bind("0.0.0.0:0")?;
             socket.connect(NAMES)?;
             socket.set_read_timeout(Some(Duration::from_secs(1)))?;
-            let until = Instant::now() + PATIENCE;
+            let until = Instant::now() + TIMEOUT;
             let (mut reached, mut named) = (None, None);
             loop {
                 while self.listener.accept().is_ok() {}
@@ -154,7 +154,7 @@ impl Client {
                         None => format!("{what} does not"),
                     });
                     let change = if wanted { "is Ready" } else { "is not Ready any more" };
-                    return Err(format!("a pod {change} for {PATIENCE:?}: {}", seen.join(", ")).into());
+                    return Err(format!("a pod {change} for {TIMEOUT:?}: {}", seen.join(", ")).into());
                 }
                 std::thread::sleep(PAUSE);
             }
@@ -171,12 +171,12 @@ fn is_reached(target: SocketAddr) -> Result<bool> {
     }
 }
 
-/// Whether the answer holds an address. No answer is none.
+/// Whether the response holds an address. No response is none.
 fn is_named(socket: &UdpSocket, question: &[u8]) -> bool {
-    const ANSWERS: usize = 7;
-    let mut answer = [0; 512];
-    let asked = socket.send(question).and_then(|_| socket.recv(&mut answer));
-    asked.is_ok_and(|length| length > ANSWERS && answer[ANSWERS] > 0)
+    const SAMPLES: usize = 7;
+    let mut response = [0; 512];
+    let asked = socket.send(question).and_then(|_| socket.recv(&mut response));
+    asked.is_ok_and(|length| length > SAMPLES && response[SAMPLES] > 0)
 }
 
 /// For the IPv4 address of a Service of this name (RFC 1035).

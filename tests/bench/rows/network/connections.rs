@@ -15,7 +15,7 @@ use crate::load::percentile;
 use crate::table::Table;
 
 const CONNECTIONS: usize = 4000;
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection goes through its Service when the endpoint is written.
 const UNTIL_SERVED: Duration = Duration::from_secs(60);
 const CHUNK: usize = 256 << 10;
@@ -45,7 +45,7 @@ pub fn measure(pair: &Pair, services: usize, table: &mut Table) -> Result<()> {
 /// One to each target, again and again, so that the machine's moods meet both.
 fn in_turns(targets: [SocketAddr; 2]) -> Result<[Vec<Duration>; 2]> {
     let until = Instant::now() + UNTIL_SERVED;
-    while let Err(error) = TcpStream::connect_timeout(&targets[1], PATIENCE) {
+    while let Err(error) = TcpStream::connect_timeout(&targets[1], TIMEOUT) {
         if Instant::now() > until {
             return Err(format!("the Service at {} does not answer: {error}", targets[1]).into());
         }
@@ -55,7 +55,7 @@ fn in_turns(targets: [SocketAddr; 2]) -> Result<[Vec<Duration>; 2]> {
     for _ in 0..CONNECTIONS {
         for (target, times) in targets.iter().zip(&mut times) {
             let begin = Instant::now();
-            let stream = TcpStream::connect_timeout(target, PATIENCE)?;
+            let stream = TcpStream::connect_timeout(target, TIMEOUT)?;
             times.push(begin.elapsed());
             drop(stream);
         }
@@ -90,8 +90,8 @@ pub fn throughput(pair: &Pair, far: &Path, seconds: u64, table: &mut Table) -> R
 }
 
 fn send(address: SocketAddr, time: Duration) -> Result<()> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let chunk = vec![0; CHUNK];
     let end = Instant::now() + time;
     while Instant::now() < end {
@@ -103,7 +103,7 @@ fn send(address: SocketAddr, time: Duration) -> Result<()> {
 /// Gigabits a second of one connection, to its end.
 fn receive(listener: &TcpListener) -> Result<f64> {
     listener.set_nonblocking(true)?;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let mut stream = loop {
         match listener.accept() {
             Ok((stream, _)) => break stream,
@@ -112,7 +112,7 @@ fn receive(listener: &TcpListener) -> Result<f64> {
         }
     };
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let mut chunk = vec![0; CHUNK];
     let (begin, mut bytes) = (Instant::now(), 0);
     loop {

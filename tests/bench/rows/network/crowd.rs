@@ -30,7 +30,7 @@ pub async fn fill(server: &Server, numbers: Range<usize>) -> Result<()> {
 
 /// Of addresses that no pod of the cluster has.
 pub fn slice(number: usize) -> Value {
-    let endpoint = |place| json!({ "addresses": [format!("10.244.{}.{}", 100 + number % 100, 1 + place)] });
+    let endpoint = |index| json!({ "addresses": [format!("10.244.{}.{}", 100 + number % 100, 1 + index)] });
     json!({ "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": { "name": name(number), "labels": { "kubernetes.io/service-name": name(number) } },
         "ports": [{ "name": "", "port": 8080 }],

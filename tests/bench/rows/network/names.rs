@@ -24,15 +24,15 @@ const UNBOUND: (&str, &str) = ("127.0.0.1", "5302");
 const UNTIL_SERVED: Duration = Duration::from_secs(30);
 
 /// Everything happens in the node's network.
-struct Place<'a> {
+struct Site<'a> {
     node: &'a Path,
     directory: PathBuf,
     seconds: u64,
 }
 
 pub fn measure(cluster: &Cluster, node: &Path, seconds: u64, table: &mut Table) -> Result<()> {
-    let place = Place { node, directory: cluster.root().join("names"), seconds };
-    std::fs::create_dir_all(&place.directory)?;
+    let site = Site { node, directory: cluster.root().join("names"), seconds };
+    std::fs::create_dir_all(&site.directory)?;
     let services: Vec<String> = (0..NAMES)
         .map(|number| format!("{}.{NAMESPACE}.svc.cluster.local", crowd::name(number * MANY / NAMES)))
         .collect();
@@ -46,15 +46,15 @@ pub fn measure(cluster: &Cluster, node: &Path, seconds: u64, table: &mut Table) 
 
     let proxy = cluster.pid_of("nodeproxy-node-1")?.to_string();
     pin(&proxy, SERVER)?;
-    let ours = [&services, &outside].map(|names| place.rate(OURS, names));
+    let ours = [&services, &outside].map(|names| site.rate(OURS, names));
     pin(&proxy, &format!("{CLIENT},{SERVER}"))?;
     let [ours_inside, ours_outside] = ours;
 
-    let knot = place.knot(&services)?;
-    let knots = place.rate(KNOT, &services)?;
+    let knot = site.knot(&services)?;
+    let knots = site.rate(KNOT, &services)?;
     drop(knot);
-    let unbound = place.unbound(&gateway)?;
-    let unbounds = place.rate(UNBOUND, &outside)?;
+    let unbound = site.unbound(&gateway)?;
+    let unbounds = site.rate(UNBOUND, &outside)?;
     drop(unbound);
     table.add("DNS queries for Services, one CPU", format!("{:.0}/s (Knot {knots:.0}/s)", ours_inside?));
     let text = format!("{:.0}/s (Unbound {unbounds:.0}/s)", ours_outside?);
@@ -67,7 +67,7 @@ fn pin(pid: &str, processors: &str) -> Result<()> {
     if output.succeeded() { Ok(()) } else { Err(format!("taskset: {}", output.stderr).into()) }
 }
 
-impl Place<'_> {
+impl Site<'_> {
     /// Words that run a program in the node's network on one processor.
     fn on(&self, processor: &str, command: &[&str]) -> Vec<String> {
         let network = format!("--net={}", self.node.display());
@@ -139,7 +139,7 @@ impl Place<'_> {
         self.start(&["unbound", "-d", "-c", &file], UNBOUND)
     }
 
-    /// Returns when it answers.
+    /// Returns when it responds.
     fn start(&self, command: &[&str], (address, port): (&str, &str)) -> Result<Background> {
         let started = Background::start("nsenter", &self.on(SERVER, command))?;
         let target = format!("{address}:{port}");
@@ -148,7 +148,7 @@ impl Place<'_> {
                 let socket = UdpSocket::bind("127.0.0.1:0")?;
                 socket.connect(&target)?;
                 socket.set_read_timeout(Some(Duration::from_millis(200)))?;
-                // About the root; any answer will do.
+                // About the root; any response will do.
                 socket.send(&[0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1])?;
                 Ok(socket.recv(&mut [0; 512])?)
             });

@@ -14,7 +14,7 @@ use crate::inside;
 use crate::rows::World;
 use crate::watch::Watch;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 pub const PORT: u16 = 8080;
 
 pub struct Pair {
@@ -72,8 +72,8 @@ pub async fn start(
             }
         }
     };
-    let pod = tokio::time::timeout(PATIENCE, running).await;
-    let pod = pod.map_err(|_| format!("pod {name} does not run after {PATIENCE:?}"))??;
+    let pod = tokio::time::timeout(TIMEOUT, running).await;
+    let pod = pod.map_err(|_| format!("pod {name} does not run after {TIMEOUT:?}"))??;
     let address = pod["status"]["podIP"].as_str().ok_or("a running pod has an address")?.parse()?;
     Ok((inside::of_pod(pod["metadata"]["uid"].as_str().ok_or("a pod has a uid")?)?, address))
 }

@@ -17,7 +17,7 @@ use crate::wires::Wires;
 
 const WATCHERS: usize = 100;
 const CHANGES: usize = 500;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices?watch=true&resourceVersion=";
 
 pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> Result<()> {
@@ -26,7 +26,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
     for _ in 0..WATCHERS {
         let watcher = wires.open(server)?;
         wires.send(watcher, &Method::GET, &format!("{SLICES}{from}"), b"")?;
-        wires.succeed(watcher, PATIENCE)?;
+        wires.succeed(watcher, TIMEOUT)?;
     }
     let writer = wires.open(server)?;
     let name = crowd::name(0);
@@ -38,20 +38,20 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
         slice["metadata"]["annotations"] = json!({ "sent": since_epoch().as_nanos().to_string() });
         slice["endpoints"][0]["addresses"] = json!([format!("10.244.250.{}", 1 + change % 250)]);
         wires.send(writer, &Method::PUT, &path, slice.to_string().as_bytes())?;
-        let until = Instant::now() + PATIENCE;
-        let mut is_answered = false;
-        while !is_answered || delays.len() < WATCHERS * (change + 1) {
+        let until = Instant::now() + TIMEOUT;
+        let mut gets_response = false;
+        while !gets_response || delays.len() < WATCHERS * (change + 1) {
             if Instant::now() > until {
                 let missing = WATCHERS * (change + 1) - delays.len();
                 return Err(format!("{missing} of {WATCHERS} watchers were not told of a change").into());
             }
-            wires.wait(until, |place, bytes| {
-                if place != writer {
+            wires.wait(until, |id, bytes| {
+                if id != writer {
                     return arrivals(bytes, &mut delays);
                 }
-                if !is_answered && find(bytes, END_OF_HEAD).is_some() {
+                if !gets_response && find(bytes, END_OF_HEAD).is_some() {
                     succeeded(bytes)?;
-                    is_answered = true;
+                    gets_response = true;
                 }
                 Ok(0)
             })?;

@@ -10,7 +10,7 @@ use super::{Connection, Failure, Generator, Pulse};
 use crate::history::{Outcome, Recorder, Request};
 
 /// After this an operation's fate is unknown.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Before the next try where no member takes a connection.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -47,8 +47,8 @@ impl Client {
             }
             let Some(open) = &connection else {
                 let members = self.load.urls.len();
-                let place = self.stays_with.unwrap_or_else(|| self.generator.dice().random_range(0..members));
-                connection = Connection::open(place, &self.load.urls[place]).await.ok();
+                let index = self.stays_with.unwrap_or_else(|| self.generator.dice().random_range(0..members));
+                connection = Connection::open(index, &self.load.urls[index]).await.ok();
                 if connection.is_none() {
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -67,23 +67,23 @@ impl Client {
     async fn operate(&mut self, connection: &Connection) -> bool {
         let request = self.generator.request();
         let recorder = &self.load.recorder;
-        let place = recorder.begin(self.number, connection.id, request.clone());
-        match connection.ask(&request, PATIENCE).await {
+        let index = recorder.begin(self.number, connection.id, request.clone());
+        match connection.ask(&request, TIMEOUT).await {
             Ok((answer, term)) => {
                 self.generator.learn(&request, &answer);
                 if matches!(request, Request::Write { .. }) {
                     self.load.pulse.acknowledged(term);
                 }
-                recorder.end(place, |at| Outcome::Answered { at, answer });
+                recorder.end(index, |at| Outcome::Answered { at, answer });
                 true
             }
             Err(Failure::Refused(reason)) => {
-                recorder.end(place, |at| Outcome::Refused { at, reason });
+                recorder.end(index, |at| Outcome::Refused { at, reason });
                 true
             }
             // A read that was lost did nothing.
             Err(Failure::Lost(reason)) if matches!(request, Request::Read { .. }) => {
-                recorder.end(place, |at| Outcome::Refused { at, reason });
+                recorder.end(index, |at| Outcome::Refused { at, reason });
                 false
             }
             Err(Failure::Lost(_)) => false,

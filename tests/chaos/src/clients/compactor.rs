@@ -38,9 +38,9 @@ impl Compactor {
             if revision <= self.asked.load(Ordering::Acquire) {
                 continue;
             }
-            let place = self.dice.random_range(0..self.load.urls.len());
-            if let Ok(operator) = Operator::of(&self.load.urls[place]).await {
-                // Before it is asked: it may be done although nobody answers.
+            let index = self.dice.random_range(0..self.load.urls.len());
+            if let Ok(operator) = Operator::of(&self.load.urls[index]).await {
+                // Before it is asked: it may be done although nobody responds.
                 self.asked.fetch_max(revision, Ordering::AcqRel);
                 let _ = operator.compact(revision).await;
             }

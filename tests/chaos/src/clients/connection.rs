@@ -12,7 +12,7 @@ use super::translate::{self, Malformed};
 use crate::cluster::connect;
 use crate::history::{Answer, Change, Record, Reply, Request};
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug)]
 pub enum Failure {
     /// It was not done and will not be.
@@ -55,16 +55,16 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub async fn open(place: usize, url: &str) -> crate::Result<Self> {
+    pub async fn open(index: usize, url: &str) -> crate::Result<Self> {
         let channel = connect(url).await?;
-        Ok(Self { id: NEXT.fetch_add(1, Ordering::Relaxed), place, channel })
+        Ok(Self { id: NEXT.fetch_add(1, Ordering::Relaxed), place: index, channel })
     }
 
-    /// The answer, and the term in which it was given.
-    pub async fn ask(&self, request: &Request, patience: Duration) -> Result<(Answer, u64), Failure> {
-        match tokio::time::timeout(patience, self.call(request)).await {
+    /// The response, and the term in which it was given.
+    pub async fn ask(&self, request: &Request, timeout: Duration) -> Result<(Answer, u64), Failure> {
+        match tokio::time::timeout(timeout, self.call(request)).await {
             Ok(answered) => answered,
-            Err(_) => Err(Failure::Lost(format!("no answer within {patience:?}"))),
+            Err(_) => Err(Failure::Lost(format!("no answer within {timeout:?}"))),
         }
     }
 

@@ -109,7 +109,7 @@ impl Generator {
         }
     }
 
-    /// Takes in what an answer tells.
+    /// Takes in what a response tells.
     pub fn learn(&mut self, request: &Request, answer: &Answer) {
         self.revision = self.revision.max(answer.revision);
         match (request, &answer.reply) {
@@ -132,8 +132,8 @@ impl Generator {
 
     /// Different ones.
     fn keys(&mut self, count: usize) -> Vec<String> {
-        let places = rand::seq::index::sample(&mut self.dice, KEYS, count);
-        places.into_iter().map(|place| format!("k/{place:02}")).collect()
+        let indices = rand::seq::index::sample(&mut self.dice, KEYS, count);
+        indices.into_iter().map(|index| format!("k/{index:02}")).collect()
     }
 
     /// Puts of values that nobody has used, to different keys.

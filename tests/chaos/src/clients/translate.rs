@@ -8,7 +8,7 @@ use keelson_wire::mvccpb;
 
 use crate::history::{Change, Event, Guard, Record, Reply, Request, Revision, Sighting, Span};
 
-/// An answer that is none: it lacks what every answer has.
+/// A response that is none: it lacks what every response has.
 #[derive(Debug, thiserror::Error)]
 #[error("the store's answer lacks its {0}")]
 pub struct Malformed(pub &'static str);
@@ -102,7 +102,7 @@ fn ranges(response: etcd::TxnResponse) -> Result<Vec<Vec<Record>>, Malformed> {
     response.responses.into_iter().map(range).collect()
 }
 
-/// What a transaction's answer says of the request.
+/// What a transaction's response says of the request.
 pub fn reply(request: &Request, response: etcd::TxnResponse) -> Result<Reply, Malformed> {
     match request {
         Request::Read { spans, .. } => {

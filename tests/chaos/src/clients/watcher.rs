@@ -1,4 +1,4 @@
-//! Watchers: each keeps its picture of some keys by list and watch, over one connection after the other.
+//! Watchers. Each keeps a cache of some keys by list and watch, over one connection after the other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,7 +19,7 @@ use super::{Connection, Load};
 use crate::history::{Message, Outcome, Record, Reply, Request, Revision, Seen, Session, Span, Watching};
 
 /// A list, or a watch's beginning, takes this long at most.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// A quiet watch is asked how far it is after this time, and given up when it has not answered as long again.
 const QUIET: Duration = Duration::from_millis(700);
 
@@ -64,7 +64,7 @@ enum Ended {
 type List = (Revision, Vec<Record>);
 
 impl Watcher {
-    /// Watches until the goal is reached, or for as long after it was set as patience allows.
+    /// Watches until the goal is reached, or until the timeout has passed since it was set.
     pub async fn run(mut self) -> Watching {
         let mut sessions = Vec::new();
         let mut list: Option<List> = None;
@@ -77,8 +77,8 @@ impl Watcher {
                     break;
                 }
             }
-            let place = self.dice.random_range(0..self.load.urls.len());
-            let Ok(connection) = Connection::open(place, &self.load.urls[place]).await else {
+            let index = self.dice.random_range(0..self.load.urls.len());
+            let Ok(connection) = Connection::open(index, &self.load.urls[index]).await else {
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
@@ -96,7 +96,7 @@ impl Watcher {
                 start: next.unwrap_or(0),
                 previous_wanted: self.dice.random_bool(0.5),
                 seen: Vec::new(),
-                member: place,
+                member: index,
             };
             let (session, ended) = self.session(&connection, session, deadline).await;
             let reached = session.reached();
@@ -121,10 +121,10 @@ impl Watcher {
     async fn list(&self, connection: &Connection) -> Option<List> {
         let request = Request::Read { spans: vec![self.span.clone()], revision: None, serializable: false };
         let recorder = &self.load.recorder;
-        let place = recorder.begin(self.number, connection.id, request.clone());
-        let asked = connection.ask(&request, PATIENCE).await;
+        let index = recorder.begin(self.number, connection.id, request.clone());
+        let asked = connection.ask(&request, TIMEOUT).await;
         let Ok((answer, _)) = asked else {
-            recorder.end(place, |at| Outcome::Refused { at, reason: "the list was lost".to_owned() });
+            recorder.end(index, |at| Outcome::Refused { at, reason: "the list was lost".to_owned() });
             return None;
         };
         let records = match &answer.reply {
@@ -132,7 +132,7 @@ impl Watcher {
             Reply::Written(_) | Reply::Guarded(_) => Vec::new(),
         };
         let revision = answer.revision;
-        recorder.end(place, |at| Outcome::Answered { at, answer });
+        recorder.end(index, |at| Outcome::Answered { at, answer });
         Some((revision, records))
     }
 
@@ -219,7 +219,7 @@ impl Watcher {
         let create = etcd::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         requests.send(create).await.ok()?;
         let mut client = WatchClient::new(connection.channel.clone());
-        let opening = tokio::time::timeout(PATIENCE, client.watch(ReceiverStream::new(stream))).await;
+        let opening = tokio::time::timeout(TIMEOUT, client.watch(ReceiverStream::new(stream))).await;
         Some((requests, opening.ok()?.ok()?.into_inner()))
     }
 }

@@ -35,9 +35,9 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn new(place: usize, directory: PathBuf) -> Self {
-        let name = format!("m{}", place + 1);
-        Self { name, place, directory, flags: Vec::new(), child: None, stopped: false, generation: 1 }
+    pub fn new(index: usize, directory: PathBuf) -> Self {
+        let name = format!("m{}", index + 1);
+        Self { name, place: index, directory, flags: Vec::new(), child: None, stopped: false, generation: 1 }
     }
 
     pub fn client_url(&self) -> String {

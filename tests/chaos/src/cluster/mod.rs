@@ -47,25 +47,25 @@ impl Cluster {
     pub fn start(shape: Shape, directory: &Path) -> Result<Self> {
         let network = Network::new(shape.members)?;
         let mut cluster = Self { network, members: Vec::new(), disks: Vec::new(), shape };
-        for place in 0..cluster.shape.members {
-            let own = directory.join(format!("m{}", place + 1));
+        for index in 0..cluster.shape.members {
+            let own = directory.join(format!("m{}", index + 1));
             std::fs::create_dir_all(&own).map_err(|error| Error::tried("make", own.display(), error))?;
             cluster.disks.push(Disk::prepare(&own, cluster.shape.small_disks)?);
-            cluster.members.push(Member::new(place, own));
+            cluster.members.push(Member::new(index, own));
         }
         let founders: Vec<String> = cluster.members.iter().map(Member::as_founder).collect();
         let founders = founders.join(",");
-        for place in 0..cluster.shape.members {
-            cluster.members[place].flags = vec!["--initial-cluster".to_owned(), founders.clone()];
-            cluster.launch(place)?;
+        for index in 0..cluster.shape.members {
+            cluster.members[index].flags = vec!["--initial-cluster".to_owned(), founders.clone()];
+            cluster.launch(index)?;
         }
         Ok(cluster)
     }
 
     /// Starts a member that does not run.
-    pub fn launch(&mut self, place: usize) -> Result<()> {
-        let namespace = self.network.namespace(place);
-        self.members[place].start(&self.shape, namespace)
+    pub fn launch(&mut self, index: usize) -> Result<()> {
+        let namespace = self.network.namespace(index);
+        self.members[index].start(&self.shape, namespace)
     }
 
     pub fn may_die(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The members' network: a namespace each, joined by a bridge that drops what it is told to drop.
 //!
-//! Clients sit at the bridge and reach every member at all times: a member that is cut off from the others still answers,
-//! and must not answer wrongly.
+//! Clients sit at the bridge and reach every member at all times: a member that is cut off from the others still responds,
+//! and must not respond wrongly.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -34,8 +34,8 @@ pub struct Network {
     cuts: BTreeSet<(usize, usize)>,
 }
 
-pub fn address(place: usize) -> String {
-    format!("{SUBNET}.{}", 10 + place)
+pub fn address(index: usize) -> String {
+    format!("{SUBNET}.{}", 10 + index)
 }
 
 impl Network {
@@ -44,16 +44,16 @@ impl Network {
         ip(&format!("addr add {SUBNET}.1/24 dev bridge"))?;
         ip("link set bridge up")?;
         let mut namespaces = Vec::new();
-        for place in 0..members {
+        for index in 0..members {
             let namespace = new_namespace()?;
             let path = path_of(&namespace);
-            ip(&format!("link add name m{place} type veth peer name inner{place}"))?;
-            ip(&format!("link set m{place} master bridge up"))?;
-            ip(&format!("link set inner{place} netns {path}"))?;
+            ip(&format!("link add name m{index} type veth peer name inner{index}"))?;
+            ip(&format!("link set m{index} master bridge up"))?;
+            ip(&format!("link set inner{index} netns {path}"))?;
             for words in [
                 "link set lo up".to_owned(),
-                format!("addr add {}/24 dev inner{place}", address(place)),
-                format!("link set inner{place} up"),
+                format!("addr add {}/24 dev inner{index}", address(index)),
+                format!("link set inner{index} up"),
             ] {
                 run("nsenter", &format!("--net={path} ip {words}"))?;
             }
@@ -62,8 +62,8 @@ impl Network {
         Ok(Self { namespaces, cuts: BTreeSet::new() })
     }
 
-    pub fn namespace(&self, place: usize) -> &File {
-        &self.namespaces[place]
+    pub fn namespace(&self, index: usize) -> &File {
+        &self.namespaces[index]
     }
 
     /// Drops what goes from one member to another, from now on.

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::monitor::Monitor;
 use super::schedule::{Action, Cut, Fault, Step, Target};
+use crate::checker::{Kind, Violation};
 use crate::clients::Pulse;
 use crate::cluster::{Cluster, Operator, Process};
-use crate::judge::{Kind, Violation};
 use crate::{Error, Result};
 
 /// The store must be whole again within this time after all faults are gone. Far more than it takes: what is measured
@@ -52,10 +52,10 @@ enum Undo {
 
 impl Undo {
     /// Members that the fault keeps from running.
-    fn places(&self) -> Vec<usize> {
+    fn members(&self) -> Vec<usize> {
         match self {
-            Self::Start(places) => places.clone(),
-            Self::Free(place) => vec![*place],
+            Self::Start(members) => members.clone(),
+            Self::Free(member_of) => vec![*member_of],
             Self::Nothing | Self::Resume(_) | Self::Mend(_) => Vec::new(),
         }
     }
@@ -83,14 +83,14 @@ impl Executor {
             match step.action {
                 Action::Begin(fault) => {
                     let begun = self.begin(fault).await?;
-                    self.excused.extend(begun.places());
+                    self.excused.extend(begun.members());
                     undo.push(begun);
                 }
                 Action::End(number) => {
                     let ended = undo[number].clone();
-                    for place in ended.places() {
+                    for member_of in ended.members() {
                         // Two faults may hold one member down.
-                        if let Some(found) = self.excused.iter().position(|excused| *excused == place) {
+                        if let Some(found) = self.excused.iter().position(|excused| *excused == member_of) {
                             self.excused.swap_remove(found);
                         }
                     }
@@ -113,20 +113,20 @@ impl Executor {
         loop {
             let turn = until.min(Instant::now() + PAUSE);
             tokio::time::sleep_until(turn).await;
-            for place in 0..self.cluster.members.len() {
-                let is_excused = self.excused.contains(&place) || self.replacing == Some(place);
-                if is_excused || self.cluster.members[place].process() != Process::Dead {
+            for member_of in 0..self.cluster.members.len() {
+                let is_excused = self.excused.contains(&member_of) || self.replacing == Some(member_of);
+                if is_excused || self.cluster.members[member_of].process() != Process::Dead {
                     continue;
                 }
                 self.ending.retain(|(_, until)| *until > turn);
-                let is_ending = self.ending.iter().any(|(ending, _)| *ending == place);
-                self.ending.retain(|(ending, _)| *ending != place);
+                let is_ending = self.ending.iter().any(|(ending, _)| *ending == member_of);
+                self.ending.retain(|(ending, _)| *ending != member_of);
                 if !is_ending && !self.cluster.may_die() {
-                    let text = format!("{} ended by itself: see its log", self.cluster.members[place].name);
+                    let text = format!("{} ended by itself: see its log", self.cluster.members[member_of].name);
                     self.violations.push(Violation::new(Kind::Died, text));
                 }
                 self.pulse.forget();
-                self.start(place)?;
+                self.start(member_of)?;
             }
             if turn == until {
                 return Ok(());
@@ -134,7 +134,7 @@ impl Executor {
         }
     }
 
-    fn place(&self, target: Target) -> usize {
+    fn member_of(&self, target: Target) -> usize {
         let count = self.cluster.members.len();
         let leader = self.monitor.newest().place.unwrap_or(0);
         match target {
@@ -147,18 +147,18 @@ impl Executor {
         let leadership = self.monitor.newest();
         let others_run = |cluster: &mut Cluster, except: usize| {
             let running = |member: &mut crate::cluster::Member| member.process() == Process::Running;
-            cluster.members.iter_mut().enumerate().all(|(place, member)| place == except || running(member))
+            cluster.members.iter_mut().enumerate().all(|(index, member)| index == except || running(member))
         };
         Ok(match fault {
             Fault::Kill(target) => {
-                let place = self.place(target);
-                self.say(&format!("kill {} ({target:?})", self.cluster.members[place].name));
-                let alone = others_run(&mut self.cluster, place) && self.cluster.network.is_whole();
-                self.cluster.members[place].kill();
-                if leadership.place == Some(place) && alone {
+                let index = self.member_of(target);
+                self.say(&format!("kill {} ({target:?})", self.cluster.members[index].name));
+                let alone = others_run(&mut self.cluster, index) && self.cluster.network.is_whole();
+                self.cluster.members[index].kill();
+                if leadership.place == Some(index) && alone {
                     self.pulse.leader_killed(leadership.term);
                 }
-                Undo::Start(vec![place])
+                Undo::Start(vec![index])
             }
             Fault::KillAll => {
                 self.say("kill all");
@@ -167,26 +167,26 @@ impl Executor {
                 Undo::Start((0..self.cluster.members.len()).collect())
             }
             Fault::Stop(target) => {
-                let place = self.place(target);
-                self.say(&format!("stop {} ({target:?})", self.cluster.members[place].name));
+                let index = self.member_of(target);
+                self.say(&format!("stop {} ({target:?})", self.cluster.members[index].name));
                 self.pulse.forget();
-                self.cluster.members[place].stop()?;
-                Undo::Resume(place)
+                self.cluster.members[index].stop()?;
+                Undo::Resume(index)
             }
             Fault::Partition(target, cut) => {
-                let place = self.place(target);
-                let cuts = cuts(place, self.cluster.members.len(), cut);
-                self.say(&format!("cut {cut:?} {} ({target:?})", self.cluster.members[place].name));
+                let index = self.member_of(target);
+                let cuts = cuts(index, self.cluster.members.len(), cut);
+                self.say(&format!("cut {cut:?} {} ({target:?})", self.cluster.members[index].name));
                 self.pulse.forget();
                 self.cluster.network.cut(cuts.iter().copied())?;
                 Undo::Mend(cuts)
             }
             Fault::Disk(target, fullness) => {
-                let place = self.place(target);
-                self.say(&format!("fill the disk of {} ({fullness:?})", self.cluster.members[place].name));
+                let index = self.member_of(target);
+                self.say(&format!("fill the disk of {} ({fullness:?})", self.cluster.members[index].name));
                 self.pulse.forget();
-                self.cluster.disks[place].fill(fullness)?;
-                Undo::Free(place)
+                self.cluster.disks[index].fill(fullness)?;
+                Undo::Free(index)
             }
             Fault::Replace(target) => {
                 self.pulse.forget();
@@ -194,7 +194,7 @@ impl Executor {
                 Undo::Nothing
             }
             Fault::Move(to) => {
-                let to = self.place(Target::Follower(to));
+                let to = self.member_of(Target::Follower(to));
                 self.say(&format!("hand leadership to {}", self.cluster.members[to].name));
                 if let Err(error) = self.move_leader(to).await {
                     self.say(&format!("it was not handed on: {error}"));
@@ -207,50 +207,50 @@ impl Executor {
     async fn undo(&mut self, undo: Undo) -> Result<()> {
         match undo {
             Undo::Nothing => {}
-            Undo::Start(places) => {
-                for place in places {
-                    self.start(place)?;
+            Undo::Start(members) => {
+                for member_of in members {
+                    self.start(member_of)?;
                 }
             }
-            Undo::Resume(place) => {
-                self.say(&format!("resume {}", self.cluster.members[place].name));
-                self.cluster.members[place].resume()?;
+            Undo::Resume(member_of) => {
+                self.say(&format!("resume {}", self.cluster.members[member_of].name));
+                self.cluster.members[member_of].resume()?;
             }
             Undo::Mend(cuts) => {
                 self.say("mend the cut");
                 self.cluster.network.mend(cuts)?;
             }
-            Undo::Free(place) => {
-                self.say(&format!("free the disk of {}", self.cluster.members[place].name));
-                self.free(place)?;
+            Undo::Free(member_of) => {
+                self.say(&format!("free the disk of {}", self.cluster.members[member_of].name));
+                self.free(member_of)?;
                 // Members that met the end of their disks may have ended.
-                self.start(place)?;
+                self.start(member_of)?;
                 self.disarm().await;
             }
         }
         Ok(())
     }
 
-    fn free(&mut self, place: usize) -> Result<()> {
-        if self.cluster.disks[place].free()? {
-            self.ending.push((place, Instant::now() + ENDING));
+    fn free(&mut self, index: usize) -> Result<()> {
+        if self.cluster.disks[index].free()? {
+            self.ending.push((index, Instant::now() + ENDING));
         }
         Ok(())
     }
 
-    fn start(&mut self, place: usize) -> Result<()> {
-        if self.cluster.members[place].process() == Process::Dead {
-            self.say(&format!("start {}", self.cluster.members[place].name));
-            self.cluster.launch(place)?;
+    fn start(&mut self, index: usize) -> Result<()> {
+        if self.cluster.members[index].process() == Process::Dead {
+            self.say(&format!("start {}", self.cluster.members[index].name));
+            self.cluster.launch(index)?;
         }
         Ok(())
     }
 
     /// All members but the one that is being replaced.
     fn start_who_is_in_the_cluster(&mut self) -> Result<()> {
-        for place in 0..self.cluster.members.len() {
-            if self.replacing != Some(place) {
-                self.start(place)?;
+        for member_of in 0..self.cluster.members.len() {
+            if self.replacing != Some(member_of) {
+                self.start(member_of)?;
             }
         }
         Ok(())
@@ -278,11 +278,11 @@ impl Executor {
 
     /// Removes a member, wipes it, adds it as a new one and makes it a voter: what an operator does when a disk is lost.
     async fn replace(&mut self, target: Target) -> Result<()> {
-        let place = match self.replacing {
-            Some(place) => place,
-            None => self.place(target),
+        let index = match self.replacing {
+            Some(index) => index,
+            None => self.member_of(target),
         };
-        self.say(&format!("replace {}", self.cluster.members[place].name));
+        self.say(&format!("replace {}", self.cluster.members[index].name));
         // Taking one away needs the others.
         self.cluster.network.mend_all()?;
         for other in 0..self.cluster.members.len() {
@@ -290,11 +290,11 @@ impl Executor {
             self.start(other)?;
         }
         if self.replacing.is_none() {
-            self.cluster.members[place].wipe()?;
-            self.replacing = Some(place);
+            self.cluster.members[index].wipe()?;
+            self.replacing = Some(index);
         }
         let deadline = Instant::now() + REPLACING;
-        while let Err(error) = self.replace_step(place).await {
+        while let Err(error) = self.replace_step(index).await {
             if Instant::now() > deadline {
                 self.say(&format!("not replaced yet: {error}"));
                 return Ok(());
@@ -304,17 +304,17 @@ impl Executor {
             tokio::time::sleep(PAUSE).await;
         }
         self.replacing = None;
-        self.say(&format!("{} is a voter again", self.cluster.members[place].name));
+        self.say(&format!("{} is a voter again", self.cluster.members[index].name));
         Ok(())
     }
 
     /// Looks how far the replacement is and does what comes next. Ok when there is nothing left to do.
-    async fn replace_step(&mut self, place: usize) -> Result<()> {
-        let peer_url = self.cluster.members[place].peer_url();
-        let operator = self.any_other(place).await?;
+    async fn replace_step(&mut self, index: usize) -> Result<()> {
+        let peer_url = self.cluster.members[index].peer_url();
+        let operator = self.any_other(index).await?;
         let members = operator.members().await?;
         let named = members.iter().find(|member| member.peer_ur_ls.contains(&peer_url));
-        let runs = self.cluster.members[place].process() != Process::Dead;
+        let runs = self.cluster.members[index].process() != Process::Dead;
         let next = |text: &str| Err(Error::new(text));
         match named {
             // Whoever is listed while the new one does not run may be the old one.
@@ -329,8 +329,8 @@ impl Executor {
             Some(_) if !runs => {
                 let all: Vec<String> = self.cluster.members.iter().map(crate::cluster::Member::as_founder).collect();
                 let flags = ["--initial-cluster", &all.join(","), "--initial-cluster-state", "existing"];
-                self.cluster.members[place].flags = flags.map(str::to_owned).to_vec();
-                self.cluster.launch(place)?;
+                self.cluster.members[index].flags = flags.map(str::to_owned).to_vec();
+                self.cluster.launch(index)?;
                 next("started")
             }
             Some(member) if member.is_learner => {
@@ -341,9 +341,9 @@ impl Executor {
         }
     }
 
-    async fn any_other(&mut self, place: usize) -> Result<Operator> {
+    async fn any_other(&mut self, index: usize) -> Result<Operator> {
         let count = self.cluster.members.len();
-        for other in (1..count).map(|step| (place + step) % count) {
+        for other in (1..count).map(|step| (index + step) % count) {
             let url = self.cluster.members[other].client_url();
             if let Ok(operator) = Operator::of(&url).await
                 && operator.revision().await.is_ok()
@@ -359,14 +359,14 @@ impl Executor {
         self.say("heal");
         let begun = Instant::now();
         self.cluster.network.mend_all()?;
-        for place in 0..self.cluster.members.len() {
-            self.cluster.members[place].resume()?;
-            self.free(place)?;
+        for member_of in 0..self.cluster.members.len() {
+            self.cluster.members[member_of].resume()?;
+            self.free(member_of)?;
         }
         loop {
             self.start_who_is_in_the_cluster()?;
-            if let Some(place) = self.replacing
-                && self.replace_step(place).await.is_ok()
+            if let Some(member_of) = self.replacing
+                && self.replace_step(member_of).await.is_ok()
             {
                 self.replacing = None;
             }
@@ -438,15 +438,15 @@ impl Executor {
 }
 
 /// The directed links that a cut takes away.
-fn cuts(place: usize, members: usize, cut: Cut) -> Vec<(usize, usize)> {
-    let others = (0..members).filter(|other| *other != place);
+fn cuts(index: usize, members: usize, cut: Cut) -> Vec<(usize, usize)> {
+    let others = (0..members).filter(|other| *other != index);
     match cut {
-        Cut::Around => others.flat_map(|other| [(place, other), (other, place)]).collect(),
-        Cut::From => others.map(|other| (place, other)).collect(),
-        Cut::To => others.map(|other| (other, place)).collect(),
+        Cut::Around => others.flat_map(|other| [(index, other), (other, index)]).collect(),
+        Cut::From => others.map(|other| (index, other)).collect(),
+        Cut::To => others.map(|other| (other, index)).collect(),
         Cut::OneLink => {
-            let next = (place + 1) % members;
-            vec![(place, next), (next, place)]
+            let next = (index + 1) % members;
+            vec![(index, next), (next, index)]
         }
     }
 }

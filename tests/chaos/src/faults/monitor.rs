@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::testimony::{Testimony, testimony};
+use crate::checker::{Kind, Violation};
 use crate::cluster::Operator;
-use crate::judge::{Kind, Violation};
 
 const EVERY: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_millis(250);
+const TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The newest leader that any member has told of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,22 +46,22 @@ impl Monitor {
     }
 
     /// Watches one member until the run ends.
-    pub async fn follow(self, place: usize) {
+    pub async fn follow(self, index: usize) {
         let mut operator: Option<Operator> = None;
         loop {
             tokio::time::sleep(EVERY).await;
             if operator.is_none() {
-                operator = Operator::of(&self.urls[place]).await.ok();
+                operator = Operator::of(&self.urls[index]).await.ok();
             }
             let Some(open) = &operator else { continue };
-            let Ok(Ok(status)) = tokio::time::timeout(PATIENCE, open.status()).await else {
+            let Ok(Ok(status)) = tokio::time::timeout(TIMEOUT, open.status()).await else {
                 operator = None;
                 continue;
             };
             let own = status.header.map_or(0, |header| header.member_id);
             if status.leader == own && own != 0 {
                 self.seen().leaders.entry(status.raft_term).or_default().insert(own);
-                let told = Leadership { place: Some(place), term: status.raft_term };
+                let told = Leadership { place: Some(index), term: status.raft_term };
                 self.newest.send_if_modified(|newest| {
                     let newer = told.term > newest.term;
                     if newer {

@@ -1,6 +1,6 @@
 //! Who led, by the members' own logs. Pure.
 //!
-//! A member may lead for a moment in which nobody asks it, or one whose clients' door is not open yet. Whoever follows it,
+//! A member may lead for a moment in which nobody asks it, or one whose clients' listener is not open yet. Whoever follows it,
 //! and it itself, writes that down.
 
 /// What a log tells of elections.

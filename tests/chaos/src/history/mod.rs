@@ -1,4 +1,4 @@
-//! What clients asked of the store and what they were told: the evidence that [`crate::judge`] weighs.
+//! What clients asked of the store and what they were told: the evidence that [`crate::checker`] weighs.
 //!
 //! A [`Moment`] is a place in the one order in which this process saw requests leave and answers come. An operation that
 //! was answered before another was invoked has the smaller moment; that is all that real-time order means here.

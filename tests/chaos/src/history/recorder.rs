@@ -63,10 +63,10 @@ impl Recorder {
     }
 
     /// Notes what came back. The outcome is made from the moment of this call.
-    pub fn end(&self, place: usize, outcome: impl FnOnce(Moment) -> Outcome) {
+    pub fn end(&self, index: usize, outcome: impl FnOnce(Moment) -> Outcome) {
         let mut operations = self.operations();
         let at = self.clock.moment();
-        if let Some(operation) = operations.get_mut(place) {
+        if let Some(operation) = operations.get_mut(index) {
             operation.outcome = outcome(at);
         }
     }

@@ -4,7 +4,7 @@
 //! list and watch over every change of leader, and what it acknowledges to kubectl must be there in the end.
 
 mod api_server;
-mod judge;
+mod checker;
 mod kubectl;
 mod tour;
 mod watch;
@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::task::spawn_blocking;
 
+use crate::checker::{Kind, Violation};
 use crate::clients::Pulse;
 use crate::cluster::Cluster;
 use crate::faults::{Executor, Monitor, schedule};
-use crate::judge::{Kind, Violation};
 use crate::options::Options;
 use crate::plan::Plan;
 use crate::summary::Summary;
@@ -41,7 +41,7 @@ pub async fn run(program: &Path, options: &Options, plan: Plan, directory: &Path
     let cluster = Cluster::start(plan.shape(options)?, directory)?;
     let urls = Arc::new(cluster.client_urls());
     let monitor = Monitor::new(urls.clone());
-    let followers: Vec<_> = (0..urls.len()).map(|place| tokio::spawn(monitor.clone().follow(place))).collect();
+    let followers: Vec<_> = (0..urls.len()).map(|index| tokio::spawn(monitor.clone().follow(index))).collect();
     let pulse = Arc::new(Pulse::default());
     let mut executor = Executor::new(cluster, monitor.clone(), pulse.clone(), options.verbose);
     let mut summary = Summary::new(plan.seed);
@@ -87,7 +87,7 @@ pub async fn run(program: &Path, options: &Options, plan: Plan, directory: &Path
     summary.leader_changes = monitor.changes();
     summary.failovers = pulse.failovers();
     summary.longest_silence = pulse.longest();
-    summary.violations.extend(judge::judge(&written, &kept, &followed));
+    summary.violations.extend(checker::check(&written, &kept, &followed));
     summary.violations.extend(executor.violations);
     summary.violations.extend(monitor.violations());
     Ok(summary)

@@ -13,7 +13,7 @@ use crate::{Error, Result};
 /// The watch has seen all when it has seen this configmap.
 pub const LAST: &str = "the-last-one";
 /// So long after the end of the faults it must be through.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A session ends by itself after this time, and is resumed.
 const SESSION: u64 = 10;
 
@@ -39,7 +39,7 @@ pub fn follow(kubectl: &Kubectl, stop: &AtomicBool) -> Result<Followed> {
     let mut version = 1;
     let mut deadline = None;
     loop {
-        if stop.load(Ordering::Acquire) && *deadline.get_or_insert(Instant::now() + PATIENCE) < Instant::now() {
+        if stop.load(Ordering::Acquire) && *deadline.get_or_insert(Instant::now() + TIMEOUT) < Instant::now() {
             followed.failure = Some(format!("the watch did not get to its end; it was at version {version}"));
             return Ok(followed);
         }

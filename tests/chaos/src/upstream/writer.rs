@@ -11,7 +11,7 @@ use crate::faults::Monitor;
 use crate::{Error, Result};
 
 /// Something is wrong when one write is refused for so long: no fault lasts half of it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Writer {
@@ -59,7 +59,7 @@ impl Writer {
 
     /// An attempt that was refused may have been carried out. kubectl makes some of them itself.
     fn until_done(&mut self, words: &[&str], done_before: &str) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while let Err(told) = self.kubectl.attempt(words, "")? {
             if told.contains(done_before) {
                 break;

@@ -1,7 +1,7 @@
-//! What the tests' pods serve and ask with: every answer tells who gave it, and whom it saw.
+//! What the tests' pods serve and ask with: every response tells who gave it, and whom it saw.
 //!
 //!     peer serve PORT...                 answers "HOSTNAME CLIENT" on each port, over TCP (in HTTP) and UDP
-//!     peer ask tcp|udp HOST:PORT TIMES   prints so many answers, each over a connection of its own
+//!     peer ask tcp|udp HOST:PORT TIMES   prints so many responses, each over a connection of its own
 //!     peer find NAME                     prints the addresses that the C library finds for a name
 //!     peer names ADDRESS NAME=IP...      is the name server of these names, and says of all others that they are not there
 
@@ -18,8 +18,8 @@ use nix::sys::signal::{SigSet, Signal};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-const PATIENCE: Duration = Duration::from_secs(3);
-const LARGEST_ANSWER: usize = 512;
+const TIMEOUT: Duration = Duration::from_secs(3);
+const LARGEST_RESPONSE: usize = 512;
 
 fn main() -> Result<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -45,11 +45,11 @@ fn serve(ports: &[&str]) -> Result<()> {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let name = over_tcp.clone();
-                thread::spawn(move || answer(stream, &name));
+                thread::spawn(move || respond(stream, &name));
             }
         });
         thread::spawn(move || {
-            while let Ok((_, client)) = socket.recv_from(&mut [0; LARGEST_ANSWER]) {
+            while let Ok((_, client)) = socket.recv_from(&mut [0; LARGEST_RESPONSE]) {
                 let _ = socket.send_to(format!("{over_udp} {}\n", client.ip().to_canonical()).as_bytes(), client);
             }
         });
@@ -63,8 +63,8 @@ fn anywhere(port: u16) -> [SocketAddr; 2] {
     [([0u16; 8], port).into(), ([0u8; 4], port).into()]
 }
 
-fn answer(mut stream: TcpStream, name: &str) -> Result<()> {
-    for line in BufReader::new(&stream).take(LARGEST_ANSWER as u64).lines() {
+fn respond(mut stream: TcpStream, name: &str) -> Result<()> {
+    for line in BufReader::new(&stream).take(LARGEST_RESPONSE as u64).lines() {
         if line?.is_empty() {
             break;
         }
@@ -87,22 +87,22 @@ fn ask(protocol: &str, target: &str, times: usize) -> Result<()> {
 }
 
 fn over_tcp(address: SocketAddr) -> Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer.split_once("\r\n\r\n").ok_or("an answer has a head")?.1.to_owned())
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response.split_once("\r\n\r\n").ok_or("an answer has a head")?.1.to_owned())
 }
 
 fn over_udp(address: SocketAddr) -> Result<String> {
     let socket = UdpSocket::bind(anywhere(0)[usize::from(address.is_ipv4())])?;
     socket.connect(address)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
     socket.send(b"?")?;
-    let mut answer = [0; LARGEST_ANSWER];
-    let length = socket.recv(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+    let mut response = [0; LARGEST_RESPONSE];
+    let length = socket.recv(&mut response)?;
+    Ok(String::from_utf8_lossy(&response[..length]).into_owned())
 }
 
 fn find(name: &str) -> Result<()> {

@@ -9,7 +9,7 @@ const HEADER: usize = 12;
 const LARGEST_QUERY: usize = 512;
 /// The type of addresses (RFC 1035).
 const A: [u8; 2] = [0, 1];
-/// An answer that was found for the client, and the same with the code for a name that does not exist.
+/// A response that was found for the client, and the same with the code for a name that does not exist.
 const FOUND: [u8; 2] = [0x81, 0x80];
 const NO_SUCH_NAME: [u8; 2] = [0x81, 0x83];
 
@@ -34,13 +34,13 @@ fn reply(query: &[u8], known: &BTreeMap<String, Ipv4Addr>) -> Option<Vec<u8>> {
     let (name, end) = name(query)?;
     let question = query.get(HEADER..end + 4)?;
     let address = known.get(&name);
-    let answer = address.filter(|_| query[end..end + 2] == A);
+    let response = address.filter(|_| query[end..end + 2] == A);
 
     let mut reply = query[..2].to_vec();
     reply.extend(if address.is_some() { FOUND } else { NO_SUCH_NAME });
-    reply.extend([0, 1, 0, u8::from(answer.is_some()), 0, 0, 0, 0]);
+    reply.extend([0, 1, 0, u8::from(response.is_some()), 0, 0, 0, 0]);
     reply.extend(question);
-    if let Some(address) = answer {
+    if let Some(address) = response {
         // The name as it stands in the question; type, class, five seconds to live, and the length.
         reply.extend([0xc0, HEADER as u8, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4]);
         reply.extend(address.octets());

@@ -1,4 +1,4 @@
-//! The verbs of the API on the objects of one kind, and what is asked of their answers.
+//! The verbs of the API on the objects of one kind, and what is asked of their responses.
 
 use std::io::Read;
 
@@ -55,20 +55,20 @@ impl Collection {
         format!("{}{within}/{}{slash}{target}", self.root(), self.plural())
     }
 
-    /// `media` are those of the body and of the answer. Any code is an answer.
+    /// `media` are those of the body and of the response. Any code is a response.
     fn send(&self, method: &str, target: &str, media: [&str; 2], body: &[u8]) -> Result<(u16, Vec<u8>)> {
         let headers = [("Content-Type", media[0]), ("Accept", media[1])];
-        let (mut answer, mut rest) = self.api.begin(method, &self.path(target), &headers, body)?;
-        rest.read_to_end(&mut answer.body)?;
-        Ok((answer.code, answer.body))
+        let (mut response, mut rest) = self.api.begin(method, &self.path(target), &headers, body)?;
+        rest.read_to_end(&mut response.body)?;
+        Ok((response.code, response.body))
     }
 
-    /// The object, or the Status of a refusal.
+    /// The object, or the Status of an error.
     fn attempt(&self, method: &str, target: &str, media: &str, body: &[u8]) -> Result<Value> {
         Ok(serde_json::from_slice(&self.send(method, target, [media, JSON], body)?.1)?)
     }
 
-    /// Posts or puts; a refusal is an answer. The tests have no encoder of protobuf: a dry run's answer serves as the body.
+    /// Posts or puts, and returns an error as a response. The tests cannot encode protobuf, so a dry run's response is the body.
     pub fn offer(&self, method: &str, target: &str, object: &Value) -> Result<Value> {
         let (body, target) = (self.typed(object.clone()).to_string(), format!("{target}?fieldValidation=Strict"));
         if self.in_protobuf
@@ -77,9 +77,9 @@ impl Collection {
         {
             return self.attempt(method, &target, PROTOBUF, &encoded);
         }
-        let answer = self.attempt(method, &target, JSON, body.as_bytes())?;
-        assert!(!self.in_protobuf || is_refusal(&answer), "only the dry run was refused: {body}");
-        Ok(answer)
+        let response = self.attempt(method, &target, JSON, body.as_bytes())?;
+        assert!(!self.in_protobuf || is_rejection(&response), "only the dry run was refused: {body}");
+        Ok(response)
     }
 
     pub fn typed(&self, mut object: Value) -> Value {
@@ -93,8 +93,8 @@ impl Collection {
     }
 
     pub fn find(&self, target: &str) -> Result<Option<Value>> {
-        let answer = self.attempt("GET", target, JSON, &[])?;
-        if answer["reason"] == "NotFound" { Ok(None) } else { accepted(answer).map(Some) }
+        let response = self.attempt("GET", target, JSON, &[])?;
+        if response["reason"] == "NotFound" { Ok(None) } else { accepted(response).map(Some) }
     }
 
     pub fn get(&self, target: &str) -> Result<Value> {
@@ -111,8 +111,8 @@ impl Collection {
         accepted(eventually("an update without a conflict", || {
             let mut object = self.get(target)?;
             change(&mut object);
-            let answer = self.offer("PUT", target, &object)?;
-            if answer["reason"] == "Conflict" { Err(answer.to_string().into()) } else { Ok(answer) }
+            let response = self.offer("PUT", target, &object)?;
+            if response["reason"] == "Conflict" { Err(response.to_string().into()) } else { Ok(response) }
         })?)
     }
 
@@ -152,12 +152,12 @@ impl Collection {
     }
 }
 
-pub fn is_refusal(answer: &Value) -> bool {
-    answer["status"] == "Failure"
+pub fn is_rejection(response: &Value) -> bool {
+    response["status"] == "Failure"
 }
 
-fn accepted(answer: Value) -> Result<Value> {
-    if is_refusal(&answer) { Err(answer.to_string().into()) } else { Ok(answer) }
+fn accepted(response: Value) -> Result<Value> {
+    if is_rejection(&response) { Err(response.to_string().into()) } else { Ok(response) }
 }
 
 /// The items of a list; none of anything else.

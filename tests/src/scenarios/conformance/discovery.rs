@@ -46,8 +46,8 @@ fn are_listed(stage: &Stage, accepted: &str, wanted: &[&str]) -> Result<()> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut listed: Vec<String> = Vec::new();
     for path in ["/api", "/apis"] {
-        let (answer, body) = stage.kubectl.api.begin("GET", path, &[("Accept", accepted)], &[])?;
-        assert_eq!(answer.header("content-type"), Some(AGGREGATED));
+        let (response, body) = stage.kubectl.api.begin("GET", path, &[("Accept", accepted)], &[])?;
+        assert_eq!(response.header("content-type"), Some(AGGREGATED));
         let document: Value = serde_json::from_reader(body)?;
         for group in each(&document["items"]) {
             for version in each(&group["versions"]).filter(|version| version["freshness"] != "Stale") {

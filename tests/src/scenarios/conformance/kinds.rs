@@ -84,7 +84,7 @@ fn priority_levels() -> LifeCycle {
     LifeCycle { statuses, ..changing("PriorityLevelConfiguration", spec, "limited", shares) }
 }
 
-/// Of policies that no binding names, and that so judge nothing.
+/// Of policies that no binding names, and that so apply to nothing.
 fn all_deployments() -> Value {
     let rule =
         json!({ "operations": ["CREATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"] });

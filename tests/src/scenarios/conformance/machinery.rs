@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::collection::{assert_has, condition, each, is_refusal, name_of, version_of};
+use super::collection::{assert_has, condition, each, is_rejection, name_of, version_of};
 use super::stage::{Spec, Stage};
 use crate::harness::Result;
 
@@ -72,8 +72,8 @@ fn a_token_is_reviewed(stage: &Stage) -> Result<()> {
 fn an_update_needs_no_version(stage: &Stage) -> Result<()> {
     let maps = stage.all("ConfigMap");
     stage.put("ConfigMap", "notes", json!({ "data": { "old": "1" } }))?;
-    let answer = maps.offer("PUT", "notes", &json!({ "metadata": { "name": "notes" }, "data": { "new": "2" } }))?;
-    assert!(!is_refusal(&answer), "{answer}");
+    let response = maps.offer("PUT", "notes", &json!({ "metadata": { "name": "notes" }, "data": { "new": "2" } }))?;
+    assert!(!is_rejection(&response), "{response}");
     assert_eq!(maps.get("notes")?["data"], json!({ "new": "2" }));
     Ok(())
 }

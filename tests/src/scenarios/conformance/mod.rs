@@ -1,7 +1,7 @@
 //! The specs that became part of Kubernetes' conformance suite after 1.28, enacted anew: the same requests, and the same facts
-//! demanded of the answers. Each is named by a part of its name in the suite of 1.36, and has a namespace of its own.
+//! demanded of the responses. Each is named by a part of its name in the suite of 1.36, and has a namespace of its own.
 //!
-//! Where the suite polls, these watch. So they judge the first state that the suite could meet, not one that came by chance.
+//! Where the suite polls, these watch. So they check the first state that the suite could meet, not one that came by chance.
 
 mod collection;
 mod discovery;

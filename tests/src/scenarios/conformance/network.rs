@@ -125,7 +125,7 @@ fn front(stage: &Stage, spec: Value) -> Result<String> {
     Ok(service["spec"]["clusterIP"].as_str().ok_or("a Service has an address")?.to_owned())
 }
 
-fn answers(stage: &Stage, protocol: &str, target: &str, pod: &str) -> Result<()> {
+fn responds(stage: &Stage, protocol: &str, target: &str, pod: &str) -> Result<()> {
     stage.world.answered_by(&Asker::Pod(&stage.kubectl, "client"), protocol, target, &[pod.to_owned()].into())
 }
 
@@ -146,7 +146,7 @@ fn slices_lead(stage: &Stage, backends: [(&str, u16); 2]) -> Result<()> {
         stage.put("EndpointSlice", name, slice)?;
     }
     let mut pairs = PORTS.into_iter().zip(backends);
-    pairs.try_for_each(|((_, port), (pod, _))| answers(stage, "tcp", &format!("{address}:{port}"), pod))
+    pairs.try_for_each(|((_, port), (pod, _))| responds(stage, "tcp", &format!("{address}:{port}"), pod))
 }
 
 /// The Service has the port for both protocols, then for one, then for the other.
@@ -160,11 +160,11 @@ fn protocols_share_a_port(stage: &Stage) -> Result<()> {
     let target = front(stage, json!({ "selector": { "app": "server" }, "ports": ports(&["tcp", "udp"]) }))? + ":80";
     for (open, shut) in [(&["tcp", "udp"][..], None), (&["tcp"][..], Some("udp")), (&["udp"][..], Some("tcp"))] {
         stage.all("Service").update("front", |service| service["spec"]["ports"] = ports(open))?;
-        open.iter().try_for_each(|protocol| answers(stage, protocol, &target, "both"))?;
+        open.iter().try_for_each(|protocol| responds(stage, protocol, &target, "both"))?;
         if let Some(protocol) = shut {
             let client = Asker::Pod(&stage.kubectl, "client");
             eventually("the other is shut", || match stage.world.ask(&client, protocol, &target, 1) {
-                Ok(answers) => Err(format!("{answers:?}").into()),
+                Ok(responds) => Err(format!("{responds:?}").into()),
                 Err(_) => Ok(()),
             })?;
         }

@@ -38,7 +38,7 @@ fn the_spec_has_generations(stage: &Stage) -> Result<()> {
     assert_eq!(stage.start("changing", pod)?["metadata"]["generation"], 1);
     // The suite drops the default tolerations, and counts on admission to put them back.
     let toleration = json!({ "key": "rain", "operator": "Equal", "value": "heavy", "effect": "NoSchedule" });
-    for (place, value, generation) in [
+    for (pointer, value, generation) in [
         ("/metadata/name", json!("changing"), 1),
         ("/spec/tolerations", json!([toleration]), 2),
         ("/spec/activeDeadlineSeconds", json!(5_000), 3),
@@ -47,8 +47,8 @@ fn the_spec_has_generations(stage: &Stage) -> Result<()> {
         ("/metadata/annotations", json!({ "note": "new" }), 5),
         ("/metadata/generation", json!(1), 5),
     ] {
-        let change = |pod: &mut Value| *pod.pointer_mut(place).expect("the pod has the field") = value.clone();
-        assert_eq!(stage.all("Pod").update("changing", change)?["metadata"]["generation"], generation, "{place}");
+        let change = |pod: &mut Value| *pod.pointer_mut(pointer).expect("the pod has the field") = value.clone();
+        assert_eq!(stage.all("Pod").update("changing", change)?["metadata"]["generation"], generation, "{pointer}");
         observed(stage, "changing", generation)?;
     }
     Ok(())

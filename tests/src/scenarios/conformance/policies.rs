@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::collection::{has, is_refusal, merged};
+use super::collection::{has, is_rejection, merged};
 use super::stage::{Spec, Stage};
 use crate::harness::{Result, eventually};
 
 pub const SPECS: &[Spec] = &[
     ("should validate against a Deployment", |stage| {
-        // The message cannot be computed, which must not turn the refusal into another one.
+        // The message cannot be computed, which must not change the rejection's reason.
         let more =
             json!({ "expression": "object.spec.replicas > 1", "messageExpression": "'only ' + object.spec.replicas" });
         let here = json!({ "expression": format!("namespaceObject.metadata.name == '{}'", stage.name) });
@@ -55,30 +55,30 @@ fn workload(stage: &Stage, replicas: u32) -> Result<Value> {
 }
 
 /// Creates and deletes a Deployment until the policy is in force. It is paused, or each try would make all its pods.
-fn until_answered(stage: &Stage, wanted: &Value) -> Result<()> {
+fn until_in_force(stage: &Stage, wanted: &Value) -> Result<()> {
     let deployments = stage.all("Deployment");
     let probe = merged(workload(stage, 1)?, json!({ "metadata": { "name": "probe" }, "spec": { "paused": true } }));
     eventually(&format!("a Deployment is answered with {wanted}"), || {
-        let answer = deployments.offer("POST", "", &probe)?;
-        if is_refusal(&answer) {
-            assert!(has(&answer, wanted), "{answer}");
+        let response = deployments.offer("POST", "", &probe)?;
+        if is_rejection(&response) {
+            assert!(has(&response, wanted), "{response}");
         } else {
             deployments.delete("probe")?;
         }
-        if has(&answer, wanted) { Ok(()) } else { Err(answer.to_string().into()) }
+        if has(&response, wanted) { Ok(()) } else { Err(response.to_string().into()) }
     })
 }
 
 fn validates(stage: &Stage, policy: Value, enough: u32) -> Result<()> {
     enforce(stage, "ValidatingAdmissionPolicy", policy, json!({ "validationActions": ["Deny"] }))?;
-    until_answered(stage, &json!({ "status": "Failure", "reason": "Invalid" }))?;
+    until_in_force(stage, &json!({ "status": "Failure", "reason": "Invalid" }))?;
     stage.put("Deployment", "enough", workload(stage, enough)?)?;
-    stage.put("ReplicaSet", "unjudged", workload(stage, 1)?).map(drop)
+    stage.put("ReplicaSet", "unchecked", workload(stage, 1)?).map(drop)
 }
 
 fn mutates(stage: &Stage, expression: &str, wanted: Value) -> Result<()> {
     let mutation = json!({ "patchType": "ApplyConfiguration", "applyConfiguration": { "expression": expression } });
     let policy = json!({ "reinvocationPolicy": "Never", "mutations": [mutation] });
     enforce(stage, "MutatingAdmissionPolicy", policy, json!({}))?;
-    until_answered(stage, &wanted)
+    until_in_force(stage, &wanted)
 }

@@ -78,7 +78,7 @@ impl Size {
 }
 
 fn containers(sizes: &[Size]) -> impl Iterator<Item = Value> {
-    sizes.iter().enumerate().map(|(place, size)| json!({ "name": format!("c{place}"), "resources": size.resources() }))
+    sizes.iter().enumerate().map(|(index, size)| json!({ "name": format!("c{index}"), "resources": size.resources() }))
 }
 
 /// The pod may do no more than the `restricted` standard allows.
@@ -103,9 +103,9 @@ fn start(stage: &Stage, sizes: &[Size]) -> Result<()> {
 fn has_sizes(stage: &Stage, pod: &Value, sizes: &[Size]) -> Result<()> {
     assert!(pod["spec"]["resources"].is_null(), "{pod}");
     assert_eq!(each(&pod["status"]["containerStatuses"]).count(), sizes.len());
-    for (place, size) in sizes.iter().enumerate() {
-        let (name, resources) = (format!("c{place}"), size.resources());
-        let (spec, status) = (&pod["spec"]["containers"][place], &pod["status"]["containerStatuses"][place]);
+    for (index, size) in sizes.iter().enumerate() {
+        let (name, resources) = (format!("c{index}"), size.resources());
+        let (spec, status) = (&pod["spec"]["containers"][index], &pod["status"]["containerStatuses"][index]);
         assert_eq!((&spec["resources"], &spec["resizePolicy"]), (&resources, &Value::Null));
         let told = ["name", "resources", "allocatedResources", "restartCount"].map(|field| &status[field]);
         assert_eq!(told, [&json!(name), &resources, &resources["requests"], &json!(0)]);
@@ -114,7 +114,7 @@ fn has_sizes(stage: &Stage, pod: &Value, sizes: &[Size]) -> Result<()> {
     Ok(())
 }
 
-/// Makes a change, and judges the first state in which the pod says that it is carried out.
+/// Makes a change, and checks the first state in which the pod says that it is carried out.
 fn resize(stage: &Stage, sizes: &[Size], change: impl FnOnce() -> Result<Value>) -> Result<()> {
     let mut watch = stage.all("Pod").watch("?")?;
     let generation = change()?["metadata"]["generation"].take();

@@ -22,7 +22,7 @@ fn they_are_selected(stage: &Stage) -> Result<()> {
     let definition = format!("moorings.{GROUP}");
     stage.put("CustomResourceDefinition", &definition, define(serve_conversions(stage)?))?;
     let of = |version| Collection::new(&stage.kubectl.api, &format!("{GROUP}/{version}"), "Mooring", Some(&stage.name));
-    let moor = |name: &str, place: Value| of("v2").create(&merged(place, json!({ "metadata": { "name": name } })));
+    let moor = |name: &str, fields: Value| of("v2").create(&merged(fields, json!({ "metadata": { "name": name } })));
     eventually("the webhook converts", || moor("dinghy", json!({ "pier": "south" })))?;
 
     let mut watches = Vec::new();

@@ -22,9 +22,10 @@ impl Watch {
     /// `path` has a query.
     pub fn open(api: &Api, path: &str, in_protobuf: bool) -> Result<Self> {
         let accepted = [("Accept", if in_protobuf { PROTOBUF } else { "application/json" })];
-        let (answer, body) = api.begin("GET", &format!("{path}&watch=true&timeoutSeconds={LIMIT}"), &accepted, &[])?;
-        if answer.code != 200 {
-            return Err(format!("watch {path}: {} {}", answer.code, std::io::read_to_string(body)?).into());
+        let (response, body) =
+            api.begin("GET", &format!("{path}&watch=true&timeoutSeconds={LIMIT}"), &accepted, &[])?;
+        if response.code != 200 {
+            return Err(format!("watch {path}: {} {}", response.code, std::io::read_to_string(body)?).into());
         }
         Ok(Self { path: path.to_owned(), stream: Box::new(BufReader::new(body)), in_protobuf })
     }

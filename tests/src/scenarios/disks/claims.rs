@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 
 use crate::harness::{Machine, Result, eventually, exchange};
-use crate::scenarios::years::call;
+use crate::scenarios::operations::call;
 
 const CONTESTED: &str = "shop.test";
 const RIVALS_OWN: &str = "rival.test";

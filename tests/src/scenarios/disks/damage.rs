@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{Site, agent_metrics, claim, create, get, in_pod, new_disk, pod, prepare, start, warnings};
 use crate::harness::{FileSystem, Machine, Result, eventually, self_checking};
-use crate::scenarios::years::{MARKED, create_marked_secret};
+use crate::scenarios::operations::{MARKED, create_marked_secret};
 
 const LOADED: &str = "loaded:1";
 const PODS: [&str; 2] = ["pulled", "loaded"];

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::World;
-use super::years::call;
+use super::operations::call;
 use crate::harness::{
     Disk, FileSystem, Fleet, Machine, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, Scenario, WIRE, eventually,
     kept_logs, self_checking,

@@ -17,7 +17,7 @@ use super::{
     DEFAULT, Site, claim, claims, create, get, in_pod, kept_disk, mount, new_disk, pod, post, prepare, start, warnings,
 };
 use crate::harness::{Disk, FileSystem, Installed, Machine, Result, eventually, self_checking};
-use crate::scenarios::years::call;
+use crate::scenarios::operations::call;
 
 const NODE: &str = "node-1";
 /// Older pods are deleted, also under cuts.

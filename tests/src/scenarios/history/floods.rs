@@ -5,7 +5,7 @@ use rand::{SeedableRng, rngs::StdRng};
 use serde_json::json;
 
 use crate::harness::{Fleet, Result, eventually};
-use crate::scenarios::years::call;
+use crate::scenarios::operations::call;
 
 pub fn of_one_namespace() -> Result<()> {
     let fleet = Fleet::new()?;

@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::json;
 
 use crate::harness::{Fleet, Machine, Result, eventually};
-use crate::scenarios::years::call;
+use crate::scenarios::operations::call;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const KEYS: &str = "/api/v1/namespaces/kube-system/secrets/keelson-history";

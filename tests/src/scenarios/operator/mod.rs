@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::World;
 use crate::harness::{Api, Kubectl, Result, Scenario, eventually};
 
-/// Alone, since no namespace can go while an extension server does not answer.
+/// Alone, since no namespace can go while an extension server does not respond.
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::alone("an-operator-extends-the-api", life)];
 
 const SHIPS: &str = "/apis/harbour.example.com/v1/namespaces/harbour/ships";
@@ -52,10 +52,10 @@ fn cargo(metadata: Value) -> Value {
     json!({"apiVersion": "cargo.example.com/v1", "kind": "Crate", "metadata": metadata})
 }
 
-fn until(api: &Api, path: &str, place: &str, expected: Value) -> Result<()> {
-    eventually(&format!("{place} of {path} is {expected}"), || {
+fn until(api: &Api, path: &str, pointer: &str, expected: Value) -> Result<()> {
+    eventually(&format!("{pointer} of {path} is {expected}"), || {
         let object = api.call("GET", path, None)?;
-        if object.pointer(place) == Some(&expected) { Ok(()) } else { Err(object.to_string().into()) }
+        if object.pointer(pointer) == Some(&expected) { Ok(()) } else { Err(object.to_string().into()) }
     })
 }
 

@@ -143,11 +143,11 @@ fn over_websockets(world: &World) -> Result<()> {
     let pod = "/api/v1/namespaces/websockets/pods/talker";
     let exec = format!("{pod}/exec?stdout=1&stderr=1&command=echo&command=hello");
     // What says nothing but that a channel is there is left out.
-    let answers = |path: &str, protocol: &str, words: &[Message]| -> Result<Vec<Message>> {
+    let responses = |path: &str, protocol: &str, words: &[Message]| -> Result<Vec<Message>> {
         let messages = websocket(&kubectl.api, path, protocol, words)?;
         Ok(messages.into_iter().filter(|message| message.len() > 1).collect())
     };
-    let said = |path: &str, protocol: &str| answers(path, protocol, &[]);
+    let said = |path: &str, protocol: &str| responses(path, protocol, &[]);
     assert_eq!(said(&exec, "channel.k8s.io")?, [Message::binary(&b"\x01hello\n"[..])]);
     assert_eq!(said(&exec, "base64.channel.k8s.io")?, [Message::text("1aGVsbG8K")]);
     let newer = said(&exec, "v4.channel.k8s.io")?;
@@ -155,13 +155,13 @@ fn over_websockets(world: &World) -> Result<()> {
     assert!(newer[1].to_text()?.contains(r#""status":"Success""#), "{newer:?}");
     // Python's client sends everything as text.
     let typed = format!("{pod}/exec?stdin=1&stdout=1&command=head&command=-n1");
-    let heard = answers(&typed, "v4.channel.k8s.io", &[Message::text("\0heard\n")])?;
+    let heard = responses(&typed, "v4.channel.k8s.io", &[Message::text("\0heard\n")])?;
     assert_eq!(heard[0], Message::binary(&b"\x01heard\n"[..]));
     // What is typed overtakes no resize.
     let terminal = format!("{pod}/exec?stdin=1&stdout=1&tty=1&command=sh&command=-c&command=read+line%3Bstty+size");
     let resize = |height| Message::text(format!("\x04{}", json!({ "Width": 77, "Height": height })));
     let words: Vec<Message> = (1..=33).map(resize).chain([Message::text("\0\n")]).collect();
-    let shown = answers(&terminal, "channel.k8s.io", &words)?;
+    let shown = responses(&terminal, "channel.k8s.io", &words)?;
     assert!(shown.iter().any(|message| message.to_text().is_ok_and(|text| text.contains("33 77"))), "{shown:?}");
     let forwarded = said(&format!("{pod}/portforward?ports=9000"), "v5.channel.k8s.io,v4.channel.k8s.io")?;
     let expected = [&b"\0\x28\x23"[..], b"\x01\x28\x23", b"\0served\n"];

@@ -96,9 +96,9 @@ fn claims(world: &mut World) -> Result<()> {
     }
 
     for request in ["resourceclaim shared", "resourceslices", "resourceslices --field-selector=spec.nodeName=node-1"] {
-        let refusal =
+        let rejection =
             kubectl.refused(&format!("get {request} --as=system:node:node-2 --as-group=system:nodes"), None)?;
-        assert!(refusal.contains("Forbidden"), "{refusal}");
+        assert!(rejection.contains("Forbidden"), "{rejection}");
     }
 
     // A pod has ended, and its device goes to the next, only when the driver has it back.

@@ -21,7 +21,7 @@ fn extended(world: &World) -> Result<()> {
     let kubectl = world.namespace("extended")?;
     let asked = Asked::default();
     let (api, noted) = (kubectl.api.clone(), asked.clone());
-    let extender = JsonServer::start(move |path, arguments| answer(&api, &noted, path, arguments))?;
+    let extender = JsonServer::start(move |path, arguments| respond(&api, &noted, path, arguments))?;
     let configuration = json!({
         "kind": "KubeSchedulerConfiguration",
         "clientConnection": { "kubeconfig": world.cluster.configuration().join("scheduler.kubeconfig") },
@@ -94,7 +94,7 @@ fn offer(kubectl: &Kubectl, moorings: &Value) -> Result<()> {
     })
 }
 
-fn answer(api: &Api, asked: &Asked, path: &str, arguments: &Value) -> Result<Value> {
+fn respond(api: &Api, asked: &Asked, path: &str, arguments: &Value) -> Result<Value> {
     let pod = arguments["Pod"]["metadata"]["name"].as_str().unwrap_or_default();
     let nodes = arguments["Nodes"]["items"].as_array().cloned().unwrap_or_default();
     Ok(match (path, pod) {

@@ -26,9 +26,9 @@ fn story(world: &mut World) -> Result<()> {
     fs::create_dir_all(home.join("pods"))?;
     let configuration = json!({ "kind": "KubeletConfiguration", "staticPodPath": home.join("pods"), "noSuchField": 1 });
     fs::write(home.join("00.conf"), configuration.to_string())?;
-    let answer = json!({ "cacheKeyType": "Registry",
+    let response = json!({ "cacheKeyType": "Registry",
         "auth": { "172.29.*.1:5000": { "username": REGISTRY_USER, "password": REGISTRY_PASSWORD } } });
-    let providers = json!({ "providers": [{ "name": "echo", "args": [answer.to_string()], "defaultCacheDuration": "1m",
+    let providers = json!({ "providers": [{ "name": "echo", "args": [response.to_string()], "defaultCacheDuration": "1m",
         "apiVersion": "credentialprovider.kubelet.k8s.io/v1", "matchImages": ["172.29.*.1:5000"] }] });
     fs::write(home.join("providers.json"), providers.to_string())?;
     symlink("/bin/echo", home.join("echo"))?;

@@ -5,7 +5,7 @@
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use super::means::{IMAGE, deployment, pods_answer, until};
+use super::means::{IMAGE, deployment, pods_respond, until};
 use super::writers::Writers;
 use crate::harness::{Kubectl, Result, busybox, eventually, run};
 
@@ -88,7 +88,7 @@ fn story(project: &Project) -> Result<()> {
     }
     kubectl.feed("create --filename=-", &deployment(PODS).to_string())?;
     let pods_run = || {
-        pods_answer(
+        pods_respond(
             PODS,
             |what| kubectl.get(what),
             |line| project.shell(&format!("docker exec {first} sh -c '{line}'")),

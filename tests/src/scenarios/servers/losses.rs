@@ -2,10 +2,10 @@
 
 use nix::sys::signal::Signal;
 
-use super::means::{IMAGE, create, deployment, get, load_image, on_machines, pods_answer, refused, until};
+use super::means::{IMAGE, create, deployment, get, load_image, on_machines, pods_respond, refused, until};
 use super::writers::Writers;
 use crate::harness::{Fleet, Installed, Machine, Result, eventually};
-use crate::scenarios::years::upgrades::{has_oldest_data, lay_oldest_data};
+use crate::scenarios::operations::upgrades::{has_oldest_data, lay_oldest_data};
 
 /// Three servers, then workers, all through the first; returns when each knows all servers.
 fn assemble(fleet: &Fleet, machines: &[Machine]) -> Result<Writers> {
@@ -22,7 +22,7 @@ fn assemble(fleet: &Fleet, machines: &[Machine]) -> Result<Writers> {
 }
 
 fn pods_run(server: &Machine, replicas: usize) -> Result<()> {
-    pods_answer(replicas, |what| get(server, what), |line| server.shell(line))
+    pods_respond(replicas, |what| get(server, what), |line| server.shell(line))
 }
 
 pub fn hang_move_and_leave() -> Result<()> {

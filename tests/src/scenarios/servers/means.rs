@@ -66,7 +66,7 @@ pub fn deployment(replicas: usize) -> Value {
 }
 
 /// Waits until the deployment has so many pods, and each answers over the network: a status may be from before a fault.
-pub fn pods_answer(
+pub fn pods_respond(
     replicas: usize,
     get: impl Fn(&str) -> Result<Value>,
     shell: impl Fn(&str) -> Result<String>,

@@ -12,7 +12,7 @@ pub fn joining() -> Result<()> {
         first.start("up --node-ip 198.18.0.2 --tls-san api.example")?;
         refused(first.keelson("node", &["remove", "node-1"]), "the last voter");
 
-        refusals(first, second)?;
+        rejections(first, second)?;
         power_cuts(fleet, first, second)?;
         second.kubectl("get nodes --tls-server-name=api.example")?;
 
@@ -46,7 +46,7 @@ fn of_another_cluster(join: &str) -> String {
     format!("{}00000000", &join[..join.len() - 8])
 }
 
-fn refusals(server: &Machine, machine: &Machine) -> Result<()> {
+fn rejections(server: &Machine, machine: &Machine) -> Result<()> {
     let revoked = server.invitation("worker")?;
     server.keelson("token", &["revoke", revoked.rsplit(' ').next().unwrap_or_default()])?;
     let printed = server.keelson("token", &["create", "--ttl", "1s"])?;

@@ -14,7 +14,7 @@ use crate::harness::{Attempt, Fleet, Load, Machine, Result, eventually};
 const API: &str = "198.18.0.100";
 const BALANCER: &str = "198.18.0.200";
 /// Long enough for a busy machine: what counts is a connection that is refused or never answered.
-const PATIENT: Attempt = Attempt::Connect(Duration::from_secs(10));
+const WITH_LONG_TIMEOUT: Attempt = Attempt::Connect(Duration::from_secs(10));
 const PROBING: Attempt = Attempt::Connect(Duration::from_millis(50));
 
 pub fn quick() -> Result<()> {
@@ -65,7 +65,7 @@ fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result
     fleet.on_the_wire(|| Load::start(&[balancer, beside], Attempt::Request)?.finish())?;
 
     // A restart, as in an upgrade, and a cordon lose no connection attempt.
-    let load = fleet.on_the_wire(|| Load::start(&[api, balancer], PATIENT))?;
+    let load = fleet.on_the_wire(|| Load::start(&[api, balancer], WITH_LONG_TIMEOUT))?;
     for (address, process) in [(API, "apiserver"), (BALANCER, "nodeproxy")] {
         let former = holder(machines, address, None)?;
         machines[former].keelson("restart", &[process])?;
@@ -136,7 +136,7 @@ pub fn by_ndp() -> Result<()> {
         }
         let former = holder(machines, &address.to_string(), None)?;
         let listener = machines[former].within(|| Ok(std::net::TcpListener::bind("[::]:80")?))?;
-        fleet.on_the_wire(|| PATIENT.make(SocketAddr::new(address, listener.local_addr()?.port())))?;
+        fleet.on_the_wire(|| WITH_LONG_TIMEOUT.make(SocketAddr::new(address, listener.local_addr()?.port())))?;
 
         // The neighbour sends nothing, and learns the new holder all the same.
         speakers[former].want([(address, Fitness::Unfit)].into());

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::harness::{Api, Result, eventually};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const PACE: Duration = Duration::from_millis(250);
 
 /// They stop when this is dropped.
@@ -23,7 +23,7 @@ impl Writers {
     pub fn start(admin: &Api, servers: &[String]) -> Writers {
         let writers = Writers { names: Arc::default() };
         for (server, address) in servers.iter().enumerate() {
-            let (api, names) = (admin.at(address, PATIENCE), Arc::downgrade(&writers.names));
+            let (api, names) = (admin.at(address, TIMEOUT), Arc::downgrade(&writers.names));
             std::thread::spawn(move || {
                 for name in (0..u32::MAX).map(|number| format!("written-{server}-{number}")) {
                     let written = api.call("POST", MAPS, Some(&json!({ "metadata": { "name": name } })));

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Machine, Result, Scenario, eventually, program};
 use crate::scenarios::World;
-use crate::scenarios::years::local_backups::{local_backups, local_backups_hold};
-use crate::scenarios::years::upgrades::{has_oldest_data, lay_oldest_data};
-use crate::scenarios::years::{MARKED, SECRETS, assert_refused, call, create_marked_secret, store_holds};
+use crate::scenarios::operations::local_backups::{local_backups, local_backups_hold};
+use crate::scenarios::operations::upgrades::{has_oldest_data, lay_oldest_data};
+use crate::scenarios::operations::{MARKED, SECRETS, assert_refused, call, create_marked_secret, store_holds};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("sharing-keys", turned_on_and_rotated_on_two_servers)];
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Limit, Refusal, Tenant};
+use super::{Limit, Rejection, Tenant};
 use crate::harness::{JsonServer, Result, eventually};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -69,7 +69,7 @@ fn policy(tenant: &Tenant, expression: String) -> Value {
     json!({ "metadata": { "name": tenant.name }, "spec": spec })
 }
 
-fn compile(tenant: &Tenant, expression: String) -> Result<Refusal> {
+fn compile(tenant: &Tenant, expression: String) -> Result<Rejection> {
     let created = register(tenant, "validatingadmissionpolicies", &policy(tenant, expression));
     Ok(created.err().map(|error| error.to_string()))
 }
@@ -79,20 +79,20 @@ fn register(tenant: &Tenant, resource: &str, object: &Value) -> Result<()> {
 }
 
 /// Waits until the ConfigMap `probe` is denied, and then creates another.
-fn admit(tenant: &Tenant, rounds: usize) -> Result<Refusal> {
+fn admit(tenant: &Tenant, rounds: usize) -> Result<Rejection> {
     let create = |name: &str, rounds: usize| {
         let map = json!({ "metadata": { "name": name }, "data": { "rounds": rounds.to_string() } });
         tenant.post(&tenant.path("/api/v1", "configmaps?dryRun=All"), &map)
     };
     eventually("the probe is denied", || match create("probe", 0)? {
-        Some(refusal) if refusal.contains("denied") => Ok(()),
+        Some(rejection) if rejection.contains("denied") => Ok(()),
         other => Err(format!("{other:?}").into()),
     })?;
     create("a", rounds)
 }
 
 /// So many expressions in this list of a policy share the cost.
-fn evaluate(tenant: &Tenant, list: &str, count: usize, cost: usize) -> Result<Refusal> {
+fn evaluate(tenant: &Tenant, list: &str, count: usize, cost: usize) -> Result<Rejection> {
     let mut policy = policy(tenant, "object.metadata.name != 'probe'".to_owned());
     let costly = (0..count).map(|number| json!({ "name": format!("c{number}"), "expression": COSTLY }));
     let given = policy["spec"][list].as_array().cloned().unwrap_or_default();
@@ -103,7 +103,7 @@ fn evaluate(tenant: &Tenant, list: &str, count: usize, cost: usize) -> Result<Re
     admit(tenant, cost / count / COST_OF_A_ROUND)
 }
 
-fn call_webhook(tenant: &Tenant, padding: Value) -> Result<Refusal> {
+fn call_webhook(tenant: &Tenant, padding: Value) -> Result<Rejection> {
     let server = JsonServer::start_at_address(move |_, review| {
         let request = &review["request"];
         let response = json!({ "uid": request["uid"], "allowed": request["name"] != "probe" });

@@ -4,7 +4,7 @@
 use serde_json::json;
 
 use super::searches::about;
-use super::{Limit, Refusal, Tenant, config_map};
+use super::{Limit, Rejection, Tenant, config_map};
 use crate::harness::{Result, eventually};
 
 pub const LIMITS: [Limit; 4] = [
@@ -23,7 +23,7 @@ pub const LIMITS: [Limit; 4] = [
 ];
 
 /// A write that fails is a span too, and costs least.
-fn spans(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn spans(tenant: &Tenant, count: usize) -> Result<Rejection> {
     tenant.admin.run("create service clusterip a --tcp=80")?;
     let path = about(tenant, "trace", "&resource=services&name=a");
     let parent = format!("00-{}-0000000000000001-01", tenant.get(&path)?["trace"].as_str().unwrap_or_default());
@@ -45,7 +45,7 @@ fn revise(tenant: &Tenant, count: usize) -> Result<String> {
 }
 
 /// An administrator asks, since the tenant's rights end with its namespace.
-fn undelete(tenant: &Tenant, megabytes: usize) -> Result<Refusal> {
+fn undelete(tenant: &Tenant, megabytes: usize) -> Result<Rejection> {
     let map = |number| (tenant.head("POST", "/api/v1", "configmaps"), config_map(&format!("m{number}"), 1_000_000));
     tenant.many(megabytes, 1, 201, map)?;
     tenant.admin.run(&format!("delete namespace {}", tenant.name))?;
@@ -53,11 +53,11 @@ fn undelete(tenant: &Tenant, megabytes: usize) -> Result<Refusal> {
     match tenant.admin.api.call("GET", &path, None) {
         Ok(deleted) if deleted["contents"].as_array().is_some_and(|contents| contents.len() > megabytes) => Ok(None),
         Ok(_) => Err("objects are missing".into()),
-        Err(refusal) => Ok(Some(refusal.to_string())),
+        Err(rejection) => Ok(Some(rejection.to_string())),
     }
 }
 
-fn plan_deletion(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn plan_deletion(tenant: &Tenant, count: usize) -> Result<Rejection> {
     tenant.grant("delete", "", "namespaces")?;
     let map = |number| json!({ "metadata": { "name": format!("m{number}") } });
     tenant.many(count, 16, 201, |number| (tenant.head("POST", "/api/v1", "configmaps"), map(number)))?;

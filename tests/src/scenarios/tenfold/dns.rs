@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::{Limit, Refusal, Tenant};
+use super::{Limit, Rejection, Tenant};
 use crate::harness::{Result, eventually};
 
 const SERVER: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 96, 0, 10), 53);
@@ -90,7 +90,7 @@ fn deny(upstream: &UdpSocket) -> Result<()> {
 }
 
 /// The node's name server is silent until all have asked.
-fn waiting(tenant: &Tenant, pods: usize, each: usize) -> Result<Refusal> {
+fn waiting(tenant: &Tenant, pods: usize, each: usize) -> Result<Rejection> {
     let upstream = UdpSocket::bind((UPSTREAM, 53))?;
     upstream.set_read_timeout(Some(Duration::from_millis(100)))?;
     // Each line is tried twice, for 1.5 s.
@@ -126,7 +126,7 @@ fn waiting(tenant: &Tenant, pods: usize, each: usize) -> Result<Refusal> {
     }
 }
 
-fn connect(pods: usize, each: usize) -> Result<Refusal> {
+fn connect(pods: usize, each: usize) -> Result<Rejection> {
     let (runtime, query, mut open) = (tokio::runtime::Runtime::new()?, query(INTERNAL), Vec::<TcpStream>::new());
     let query = [&(query.len() as u16).to_be_bytes()[..], &query].concat();
     for number in 0..pods * each {

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use super::{Limit, Refusal, Tenant, at_once};
+use super::{Limit, Rejection, Tenant, at_once};
 use crate::harness::{MACHINE, Result, eventually, exchange};
 
 pub const LIMITS: [Limit; 5] = [
@@ -49,7 +49,7 @@ pub const LIMITS: [Limit; 5] = [
     },
 ];
 
-fn costly_rules(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn costly_rules(tenant: &Tenant, count: usize) -> Result<Rejection> {
     serve(tenant, true, (0..count).map(|number| format!("/.*[a-m].{{500}}/v{number}$")), &matching(510))
 }
 
@@ -58,14 +58,14 @@ fn matching(bytes: usize) -> String {
 }
 
 /// Waits until a request for `probe` finds a rule, or an event tells of a limit.
-fn serve(tenant: &Tenant, is_regex: bool, paths: impl IntoIterator<Item = String>, probe: &str) -> Result<Refusal> {
+fn serve(tenant: &Tenant, is_regex: bool, paths: impl IntoIterator<Item = String>, probe: &str) -> Result<Rejection> {
     let backend = json!({ "service": { "name": "none", "port": { "number": 80 } } });
     let rule = |path| json!({ "path": path, "pathType": "ImplementationSpecific", "backend": backend });
     let rules = json!([{ "host": host(tenant), "http": { "paths": Value::from_iter(paths.into_iter().map(rule)) } }]);
     let annotations = json!({ "nginx.ingress.kubernetes.io/use-regex": is_regex.to_string() });
     let ingress = json!({ "metadata": { "name": "a", "annotations": annotations }, "spec": { "rules": rules } });
-    if let Some(refusal) = tenant.post(&tenant.path("/apis/networking.k8s.io/v1", "ingresses"), &ingress)? {
-        return Ok(Some(refusal));
+    if let Some(rejection) = tenant.post(&tenant.path("/apis/networking.k8s.io/v1", "ingresses"), &ingress)? {
+        return Ok(Some(rejection));
     }
     eventually("the gateway has the Ingress", || {
         let events = tenant.admin.get("events")?;
@@ -73,7 +73,7 @@ fn serve(tenant: &Tenant, is_regex: bool, paths: impl IntoIterator<Item = String
             events["items"].as_array().into_iter().flatten().filter_map(|event| event["message"].as_str());
         match messages.find(|message| message.contains("regular expressions")) {
             Some(message) => Ok(Some(message.to_owned())),
-            None => get(tenant, probe, "")?.map_or(Ok(None), |refusal| Err(refusal.into())),
+            None => get(tenant, probe, "")?.map_or(Ok(None), |rejection| Err(rejection.into())),
         }
     })
 }
@@ -82,7 +82,7 @@ fn host(tenant: &Tenant) -> String {
     format!("{}.test", tenant.name)
 }
 
-fn get(tenant: &Tenant, path: &str, cookie: &str) -> Result<Refusal> {
+fn get(tenant: &Tenant, path: &str, cookie: &str) -> Result<Rejection> {
     let stream = TcpStream::connect((MACHINE, 80))?;
     Ok(match exchange(stream, "GET", path, &[("Host", &host(tenant)), ("Cookie", cookie)], b"") {
         Ok(response) if response.code == 503 => None,

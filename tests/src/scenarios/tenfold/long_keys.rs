@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Limit, Refusal, Tenant};
+use super::{Limit, Rejection, Tenant};
 use crate::harness::{Result, eventually};
 
 pub const LIMITS: [Limit; 3] = [
@@ -21,7 +21,7 @@ pub const LIMITS: [Limit; 3] = [
         amount: 200,
         error: None,
         send: |tenant, count| match create(tenant, json!({ "words": vec![0; count] }))? {
-            Some(refusal) if refusal.starts_with("422") => Ok(None),
+            Some(rejection) if rejection.starts_with("422") => Ok(None),
             other => Err(format!("{other:?}").into()),
         },
     },
@@ -38,7 +38,7 @@ fn long_key() -> String {
 }
 
 /// An object of a custom kind whose spec is a map, with this value.
-fn create(tenant: &Tenant, value: Value) -> Result<Refusal> {
+fn create(tenant: &Tenant, value: Value) -> Result<Rejection> {
     let group = format!("{}.test", tenant.name);
     let words = json!({ "type": "array", "items": { "type": "string" } });
     let spec =

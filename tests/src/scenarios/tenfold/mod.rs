@@ -43,7 +43,7 @@ const GROUPS: [(&[Limit], usize); 9] = [
 ];
 
 /// None if the request was served, or else the code and the text of its error.
-type Refusal = Option<String>;
+type Rejection = Option<String>;
 
 /// The unread body of a response, or the code and the text of an error.
 type Begun = std::result::Result<Box<dyn Read>, String>;
@@ -54,7 +54,7 @@ struct Limit {
     amount: usize,
     /// Words of the error for the larger amount. None if that is served too, later or in part.
     error: Option<&'static str>,
-    send: fn(&Tenant, usize) -> Result<Refusal>,
+    send: fn(&Tenant, usize) -> Result<Rejection>,
 }
 
 /// Has the role `admin` in a namespace of the same name.
@@ -108,14 +108,14 @@ impl Tenant {
         Ok(Err(format!("{} {}", head.code, String::from_utf8_lossy(&text).replace(char::is_control, " "))))
     }
 
-    fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Result<Refusal> {
+    fn send(&self, method: &str, path: &str, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Result<Rejection> {
         match self.begin(method, path, headers, body)? {
             Ok(mut body) => Ok(std::io::copy(&mut body, &mut std::io::sink()).map(|_| None)?),
-            Err(refusal) => Ok(Some(refusal)),
+            Err(rejection) => Ok(Some(rejection)),
         }
     }
 
-    fn post(&self, path: &str, body: &Value) -> Result<Refusal> {
+    fn post(&self, path: &str, body: &Value) -> Result<Rejection> {
         self.send("POST", path, &[("Content-Type", "application/json")], body.to_string())
     }
 
@@ -154,8 +154,8 @@ impl Tenant {
     }
 }
 
-/// The first refusal, if there is one.
-fn at_once(count: usize, send: impl Fn() -> Result<Refusal> + Sync) -> Result<Refusal> {
+/// The first rejection, if there is one.
+fn at_once(count: usize, send: impl Fn() -> Result<Rejection> + Sync) -> Result<Rejection> {
     std::thread::scope(|scope| {
         let threads = Vec::from_iter((0..count).map(|_| scope.spawn(&send)));
         threads
@@ -189,7 +189,7 @@ fn try_all(world: &mut World) -> Result<()> {
             let (tenant, started) = (Tenant::new(world, format!("t{number}-{amount}"))?, Instant::now());
             let outcome = (limit.send)(&tenant, amount);
             let is_right = match (&outcome, error) {
-                (Ok(Some(refusal)), Some(words)) => refusal.contains(words),
+                (Ok(Some(rejection)), Some(words)) => rejection.contains(words),
                 (outcome, error) => matches!((outcome, error), (Ok(None), None)),
             };
             assert!(cap.killed_nothing()?, "{} {amount}: a process was killed for lack of memory", limit.name);

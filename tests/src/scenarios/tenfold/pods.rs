@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Limit, Refusal, Tenant, config_map};
+use super::{Limit, Rejection, Tenant, config_map};
 use crate::harness::{Result, eventually};
 
 /// Of the ConfigMap `a`. Linux passes no value of more than 128 KiB to a process.
@@ -44,9 +44,9 @@ pub fn create(tenant: &Tenant, image: &str, mut container: Value, volumes: Value
     let spec = json!({
         "containers": [container], "volumes": volumes, "restartPolicy": "Never", "terminationGracePeriodSeconds": 0,
     });
-    let refusal =
+    let rejection =
         tenant.post(&tenant.path("/api/v1", "pods"), &json!({ "metadata": { "name": "a" }, "spec": spec }))?;
-    refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+    rejection.map_or(Ok(()), |rejection| Err(rejection.into()))
 }
 
 fn variable(name: &str) -> Value {
@@ -54,7 +54,7 @@ fn variable(name: &str) -> Value {
 }
 
 /// Served if the agent hands the container to the runtime. Linux then starts it, or finds its arguments too long.
-fn start(tenant: &Tenant, map: Value, mut container: Value, volumes: Value) -> Result<Refusal> {
+fn start(tenant: &Tenant, map: Value, mut container: Value, volumes: Value) -> Result<Rejection> {
     tenant.admin.api.call("POST", &tenant.path("/api/v1", "configmaps"), Some(&map))?;
     container["command"] = json!(["true"]);
     create(tenant, "busybox", container, volumes)?;
@@ -69,13 +69,13 @@ fn start(tenant: &Tenant, map: Value, mut container: Value, volumes: Value) -> R
         let events = tenant.admin.get("events")?;
         let mut messages =
             events["items"].as_array().into_iter().flatten().filter_map(|event| event["message"].as_str());
-        let refusal = messages.find(|message| message.contains(TOO_LARGE)).ok_or(state.to_string())?;
-        Ok(Some(refusal.to_owned()))
+        let rejection = messages.find(|message| message.contains(TOO_LARGE)).ok_or(state.to_string())?;
+        Ok(Some(rejection.to_owned()))
     })
 }
 
 /// Each has a short name and no value.
-fn variables(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn variables(tenant: &Tenant, count: usize) -> Result<Rejection> {
     const KEYS: usize = 1000;
     let data = Value::from_iter((0..KEYS).map(|number| (format!("{number:x}"), "")));
     let source = |number| json!({ "prefix": format!("{number:x}_"), "configMapRef": { "name": "a" } });
@@ -83,7 +83,7 @@ fn variables(tenant: &Tenant, count: usize) -> Result<Refusal> {
     start(tenant, json!({ "metadata": { "name": "a" }, "data": data }), container, json!([]))
 }
 
-fn volumes(tenant: &Tenant, bytes: usize) -> Result<Refusal> {
+fn volumes(tenant: &Tenant, bytes: usize) -> Result<Rejection> {
     const VOLUMES: usize = 4;
     let items = (0..bytes / VOLUMES / 1_000_000).map(|number| json!({ "key": "v", "path": number.to_string() }));
     let source = json!({ "name": "a", "items": Value::from_iter(items) });
@@ -98,7 +98,7 @@ pub fn print(bytes: usize) -> String {
 }
 
 /// All of the log is kept while it fits, and else its newest four to five files.
-fn log(tenant: &Tenant, megabytes: usize) -> Result<Refusal> {
+fn log(tenant: &Tenant, megabytes: usize) -> Result<Rejection> {
     let bytes = megabytes * 1_000_000;
     create(tenant, "busybox", json!({ "command": ["sh", "-c", print(bytes)] }), json!([]))?;
     crate::scenarios::pods::phase(&tenant.admin, "a", "Succeeded")?;

@@ -8,7 +8,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{Limit, Refusal, Tenant, config_map};
+use super::{Limit, Rejection, Tenant, config_map};
 use crate::harness::{Failure, Result};
 
 pub const LIMITS: [Limit; 23] = [
@@ -151,21 +151,21 @@ pub const LIMITS: [Limit; 23] = [
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-fn create(tenant: &Tenant, format: &str, body: &str) -> Result<Refusal> {
+fn create(tenant: &Tenant, format: &str, body: &str) -> Result<Rejection> {
     let path = tenant.path("/api/v1", "configmaps?fieldValidation=Ignore");
     tenant.send("POST", &path, &[("Content-Type", &format!("application/{format}"))], body)
 }
 
-fn with_extra(tenant: &Tenant, format: &str, extra: &str) -> Result<Refusal> {
+fn with_extra(tenant: &Tenant, format: &str, extra: &str) -> Result<Rejection> {
     create(tenant, format, &format!(r#"{{"metadata": {{"name": "a"}}, "extra": {extra}}}"#))
 }
 
-fn nested(tenant: &Tenant, format: &str, levels: usize) -> Result<Refusal> {
+fn nested(tenant: &Tenant, format: &str, levels: usize) -> Result<Rejection> {
     with_extra(tenant, format, &("[".repeat(levels) + &"]".repeat(levels)))
 }
 
 /// A ConfigMap that has its field `immutable` so many times.
-fn protobuf_fields(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn protobuf_fields(tenant: &Tenant, count: usize) -> Result<Rejection> {
     let field = |number, content: &[u8]| {
         let mut field = Vec::new();
         encode_key(number, WireType::LengthDelimited, &mut field);
@@ -180,24 +180,24 @@ fn protobuf_fields(tenant: &Tenant, count: usize) -> Result<Refusal> {
     tenant.send("POST", &tenant.path("/api/v1", "configmaps"), &[("Content-Type", PROTOBUF)], body)
 }
 
-fn validation_errors(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn validation_errors(tenant: &Tenant, count: usize) -> Result<Rejection> {
     let data = Value::from_iter((0..count).map(|number| (format!("{number}?"), "")));
     let object = json!({ "metadata": { "name": "a" }, "data": data });
-    let refusal = tenant.post(&tenant.path("/api/v1", "configmaps"), &object)?.unwrap_or_default();
-    let status: Value = serde_json::from_str(refusal.trim_start_matches("422 "))?;
+    let rejection = tenant.post(&tenant.path("/api/v1", "configmaps"), &object)?.unwrap_or_default();
+    let status: Value = serde_json::from_str(rejection.trim_start_matches("422 "))?;
     let causes = status["details"]["causes"].as_array().map_or(0, Vec::len);
     if causes == 200 { Ok(None) } else { Err(format!("{causes} causes").into()) }
 }
 
 /// Repeats an operation that costs as much as the list is long.
-fn on_a_list(tenant: &Tenant, cost: usize, operation: Value) -> Result<Refusal> {
+fn on_a_list(tenant: &Tenant, cost: usize, operation: Value) -> Result<Rejection> {
     const LENGTH: usize = 70_000;
     let list = json!({ "op": "add", "path": "/list", "value": vec![""; LENGTH] });
     patch(tenant, 1, [vec![list], vec![operation; cost / LENGTH]].concat())
 }
 
 /// A removal needs something to remove, so every other one becomes an addition.
-fn patch(tenant: &Tenant, bytes: usize, mut operations: Vec<Value>) -> Result<Refusal> {
+fn patch(tenant: &Tenant, bytes: usize, mut operations: Vec<Value>) -> Result<Rejection> {
     tenant.admin.api.call("POST", &tenant.path("/api/v1", "configmaps"), Some(&config_map("a", bytes)))?;
     for operation in operations.iter_mut().step_by(2).filter(|operation| operation["op"] == "remove") {
         *operation = json!({ "op": "add", "path": "/a", "value": 0 });
@@ -206,12 +206,12 @@ fn patch(tenant: &Tenant, bytes: usize, mut operations: Vec<Value>) -> Result<Re
     tenant.send("PATCH", &tenant.path("/api/v1", "configmaps/a"), &headers, json!(operations).to_string())
 }
 
-fn in_groups(tenant: &Tenant, count: usize, group: &str) -> Result<Refusal> {
+fn in_groups(tenant: &Tenant, count: usize, group: &str) -> Result<Rejection> {
     tenant.send("GET", &tenant.path("/api/v1", "configmaps"), &vec![("Impersonate-Group", group); count], "")
 }
 
 /// As many on each connection as it takes. All stay open until the last has its response.
-fn watches(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn watches(tenant: &Tenant, count: usize) -> Result<Rejection> {
     const STREAMS: usize = 100;
     let api = &tenant.admin.api;
     let url = format!("https://{}{}", api.address, tenant.path("/api/v1", "pods?watch=1"));
@@ -233,7 +233,7 @@ fn watches(tenant: &Tenant, count: usize) -> Result<Refusal> {
 }
 
 /// By frames (RFC 9113, section 6), since a library heeds the server's limit.
-fn http2_streams(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn http2_streams(tenant: &Tenant, count: usize) -> Result<Rejection> {
     const HEADERS: u8 = 1;
     const RST_STREAM: u8 = 3;
     const SETTINGS: u8 = 4;
@@ -279,21 +279,21 @@ fn write_megabyte(tenant: &Tenant, method: &str, rest: &str, name: &str, number:
     Ok(written["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned())
 }
 
-fn resume(tenant: &Tenant, megabytes: usize) -> Result<Refusal> {
+fn resume(tenant: &Tenant, megabytes: usize) -> Result<Rejection> {
     let first = write_megabyte(tenant, "POST", "configmaps", "a", 0)?;
     (1..megabytes).try_for_each(|number| write_megabyte(tenant, "PUT", "configmaps/a", "a", number).map(drop))?;
     let path = tenant.path("/api/v1", &format!("configmaps?watch=1&resourceVersion={first}"));
     let mut event = String::new();
     match tenant.begin("GET", &path, &[], "")? {
         Ok(events) => BufReader::new(events).read_line(&mut event)?,
-        Err(refusal) => return Ok(Some(refusal)),
+        Err(rejection) => return Ok(Some(rejection)),
     };
     let event: Value = serde_json::from_str(&event)?;
     Ok((event["type"] == "ERROR").then(|| event["object"].to_string()))
 }
 
 /// `prefix` gets the revision that has all objects.
-fn unread_lists(tenant: &Tenant, mebibytes: usize, format: &str, prefix: fn(&str) -> String) -> Result<Refusal> {
+fn unread_lists(tenant: &Tenant, mebibytes: usize, format: &str, prefix: fn(&str) -> String) -> Result<Rejection> {
     const LIST: usize = 16;
     let mut revision = String::new();
     for number in 0..LIST {

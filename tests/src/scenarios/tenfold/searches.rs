@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Limit, Refusal, Tenant, at_once, config_map};
+use super::{Limit, Rejection, Tenant, at_once, config_map};
 use crate::harness::{Result, eventually};
 
 pub const LIMITS: [Limit; 10] = [
@@ -65,7 +65,7 @@ fn write(tenant: &Tenant, method: &str, name: &str, map: &Value) -> Result<()> {
     tenant.admin.api.call(method, &tenant.path("/api/v1", &format!("configmaps{name}")), Some(map)).map(drop)
 }
 
-fn plan(tenant: &Tenant, objects: Vec<Value>) -> Result<Refusal> {
+fn plan(tenant: &Tenant, objects: Vec<Value>) -> Result<Rejection> {
     tenant.post(
         "/keelson/v1/plan",
         &json!({ "action": "apply", "namespace": tenant.name, "objects": Value::from(objects) }),
@@ -81,7 +81,7 @@ fn deployment(replicas: usize) -> Value {
 }
 
 /// Each claim waits for a class of its own that does not exist.
-fn causes(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn causes(tenant: &Tenant, count: usize) -> Result<Rejection> {
     for name in (0..count).map(|number| format!("c{number}")) {
         let spec = json!({ "storageClassName": name, "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1" } } });
         let claim = json!({ "metadata": { "name": name }, "spec": spec });
@@ -94,7 +94,7 @@ fn causes(tenant: &Tenant, count: usize) -> Result<Refusal> {
 }
 
 /// No scheduler has their name, so they cost the cluster little.
-fn waiting_pods(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn waiting_pods(tenant: &Tenant, count: usize) -> Result<Rejection> {
     let mut object = deployment(count);
     object["spec"]["template"]["spec"]["schedulerName"] = "none".into();
     let path = tenant.path("/apis/apps/v1", "deployments");
@@ -107,7 +107,7 @@ fn waiting_pods(tenant: &Tenant, count: usize) -> Result<Refusal> {
     if report["causes"][0].is_object() { Ok(None) } else { Err(report.to_string().into()) }
 }
 
-fn forget(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn forget(tenant: &Tenant, count: usize) -> Result<Rejection> {
     tenant.grant("forget", "", "podtemplates")?;
     let mut first = None;
     for number in 0..count {
@@ -125,7 +125,7 @@ fn write_changes(tenant: &Tenant, count: usize) -> Result<()> {
     (1..count).try_for_each(|number| write(tenant, "PUT", "/a", &config_map("a", 500_000 + number)))
 }
 
-fn changes(tenant: &Tenant, mebibytes: usize) -> Result<Refusal> {
+fn changes(tenant: &Tenant, mebibytes: usize) -> Result<Rejection> {
     write_changes(tenant, mebibytes)?;
     let bytes = tenant.get(&about(tenant, "history", "&resource=configmaps&name=a&limit=10000"))?.to_string().len();
     if bytes <= 17 << 20 { Ok(None) } else { Err(format!("a response of {bytes} bytes").into()) }

@@ -9,7 +9,7 @@ use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 use tungstenite::client::IntoClientRequest as _;
 use tungstenite::{Message, WebSocket};
 
-use super::{Limit, Refusal, Tenant, pods};
+use super::{Limit, Rejection, Tenant, pods};
 use crate::harness::{Result, eventually};
 use crate::scenarios::pods::phase;
 
@@ -63,12 +63,12 @@ fn next(socket: &mut Socket) -> Result<String> {
     }
 }
 
-fn unless(wanted: &str, got: String) -> Refusal {
+fn unless(wanted: &str, got: String) -> Rejection {
     (got.trim() != wanted).then_some(got)
 }
 
 /// Its first byte names the channel of the standard input.
-fn message(tenant: &Tenant, bytes: usize) -> Result<Refusal> {
+fn message(tenant: &Tenant, bytes: usize) -> Result<Rejection> {
     run(tenant, "busybox", json!(["sleep", "1d"]))?;
     let count = format!("exec?stdin=1&stdout=1&command=sh&command=-c&command=head+-c+{}%7Cwc+-c", bytes - 1);
     let mut socket = open(tenant, &count, CHANNELS)?;
@@ -78,7 +78,7 @@ fn message(tenant: &Tenant, bytes: usize) -> Result<Refusal> {
 }
 
 /// A frame of data for no stream, within a WebSocket as kubectl sends it, and then a ping.
-fn spdy_frame(tenant: &Tenant, bytes: usize) -> Result<Refusal> {
+fn spdy_frame(tenant: &Tenant, bytes: usize) -> Result<Rejection> {
     const PING: &[u8] = b"\x80\x03\0\x06\0\0\0\x04ping";
     run(tenant, "busybox", json!(["sleep", "1d"]))?;
     let mut socket = open(tenant, "portforward", "SPDY/3.1+portforward.k8s.io")?;
@@ -88,7 +88,7 @@ fn spdy_frame(tenant: &Tenant, bytes: usize) -> Result<Refusal> {
 }
 
 /// Each log is larger than all buffers on its way, and they are full when the agent reads no more.
-fn unread_logs(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn unread_logs(tenant: &Tenant, count: usize) -> Result<Rejection> {
     run(tenant, "busybox", json!(["sh", "-c", pods::print(20_000_000) + "; echo end; sleep 1d"]))?;
     eventually("the log is written", || Ok(tenant.admin.run("logs a --tail=1")?.find("end").ok_or("not yet")?))?;
     let path = tenant.path("/api/v1", "pods/a/log?follow=1");
@@ -103,7 +103,7 @@ fn unread_logs(tenant: &Tenant, count: usize) -> Result<Refusal> {
 }
 
 /// Each gets input that its command does not read.
-fn sessions(tenant: &Tenant, count: usize) -> Result<Refusal> {
+fn sessions(tenant: &Tenant, count: usize) -> Result<Rejection> {
     run(tenant, "busybox", json!(["sleep", "1d"]))?;
     let (mut sockets, mut first) = (Vec::new(), None);
     for _ in 0..count {
@@ -111,7 +111,7 @@ fn sessions(tenant: &Tenant, count: usize) -> Result<Refusal> {
         let mut socket = open(tenant, command, CHANNELS)?;
         match unless("ready", next(&mut socket)?) {
             None => sockets.push(socket),
-            refusal => first = first.or(refusal),
+            rejection => first = first.or(rejection),
         }
     }
     fill(&mut sockets).map(|()| first)
@@ -139,7 +139,7 @@ fn fill(sockets: &mut [Socket]) -> Result<()> {
 }
 
 /// Each connection is to a Redis server, which responds once. Then that stops, and the first connection of each session gets input.
-fn forward(tenant: &Tenant, sessions: usize, each: usize) -> Result<Refusal> {
+fn forward(tenant: &Tenant, sessions: usize, each: usize) -> Result<Rejection> {
     run(tenant, "redis", json!(["sh", "-c", "redis-server & sleep 1d"]))?;
     eventually("Redis listens", || tenant.admin.run("exec a -- redis-cli ping"))?;
     let (mut sockets, mut first) = (Vec::new(), None);
@@ -150,7 +150,7 @@ fn forward(tenant: &Tenant, sessions: usize, each: usize) -> Result<Refusal> {
         let _ = (0..each as u8).map(ping).try_for_each(|ping| socket.send(ping));
         match (0..each).find_map(|_| next(&mut socket).map(|said| unless("+PONG", said)).transpose()).transpose()? {
             None => sockets.push(socket),
-            refusal => first = first.or(refusal),
+            rejection => first = first.or(rejection),
         }
     }
     tenant.admin.run("exec a -- killall -STOP redis-server")?;

@@ -175,6 +175,6 @@ fn describe(kind: &str, object: &Value) -> String {
         "/status/failed",
         "/status/containerStatuses/0/restartCount",
     ];
-    let facts: Value = FACTS.iter().filter_map(|place| object.pointer(place)).cloned().collect();
+    let facts: Value = FACTS.iter().filter_map(|pointer| object.pointer(pointer)).cloned().collect();
     format!("{kind} {facts}").replace('"', "")
 }

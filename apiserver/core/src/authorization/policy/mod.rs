@@ -33,7 +33,7 @@ pub struct RoleTable {
 
 /// Roles that are their users' for good; a role is called as its user is.
 pub const COMPONENTS: &[&str] = &["system:kube-controller-manager", "system:kube-scheduler"];
-/// The role of nodes, which is bound to nobody: they are judged one by one.
+/// The role of nodes. It is bound to nobody, because the Node authorizer decides for each.
 pub const NODE: &str = "system:node";
 
 /// Cluster roles in the order in which they are made.

@@ -17,7 +17,7 @@ pub const PROTOCOLS: &[&str] = &["v4.channel.k8s.io", "v3.channel.k8s.io", "v2.c
 /// What the header `streamType` calls the channels, by their numbers.
 const TYPES: [&str; 5] = ["stdin", "stdout", "stderr", "error", "resize"];
 /// So long a client may take to open its streams, and to go when it has heard the end.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The stream of each channel.
 type Streams = [Option<u32>; TYPES.len()];
@@ -31,7 +31,7 @@ pub async fn open(connection: Upgraded, wanted: [bool; TYPES.len()]) -> Option<L
         }
         Some(())
     };
-    timeout(PATIENCE, opening).await.ok()??;
+    timeout(TIMEOUT, opening).await.ok()??;
     let output = Box::new(Writing { frames: reading.connection.frames.clone(), streams: reading.streams });
     let input = stream::unfold(reading, |mut reading| async move { Some((reading.step().await?, reading)) });
     Some(Link { input: input.flat_map(stream::iter).fuse().boxed_local(), output })
@@ -52,14 +52,14 @@ impl Reading {
                 None => self.reader.push(&self.connection.input.next().await?),
             }
         };
-        let answer = match frame {
+        let response = match frame {
             Frame::Data { stream, data, fin } => return Some(self.messages(stream, &data, fin)),
             Frame::Reset { stream } => return Some(self.messages(stream, &[], true)),
             Frame::GoAway => return None,
             Frame::Open { stream, headers, .. } => self.opened(stream, &headers),
             Frame::Ping { id } => frame::pong(id),
         };
-        mpsc::Sender::send(&self.connection.frames, answer).await.ok().map(|()| Vec::new())
+        mpsc::Sender::send(&self.connection.frames, response).await.ok().map(|()| Vec::new())
     }
 
     fn opened(&mut self, stream: u32, headers: &[(String, String)]) -> Bytes {
@@ -97,7 +97,7 @@ impl Output for Writing {
         let ends: Vec<u8> = self.streams.into_iter().flatten().flat_map(frame::fin).collect();
         if mpsc::Sender::send(&self.frames, ends.into()).await.is_ok() {
             // To close with input unread would reset the connection, and the client would lose the end of the output.
-            let _ = timeout(PATIENCE, input.count()).await;
+            let _ = timeout(TIMEOUT, input.count()).await;
         }
     }
 }

@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_long_frame_of_data_is_passed_on_as_it_comes() {
-        let content = Vec::from_iter((0..LONGEST).map(|place| (place % 251) as u8));
+        let content = Vec::from_iter((0..LONGEST).map(|index| (index % 251) as u8));
         let (mut reader, mut got, mut ends) = (Reader::new(), Vec::new(), Vec::new());
         for piece in data(3, &content, true).chunks(10_000) {
             reader.push(piece);

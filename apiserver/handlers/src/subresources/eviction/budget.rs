@@ -90,9 +90,9 @@ mod tests {
         spend(&mut budget, "b", "2").unwrap();
         assert_eq!(budget["status"]["disruptedPods"], json!({"a": "1", "b": "2"}));
         assert_eq!(budget["status"]["conditions"][0]["reason"], "InsufficientPods");
-        let refusal = spend(&mut budget, "c", "3").unwrap_err();
-        let causes = &refusal.status().details.as_ref().unwrap().causes;
-        assert_eq!((refusal.code(), refusal.retry_after_seconds()), (429, None));
+        let rejection = spend(&mut budget, "c", "3").unwrap_err();
+        let causes = &rejection.status().details.as_ref().unwrap().causes;
+        assert_eq!((rejection.code(), rejection.retry_after_seconds()), (429, None));
         assert_eq!(causes[0].message, "The disruption budget web needs 2 healthy pods and has 3 currently");
     }
 
@@ -100,8 +100,8 @@ mod tests {
     fn what_the_controller_has_not_seen_is_not_spent() {
         let mut changed = budget(1);
         changed["metadata"]["generation"] = 3.into();
-        let refusal = spend(&mut changed, "a", "1").unwrap_err();
-        assert_eq!((refusal.code(), refusal.retry_after_seconds()), (429, Some(10)));
+        let rejection = spend(&mut changed, "a", "1").unwrap_err();
+        assert_eq!((rejection.code(), rejection.retry_after_seconds()), (429, Some(10)));
         let mut unseen = budget(1);
         unseen["status"]["disruptedPods"] = (0..=MOST_DISRUPTED).map(|pod| (pod.to_string(), json!("1"))).collect();
         assert_eq!(spend(&mut unseen, "a", "1").unwrap_err().code(), 403);

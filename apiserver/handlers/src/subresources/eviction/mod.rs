@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::conditions::{self, is_ready};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Exchange, Verb};
-use crate::request::{Answer, Body, Request};
+use crate::request::{Body, Reply, Request};
 use crate::user::User;
 use surge::Surge;
 
@@ -29,7 +29,7 @@ pub struct Evict;
 
 #[async_trait]
 impl Exchange for Evict {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Answer, StatusError> {
+    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Reply, StatusError> {
         if body.sub("metadata").text("name") != request.name {
             return Err(StatusError::bad_request("name in URL does not match name in Eviction object"));
         }
@@ -44,7 +44,7 @@ impl Exchange for Evict {
             match eviction.attempt(&pod).await {
                 Err(Held::Changed(_)) if attempts < ATTEMPTS => pod = eviction.pod().await?,
                 Err(Held::Changed(error) | Held::Refused(error)) => return Err(error),
-                Ok(()) => return Ok(Answer { warnings, ..super::created_with(note) }),
+                Ok(()) => return Ok(Reply { warnings, ..super::created_with(note) }),
             }
         }
     }
@@ -52,7 +52,7 @@ impl Exchange for Evict {
 
 /// Why a pod is still there.
 enum Held {
-    /// It is not what it was when it was judged, so it has to be judged anew.
+    /// It has changed since it was checked, so it is checked again.
     Changed(StatusError),
     Refused(StatusError),
 }

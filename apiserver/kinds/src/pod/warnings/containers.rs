@@ -24,8 +24,8 @@ pub fn warn(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
                 fractional_bytes(given, &at.child("resources").child(amounts), warnings);
             }
             hidden_variables(container, &at, warnings);
-            for (place, value) in container.items("ports").iter().enumerate() {
-                ports.add(Port { value, spec: path, list, container: index, place }, warnings);
+            for (position, value) in container.items("ports").iter().enumerate() {
+                ports.add(Port { value, spec: path, list, container: index, index: position }, warnings);
             }
         }
     }
@@ -62,12 +62,12 @@ struct Port<'a> {
     spec: &'a Path<'a>,
     list: &'static str,
     container: usize,
-    place: usize,
+    index: usize,
 }
 
 impl fmt::Display for Port<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}[{}].ports[{}]", self.spec, self.list, self.container, self.place)
+        write!(f, "{}.{}[{}].ports[{}]", self.spec, self.list, self.container, self.index)
     }
 }
 

@@ -1,4 +1,7 @@
 //! Backups in S3, with the bucket in the path. The crate `object_store` signs, retries and speaks the protocol.
+//!
+//! It runs over our HTTP client, because its own would switch HTTP/2 on for image pulls, and send the metadata service's requests
+//! through a proxy.
 
 mod checksums;
 mod credentials;

@@ -2,6 +2,9 @@
 //!
 //! They get their endpoints here, before any request, and only those that [`reach`] allows. The watches for that run only while the
 //! table has such a backend.
+//!
+//! The gateway evaluates NetworkPolicies itself here, because to the kernel these connections are the gateway's, which every
+//! backend admits.
 
 mod names;
 mod reach;
@@ -25,7 +28,7 @@ use super::{Context, Flagged};
 use crate::serve::backend::{Backend, Transport, Way};
 use crate::serve::{BackendKey, Purpose, Routes, SignOnKey};
 use names::Names;
-use reach::{Identity, Labels, Reached, Refusal, Search};
+use reach::{Identity, Labels, Reached, Rejection, Search};
 use told::Refused;
 pub use told::Told;
 use view::{View, Watches};
@@ -114,18 +117,18 @@ impl Outbound {
             let labels = services.get_key(one.caller).map_or(&none, |service| &service.selector);
             let search =
                 Search { cluster, caller: Identity { namespace: &one.caller.namespace, labels, named_ports: &[] } };
-            let port = if *count < MOST { one.port.ok_or(Refusal::NoService) } else { Err(Refusal::TooMany) };
+            let port = if *count < MOST { one.port.ok_or(Rejection::NoService) } else { Err(Rejection::TooMany) };
             match port.and_then(|port| search.reach(one.host, port)) {
                 Ok(Reached { addresses, are_own }) => {
                     let way = if are_own { Way::Own } else { Way::Named(one.host.trim_end_matches('.').into()) };
                     one.backend.set_by(Transport::new(one.protocol, way, one.validation.cloned()), addresses, one.host);
                 }
-                Err(Refusal::Pending) if !one.backend.is_settled() => {}
+                Err(Rejection::Pending) if !one.backend.is_settled() => {}
                 // These pass by themselves.
-                Err(refusal @ (Refusal::Pending | Refusal::NoPod)) => one.backend.refuse(refusal.text()),
-                Err(refusal) => {
-                    one.backend.refuse(refusal.text());
-                    report(one, refusal, known, &mut refused);
+                Err(rejection @ (Rejection::Pending | Rejection::NoPod)) => one.backend.refuse(rejection.text()),
+                Err(rejection) => {
+                    one.backend.refuse(rejection.text());
+                    report(one, rejection, known, &mut refused);
                 }
             }
         }
@@ -134,9 +137,9 @@ impl Outbound {
     }
 }
 
-fn report(wanted: &Wanted<'_>, refusal: Refusal, known: Known<'_>, refused: &mut Refused) {
+fn report(wanted: &Wanted<'_>, rejection: Rejection, known: Known<'_>, refused: &mut Refused) {
     let what = if wanted.sign_on.is_some() { "auth-url" } else { "the ExternalName" };
-    let message = || format!("Requests fail, because {what} {} cannot be used: {}", wanted.host, refusal.text());
+    let message = || format!("Requests fail, because {what} {} cannot be used: {}", wanted.host, rejection.text());
     let uses = |ingress: &&Arc<Ingress>| {
         let sign_on = ingress.middleware.as_ref().and_then(|it| it.sign_on.as_ref());
         let mut targets = ingress.rules.iter().flat_map(|(_, rule)| &rule.backends).flat_map(|it| &it.target);

@@ -8,10 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::reach::Refusal;
+use super::reach::Rejection;
 use crate::serve::turns::Turns;
 
-/// The resolver tells no time to live. This is how long ingress-nginx keeps an answer.
+/// The resolver tells no time to live. This is how long ingress-nginx keeps a response.
 const VALID: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(5);
 /// Lookups that may fail in a row before the last addresses are given up.
@@ -19,7 +19,7 @@ const FORGIVEN: u32 = 12;
 
 /// A namespace and a name.
 type Key = (Arc<str>, Arc<str>);
-type Answer = Arc<Mutex<Result<Vec<IpAddr>, Refusal>>>;
+type Reply = Arc<Mutex<Result<Vec<IpAddr>, Rejection>>>;
 type Wake = Arc<dyn Fn() + Send + Sync>;
 
 pub struct Names {
@@ -30,7 +30,7 @@ pub struct Names {
 }
 
 struct Followed {
-    answer: Answer,
+    response: Reply,
     task: JoinHandle<()>,
     is_used: bool,
 }
@@ -46,17 +46,17 @@ impl Names {
         Names { followed: Mutex::default(), turns: Arc::new(Turns::new(8)), wake }
     }
 
-    pub fn get(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Refusal> {
+    pub fn get(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Rejection> {
         let mut all = self.followed.lock();
         let followed = all.entry((namespace.into(), name.into())).or_insert_with_key(|key| {
-            let answer = Arc::new(Mutex::new(Err(Refusal::Pending)));
-            let (key, own, turns, wake) = (key.clone(), answer.clone(), self.turns.clone(), self.wake.clone());
+            let response = Arc::new(Mutex::new(Err(Rejection::Pending)));
+            let (key, own, turns, wake) = (key.clone(), response.clone(), self.turns.clone(), self.wake.clone());
             let task =
                 async move { keelson_process::supervised!("name-lookups", follow(&key, &own, &turns, &wake)).await };
-            Followed { answer, task: keelson_process::spawn(task), is_used: true }
+            Followed { response, task: keelson_process::spawn(task), is_used: true }
         });
         followed.is_used = true;
-        followed.answer.lock().clone()
+        followed.response.lock().clone()
     }
 
     /// Those that nobody has asked for since the last call.
@@ -65,7 +65,7 @@ impl Names {
     }
 }
 
-async fn follow((namespace, name): &Key, answer: &Answer, turns: &Turns, wake: &Wake) {
+async fn follow((namespace, name): &Key, response: &Reply, turns: &Turns, wake: &Wake) {
     let mut failures = 0u32;
     loop {
         let name = name.clone();
@@ -74,9 +74,9 @@ async fn follow((namespace, name): &Key, answer: &Answer, turns: &Turns, wake: &
         found.sort_unstable();
         found.dedup();
         failures = if found.is_empty() { failures.saturating_add(1) } else { 0 };
-        let new = if found.is_empty() { Err(Refusal::Unresolved) } else { Ok(found) };
-        let is_forgiven = (1..=FORGIVEN).contains(&failures) && answer.lock().is_ok();
-        if !is_forgiven && std::mem::replace(&mut *answer.lock(), new.clone()) != new {
+        let new = if found.is_empty() { Err(Rejection::Unresolved) } else { Ok(found) };
+        let is_forgiven = (1..=FORGIVEN).contains(&failures) && response.lock().is_ok();
+        if !is_forgiven && std::mem::replace(&mut *response.lock(), new.clone()) != new {
             wake();
         }
         tokio::time::sleep(if (1..=FORGIVEN).contains(&failures) { RETRY } else { VALID }).await;

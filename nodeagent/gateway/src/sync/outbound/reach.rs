@@ -24,7 +24,7 @@ pub type Labels = BTreeMap<String, String>;
 static GATEWAY: LazyLock<Labels> = LazyLock::new(|| [("k8s-app".to_owned(), "keelson-gateway".to_owned())].into());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Rejection {
     /// Its name is being looked up.
     Pending,
     Unresolved,
@@ -39,20 +39,20 @@ pub enum Refusal {
     TooMany,
 }
 
-impl Refusal {
+impl Rejection {
     pub fn text(self) -> &'static str {
         match self {
-            Refusal::Pending => "the destination's name is being looked up",
-            Refusal::Unresolved => "the destination's name does not resolve; a Service is named NAME.NAMESPACE.svc",
-            Refusal::NoService => "the destination's Service does not exist, or lacks that port",
-            Refusal::Special => "the destination is a loopback, link-local or multicast address",
-            Refusal::OfNode => "the destination is a port of a node; name a Service instead",
-            Refusal::ExternalIp => "the destination is among the externalIPs of a Service; name that Service instead",
-            Refusal::Egress => "a NetworkPolicy keeps the pods of this namespace from the destination",
-            Refusal::Ingress => "a NetworkPolicy of the destination does not admit the pods of this namespace",
-            Refusal::Gateway => "a NetworkPolicy of the destination does not admit the gateway",
-            Refusal::NoPod => "no pod has the destination's address",
-            Refusal::TooMany => "this namespace has more than 256 destinations of auth-url and ExternalName",
+            Rejection::Pending => "the destination's name is being looked up",
+            Rejection::Unresolved => "the destination's name does not resolve; a Service is named NAME.NAMESPACE.svc",
+            Rejection::NoService => "the destination's Service does not exist, or lacks that port",
+            Rejection::Special => "the destination is a loopback, link-local or multicast address",
+            Rejection::OfNode => "the destination is a port of a node; name a Service instead",
+            Rejection::ExternalIp => "the destination is among the externalIPs of a Service; name that Service instead",
+            Rejection::Egress => "a NetworkPolicy keeps the pods of this namespace from the destination",
+            Rejection::Ingress => "a NetworkPolicy of the destination does not admit the pods of this namespace",
+            Rejection::Gateway => "a NetworkPolicy of the destination does not admit the gateway",
+            Rejection::NoPod => "no pod has the destination's address",
+            Rejection::TooMany => "this namespace has more than 256 destinations of auth-url and ExternalName",
         }
     }
 }
@@ -83,7 +83,7 @@ pub trait Cluster {
     fn is_local(&self, address: IpAddr) -> bool;
     /// Whether this gateway serves that port.
     fn is_served(&self, address: SocketAddr) -> bool;
-    fn resolve(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Refusal>;
+    fn resolve(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Rejection>;
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub struct Search<'a, C> {
 
 impl<C: Cluster> Search<'_, C> {
     /// The addresses of `host` to which the caller could connect. It is an error if there were some, and none is left.
-    pub fn reach(&self, host: &str, port: u16) -> Result<Reached, Refusal> {
+    pub fn reach(&self, host: &str, port: u16) -> Result<Reached, Rejection> {
         let mut host = host;
         for _ in 0..LONGEST_CHAIN {
             if let Ok(address) = host.trim_matches(['[', ']']).parse() {
@@ -109,13 +109,13 @@ impl<C: Cluster> Search<'_, C> {
             let Some(key) = self.service_named(host) else {
                 return self.at(&self.cluster.resolve(self.caller.namespace, host)?, port);
             };
-            let service = self.cluster.service(&key).ok_or(Refusal::NoService)?;
+            let service = self.cluster.service(&key).ok_or(Rejection::NoService)?;
             match &service.external_name {
                 Some(name) => host = name,
                 None => return self.of_service(service, port),
             }
         }
-        Err(Refusal::Unresolved)
+        Err(Rejection::Unresolved)
     }
 
     /// `NAME.NAMESPACE` is left to DNS, or whoever had the namespace `com` could take names of the internet.
@@ -130,21 +130,21 @@ impl<C: Cluster> Search<'_, C> {
         }
     }
 
-    fn of_service(&self, service: &Service, port: u16) -> Result<Reached, Refusal> {
-        let port = service.port(&rule::Port::Number(port)).ok_or(Refusal::NoService)?;
+    fn of_service(&self, service: &Service, port: u16) -> Result<Reached, Rejection> {
+        let port = service.port(&rule::Port::Number(port)).ok_or(Rejection::NoService)?;
         let endpoints = self.cluster.endpoints(&service.meta.key, &port.name).into_iter();
         merge(endpoints.map(|address| self.allowed(address, false)))
     }
 
-    fn at(&self, addresses: &[IpAddr], port: u16) -> Result<Reached, Refusal> {
+    fn at(&self, addresses: &[IpAddr], port: u16) -> Result<Reached, Rejection> {
         merge(addresses.iter().map(|address| self.at_one(SocketAddr::new(address.to_canonical(), port))))
     }
 
     /// The node would translate the address of a Service, and then the policies of its pods would see the gateway.
-    fn at_one(&self, socket: SocketAddr) -> Result<Reached, Refusal> {
+    fn at_one(&self, socket: SocketAddr) -> Result<Reached, Rejection> {
         let (address, port, cluster) = (socket.ip(), socket.port(), self.cluster);
         if !may_serve(&address) || address.is_multicast() {
-            return Err(Refusal::Special);
+            return Err(Rejection::Special);
         }
         let services = cluster.services_at(address);
         if let Some(service) = services.iter().find(|service| service.cluster_ips.contains(&address)) {
@@ -157,29 +157,29 @@ impl<C: Cluster> Search<'_, C> {
             return self.of_service(service, port);
         }
         if is_of_node || cluster.is_local(address) {
-            return if cluster.is_served(socket) { self.allowed(socket, true) } else { Err(Refusal::OfNode) };
+            return if cluster.is_served(socket) { self.allowed(socket, true) } else { Err(Rejection::OfNode) };
         }
-        if wanting.next().is_some() { Err(Refusal::ExternalIp) } else { self.allowed(socket, false) }
+        if wanting.next().is_some() { Err(Rejection::ExternalIp) } else { self.allowed(socket, false) }
     }
 
-    fn allowed(&self, socket: SocketAddr, are_own: bool) -> Result<Reached, Refusal> {
+    fn allowed(&self, socket: SocketAddr, are_own: bool) -> Result<Reached, Rejection> {
         if let Some(pods) = self.cluster.pods_at(socket.ip()) {
             if pods.is_empty() && self.range_of(socket.ip()).is_some() && !are_own {
-                return Err(Refusal::NoPod);
+                return Err(Rejection::NoPod);
             }
             // While an address passes from one pod to the next, both must be open to the caller.
             let mut targets = pods.iter().map(Some).chain(pods.is_empty().then_some(None));
             if !targets.all(|pod| self.passes(Direction::Egress, self.caller, pod, socket)) {
-                return Err(Refusal::Egress);
+                return Err(Rejection::Egress);
             }
             if !pods.iter().all(|pod| self.passes(Direction::Ingress, *pod, Some(&self.caller), socket)) {
-                return Err(Refusal::Ingress);
+                return Err(Rejection::Ingress);
             }
             // The kernel would drop its packets, and nobody would be told why.
             let gateway = Identity { namespace: published::NAMESPACE, labels: &GATEWAY, named_ports: &[] };
             let is_selectable = self.range_of(socket.ip()).is_some();
             if is_selectable && !pods.iter().all(|pod| self.passes(Direction::Ingress, *pod, Some(&gateway), socket)) {
-                return Err(Refusal::Gateway);
+                return Err(Rejection::Gateway);
             }
         }
         Ok(Reached { addresses: vec![socket], are_own })
@@ -246,16 +246,16 @@ fn covers(block: &Block, range: &IpNet) -> bool {
     block.cidr.contains(range) && !block.except.iter().any(|except| except.contains(range) || range.contains(except))
 }
 
-fn merge(outcomes: impl Iterator<Item = Result<Reached, Refusal>>) -> Result<Reached, Refusal> {
-    let (mut all, mut refusal) = (Reached::default(), None);
+fn merge(outcomes: impl Iterator<Item = Result<Reached, Rejection>>) -> Result<Reached, Rejection> {
+    let (mut all, mut rejection) = (Reached::default(), None);
     for outcome in outcomes.take(MOST_ADDRESSES) {
         match outcome {
             Ok(own) if own.are_own => return Ok(own),
             Ok(reached) => all.addresses.extend(reached.addresses),
-            Err(why) => refusal = refusal.or(Some(why)),
+            Err(why) => rejection = rejection.or(Some(why)),
         }
     }
-    refusal.filter(|_| all.addresses.is_empty()).map_or(Ok(all), Err)
+    rejection.filter(|_| all.addresses.is_empty()).map_or(Ok(all), Err)
 }
 
 #[cfg(test)]

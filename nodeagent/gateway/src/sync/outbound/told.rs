@@ -7,7 +7,7 @@ use keelson_client::events::EventRecorder;
 
 use crate::sync::Context;
 
-/// By the UID of an Ingress or a Service, its first refusal.
+/// By the UID of an Ingress or a Service, its first rejection.
 pub type Refused = BTreeMap<Box<str>, (ObjectReference, String)>;
 
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub struct Told {
 }
 
 impl Told {
-    /// The end of a refusal is an event too, by which `keelson why` knows that it is over.
+    /// The end of a rejection is an event too, by which `keelson why` knows that it is over.
     pub fn update(&mut self, refused: Refused, context: &Context) {
         if refused == self.refused {
             return;

@@ -16,7 +16,7 @@ use keelson_routing::table::Table;
 use serde::Deserialize;
 
 use super::names::Names;
-use super::reach::{Cluster, Identity, Labels, Refusal};
+use super::reach::{Cluster, Identity, Labels, Rejection};
 use crate::Options;
 use crate::sync::services::{self, BY_ADDRESS, Service};
 
@@ -186,10 +186,10 @@ impl Cluster for View<'_> {
         self.table.frontends.contains_key(&self.table.site(address.ip(), address.port()))
     }
 
-    fn resolve(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Refusal> {
+    fn resolve(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Rejection> {
         let mut found = self.names.get(namespace, name)?;
         found.retain(|address| self.options.families().any(|own| own.is_ipv4() == address.is_ipv4()));
-        if found.is_empty() { Err(Refusal::Unresolved) } else { Ok(found) }
+        if found.is_empty() { Err(Rejection::Unresolved) } else { Ok(found) }
     }
 }
 

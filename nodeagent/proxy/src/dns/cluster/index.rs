@@ -33,7 +33,7 @@ pub struct Service {
 
 /// Where a part of a Service is reached.
 #[derive(Clone, Copy)]
-pub struct Place<'a> {
+pub struct Instance<'a> {
     /// The endpoint's label; none for the Service's own address.
     pub label: Option<&'a str>,
     pub address: IpAddr,
@@ -164,15 +164,15 @@ impl Service {
     }
 
     /// Every place that is meant. Its own address, or its endpoints if it is headless or one of them is asked for.
-    pub fn places(&self, part: Part<'_>) -> Vec<Place<'_>> {
-        let mut places = Vec::new();
-        let Some(facts) = &self.facts else { return places };
+    pub fn instances(&self, part: Part<'_>) -> Vec<Instance<'_>> {
+        let mut instances = Vec::new();
+        let Some(facts) = &self.facts else { return instances };
         let mut add = |label, address, ports: &[Port]| {
             if ports.is_empty() && part.port.is_none() {
-                places.push(Place { label, address, port: None });
+                instances.push(Instance { label, address, port: None });
             }
             let meant = ports.iter().filter(|port| part.port.is_none_or(|wanted| port.is(wanted)));
-            places.extend(meant.map(|port| Place { label, address, port: Some(port.port) }));
+            instances.extend(meant.map(|port| Instance { label, address, port: Some(port.port) }));
         };
         match &facts.target {
             Target::External(_) => {}
@@ -189,7 +189,7 @@ impl Service {
                 }
             }
         }
-        places
+        instances
     }
 }
 

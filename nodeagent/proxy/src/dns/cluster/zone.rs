@@ -17,8 +17,8 @@ use super::super::question::Question;
 use super::super::records::{Records, of_addresses};
 use super::TTL;
 use super::alias::Alias;
-use super::index::{Index, Part as Wanted, Place, Service};
-use super::place::{Meaning, meaning, reversed};
+use super::index::{Index, Instance, Part as Wanted, Service};
+use super::meaning::{Meaning, meaning, reversed};
 
 const VERSION_TTL: u32 = 28800;
 const VERSION: &str = "1.1.0";
@@ -118,30 +118,30 @@ impl Zone {
     }
 
     fn of_service(&self, index: &Index, question: &Question, service: &Service, wanted: Wanted<'_>) -> Answer {
-        let places = service.places(wanted);
-        if places.is_empty() {
+        let instances = service.instances(wanted);
+        if instances.is_empty() {
             return self.unknown(index, question);
         }
         if question.kind() == RecordType::SRV {
-            return self.ports(question, &places);
+            return self.ports(question, &instances);
         }
-        let addresses: BTreeSet<IpAddr> = places.iter().map(|place| place.address).collect();
+        let addresses: BTreeSet<IpAddr> = instances.iter().map(|instance| instance.address).collect();
         self.addresses(question, &addresses.into_iter().collect::<Vec<_>>())
     }
 
-    fn ports(&self, question: &Question, places: &[Place<'_>]) -> Answer {
+    fn ports(&self, question: &Question, instances: &[Instance<'_>]) -> Answer {
         // Name, namespace and `svc`: before them may stand an endpoint, or port and protocol.
         const SERVICE: usize = 3;
         let service = question.name().trim_to(self.domain.iter().len() + SERVICE);
-        let weight = u16::try_from(100 / places.len()).unwrap_or_default().max(1);
+        let weight = u16::try_from(100 / instances.len()).unwrap_or_default().max(1);
         let mut ports = Vec::new();
         let (mut known_ports, mut known_addresses) = (BTreeSet::new(), BTreeSet::new());
-        for place in places.iter().take(MAX_PORTS) {
-            let Some(port) = place.port.filter(|port| *port > 0) else { continue };
-            if known_ports.insert((place.label, port)) {
-                ports.extend(name_of(place.label, &service).map(|name| RData::SRV(SRV::new(0, weight, port, name))));
+        for instance in instances.iter().take(MAX_PORTS) {
+            let Some(port) = instance.port.filter(|port| *port > 0) else { continue };
+            if known_ports.insert((instance.label, port)) {
+                ports.extend(name_of(instance.label, &service).map(|name| RData::SRV(SRV::new(0, weight, port, name))));
             }
-            known_addresses.insert((place.label, place.address));
+            known_addresses.insert((instance.label, instance.address));
         }
         if ports.is_empty() {
             return self.negative(question, ResponseCode::NoError);

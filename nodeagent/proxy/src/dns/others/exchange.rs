@@ -20,7 +20,7 @@ use super::servers::Group;
 /// What servers send that do not care.
 const LONGEST_DATAGRAM: usize = 4096;
 /// How long one server may think. Clients give up after five seconds.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const TIMEOUT: Duration = Duration::from_millis(1500);
 const ROUNDS: usize = 2;
 /// Nothing is kept for longer: names of the outside change too, and pods expect to hear of it.
 const MAX_TTL: u32 = 30;
@@ -64,7 +64,7 @@ fn query(question: &Question) -> Message {
 }
 
 async fn ask_one(query: &Message, server: SocketAddr) -> Option<Vec<u8>> {
-    let reply = match timeout(PATIENCE, by_datagram(query, server)).await {
+    let reply = match timeout(TIMEOUT, by_datagram(query, server)).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(error)) => {
             tracing::debug!(%server, %error, "a name server cannot be asked");
@@ -76,7 +76,7 @@ async fn ask_one(query: &Message, server: SocketAddr) -> Option<Vec<u8>> {
         return Some(reply);
     }
     // What there is of a cut answer is better than nothing.
-    match timeout(PATIENCE, by_stream(query, server)).await {
+    match timeout(TIMEOUT, by_stream(query, server)).await {
         Ok(Ok(whole)) if is_reply(query, &whole) => Some(whole),
         _ => Some(reply),
     }

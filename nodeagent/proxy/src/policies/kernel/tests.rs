@@ -22,7 +22,7 @@ const GATEWAY: &str = "10.9.0.1";
 /// How long something is waited for that should not come.
 const SILENCE: Duration = Duration::from_millis(300);
 /// How long something may take that should come, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Held by an open file, it goes when that is closed.
 struct Namespace(File);
@@ -152,7 +152,7 @@ impl Node {
 
     fn asks(&self, from: usize, to: usize, expected: bool) -> bool {
         let server = self.pods[to].run(|| UdpSocket::bind("[::]:53").expect("bind"));
-        answers(&self.pods[from], &server, SocketAddr::from((address(self.version, to), 53)), expected)
+        responds(&self.pods[from], &server, SocketAddr::from((address(self.version, to), 53)), expected)
     }
 
     /// The tables of policies, such as `ip keelson-policies`.
@@ -169,19 +169,19 @@ fn object(pod: usize) -> Value {
     })
 }
 
-fn patience(expected: bool) -> Duration {
-    if expected { PATIENCE } else { SILENCE }
+fn timeout(expected: bool) -> Duration {
+    if expected { TIMEOUT } else { SILENCE }
 }
 
 fn connects(to: SocketAddr, expected: bool) -> bool {
-    TcpStream::connect_timeout(&to, patience(expected)).is_ok()
+    TcpStream::connect_timeout(&to, timeout(expected)).is_ok()
 }
 
 /// A question and its answer by UDP.
-fn answers(from: &Namespace, server: &UdpSocket, address: SocketAddr, expected: bool) -> bool {
-    server.set_read_timeout(Some(patience(expected))).expect("a timeout");
+fn responds(from: &Namespace, server: &UdpSocket, address: SocketAddr, expected: bool) -> bool {
+    server.set_read_timeout(Some(timeout(expected))).expect("a timeout");
     let client = from.run(|| UdpSocket::bind(IpVersion::of(address.ip()).socket("0.0.0.0:0")).expect("bind"));
-    client.set_read_timeout(Some(patience(expected))).expect("a timeout");
+    client.set_read_timeout(Some(timeout(expected))).expect("a timeout");
     // Too long for one frame.
     client.send_to(&[0; 2000], address).expect("sent");
     let mut buffer = [0];
@@ -215,7 +215,7 @@ fn policies_hold(version: IpVersion, bridges_ask_ip: bool) {
     node.expect(["...", "X.X", "X.."]);
     let name_server = node.host.run(|| UdpSocket::bind((version.ip(GATEWAY), 53)).expect("bind"));
     let asks =
-        |pod: usize, expected| answers(&node.pods[pod], &name_server, (version.ip(GATEWAY), 53).into(), expected);
+        |pod: usize, expected| responds(&node.pods[pod], &name_server, (version.ip(GATEWAY), 53).into(), expected);
     assert!(asks(0, true) && !asks(1, false), "names are asked by egress");
     drop(name_server);
 
@@ -272,7 +272,7 @@ fn no_other_ipv6_address_leads_past_a_policy() {
         ];
         let arrives = |node: &Node, (from, source, to, destination): &(usize, String, usize, String), expected| {
             let server = node.pods[*to].run(|| UdpSocket::bind("[::]:0").expect("bind"));
-            server.set_read_timeout(Some(patience(expected))).expect("a timeout");
+            server.set_read_timeout(Some(timeout(expected))).expect("a timeout");
             node.pods[*from].run(|| {
                 let link = nix::net::if_::if_nametoindex("eth0").expect("a link");
                 let at = |address: &str, port| SocketAddrV6::new(address.parse().expect("an address"), port, 0, link);

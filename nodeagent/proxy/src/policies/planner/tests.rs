@@ -1,4 +1,4 @@
-//! The ruleset is judged as the kernel would, on the cluster that upstream's suites probe: pods a, b and c in the
+//! The ruleset is checked as the kernel would, on the cluster that upstream's suites probe: pods a, b and c in the
 //! namespaces x, y and z.
 
 use std::collections::BTreeMap;

@@ -8,12 +8,12 @@ fn slice(endpoints: Value) -> EndpointSlice {
         .expect("an EndpointSlice")
 }
 
-fn place() -> Place {
-    Place { node: "here".to_owned(), zone: "a".to_owned() }
+fn locality() -> Locality {
+    Locality { node: "here".to_owned(), zone: "a".to_owned() }
 }
 
 fn collected(slices: &[EndpointSlice]) -> Endpoints {
-    collect(slices, "http", Protocol::Tcp, IpVersion::V4, &place())
+    collect(slices, "http", Protocol::Tcp, IpVersion::V4, &locality())
 }
 
 /// Endpoints 1, 2, … with what `facts` say of them.
@@ -100,7 +100,7 @@ fn an_endpoint_in_two_slices_is_one() {
 fn ports_are_found_by_name_and_protocol() {
     let slices = [slice(json!([{"addresses": ["10.0.0.1"]}]))];
     let count = |name, protocol, ipv6: bool| {
-        collect(&slices, name, protocol, IpVersion::BOTH[usize::from(ipv6)], &place()).len()
+        collect(&slices, name, protocol, IpVersion::BOTH[usize::from(ipv6)], &locality()).len()
     };
     assert_eq!(count("http", Protocol::Tcp, false), 1);
     assert_eq!(count("dns", Protocol::Udp, false), 1);

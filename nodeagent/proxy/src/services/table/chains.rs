@@ -30,8 +30,8 @@ impl fmt::Display for Choice {
         match *self {
             Choice::Refuse => formatter.write_str("refuse"),
             Choice::Pick { outside, sticky, count } => {
-                let place = usize::from(outside) * 2 + usize::from(sticky);
-                write!(formatter, "{}-{count}", PICKS[place].0)
+                let index = usize::from(outside) * 2 + usize::from(sticky);
+                write!(formatter, "{}-{count}", PICKS[index].0)
             }
             Choice::Remember(seconds) => write!(formatter, "remember-{seconds}"),
         }

@@ -88,7 +88,7 @@ fn goto(choice: Choice) -> Verdict {
 }
 
 /// A key of `endpoints`: the frontend, and the endpoint's number.
-pub fn read_place(key: &Data, ipv6: bool) -> Option<(Frontend, u32)> {
+pub fn read_index(key: &Data, ipv6: bool) -> Option<(Frontend, u32)> {
     let after = if ipv6 { 16 } else { 4 };
     let frontend = read_frontend(key, ipv6)?;
     let number = key.as_bytes().get(after + 8..)?.first_chunk::<4>()?;

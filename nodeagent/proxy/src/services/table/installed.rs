@@ -8,8 +8,8 @@ use keelson_nftables::{Data, Value};
 use super::chains::Choice;
 use super::counts::Counts;
 use super::entries::{self, Content, Entries, chain, is_shared};
+use super::indices;
 use super::layout::Map;
-use super::places;
 use crate::services::frontend::{Frontend, Route};
 
 /// What is to be written, together.
@@ -36,12 +36,12 @@ pub struct Found {
 
 impl Found {
     /// The endpoints of each frontend, by their numbers from 0 on. The map says whose.
-    fn places(&self, ipv6: bool) -> HashMap<(Map, Frontend), Vec<SocketAddr>> {
+    fn numbered(&self, ipv6: bool) -> HashMap<(Map, Frontend), Vec<SocketAddr>> {
         let mut found: HashMap<_, BTreeMap<u32, SocketAddr>> = HashMap::new();
         for ((map, key), content) in &self.entries {
             let Value::Data(data) = &content.value else { continue };
             if let (Some((frontend, number)), Some(endpoint)) =
-                (entries::read_place(key, ipv6), entries::read_endpoint(data, ipv6))
+                (entries::read_index(key, ipv6), entries::read_endpoint(data, ipv6))
             {
                 found.entry((*map, frontend)).or_default().insert(number, endpoint);
             }
@@ -68,14 +68,14 @@ impl Installed {
         mut found: Found,
         routes: impl IntoIterator<Item = (Frontend, Route)>,
     ) -> (Installed, Changes) {
-        let places = found.places(ipv6);
-        let known = |map, frontend| places.get(&(map, frontend)).map(Vec::as_slice).unwrap_or_default();
+        let numbered = found.numbered(ipv6);
+        let known = |map, frontend| numbered.get(&(map, frontend)).map(Vec::as_slice).unwrap_or_default();
         let mut installed = Installed::default();
         let mut changes = Changes::default();
         for (frontend, mut route) in routes {
-            places::arrange(known(Map::Endpoints, frontend), &mut route.target);
+            indices::arrange(known(Map::Endpoints, frontend), &mut route.target);
             if let Some(target) = &mut route.outside {
-                places::arrange(known(Map::OutsideEndpoints, frontend), target);
+                indices::arrange(known(Map::OutsideEndpoints, frontend), target);
             }
             installed.change(frontend, Some(route), &mut changes);
         }
@@ -102,7 +102,7 @@ impl Installed {
     pub fn change(&mut self, frontend: Frontend, wanted: Option<Route>, changes: &mut Changes) -> bool {
         let known = self.routes.remove(&frontend);
         let wanted = match (&known, wanted) {
-            (Some(known), Some(wanted)) => Some(places::keep(known, wanted)),
+            (Some(known), Some(wanted)) => Some(indices::keep(known, wanted)),
             (_, wanted) => wanted,
         };
         let mut sends_away = false;

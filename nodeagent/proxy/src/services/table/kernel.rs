@@ -31,7 +31,7 @@ impl Kernel {
         self.layout.version
     }
 
-    /// Whether this knows what the kernel holds: not at the start, and not after a refusal.
+    /// Whether this knows what the kernel holds: not at the start, and not after a failed write.
     pub fn is_synchronized(&self) -> bool {
         self.installed.is_some()
     }

@@ -3,10 +3,10 @@
 mod chains;
 mod counts;
 mod entries;
+mod indices;
 mod installed;
 mod kernel;
 mod layout;
-mod places;
 
 pub use kernel::Kernel;
 pub use layout::{Layout, NAME};

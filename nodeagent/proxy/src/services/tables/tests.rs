@@ -88,9 +88,9 @@ fn services_are_reached_from_everywhere(ip: IpVersion) {
         ];
         for (from, to, expected) in table {
             let silent = expected == Err(ErrorKind::TimedOut);
-            let answer = from.run(move || if silent { quick(ip, to) } else { connect(ip, to) });
-            let answer = answer.as_deref().map_err(|error| error.kind());
-            assert_eq!(answer, expected, "{} to {to}, {bridged_packets_are_seen}", from.name);
+            let response = from.run(move || if silent { quick(ip, to) } else { connect(ip, to) });
+            let response = response.as_deref().map_err(|error| error.kind());
+            assert_eq!(response, expected, "{} to {to}, {bridged_packets_are_seen}", from.name);
         }
     }
 }
@@ -179,9 +179,9 @@ fn a_client_of_udp_leaves_an_endpoint_that_is_gone(ip: IpVersion) {
     socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
     let ask = || {
         socket.send_to(b"who?", dns.socket()).expect("sent");
-        let mut answer = [0; 100];
-        let length = socket.recv(&mut answer).expect("an answer");
-        String::from_utf8_lossy(&answer[..length]).into_owned()
+        let mut response = [0; 100];
+        let length = socket.recv(&mut response).expect("an answer");
+        String::from_utf8_lossy(&response[..length]).into_owned()
     };
     assert!(ask().starts_with("a answers"));
     network.node.run(move || tables.apply(Work::Some(vec![(dns, Some(route(pods(ip, &[6]))))]))).expect("written");

@@ -1,5 +1,7 @@
 //! The client of registries, after containerd's `core/remotes/docker`: the first host that may resolve a tag says which digest
 //! it stands for, and each manifest and blob comes from the first host that has it.
+//!
+//! It is our own, because it must follow containerd's `hosts.toml`, challenges and retries.
 
 mod authorization;
 mod error;

@@ -95,7 +95,7 @@ fn basic(username: &str, password: &str) -> RegistryAuth {
 }
 
 #[tokio::test]
-async fn a_challenge_is_answered_wherever_it_comes_and_a_token_is_renewed() {
+async fn a_challenge_is_met_wherever_it_comes_and_a_token_is_renewed() {
     // Each token is good for one request.
     let (issued, used) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let registry = serve(None, move |request, body| match request.uri.path() {

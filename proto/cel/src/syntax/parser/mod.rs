@@ -24,7 +24,7 @@ type Parsed<T = Expression> = Result<T, Stop>;
 pub(crate) struct Parsing {
     pub root: Expression,
     /// By the numbers of the nodes.
-    pub places: Vec<u32>,
+    pub offsets: Vec<u32>,
 }
 
 /// Reads an expression.
@@ -39,15 +39,15 @@ pub(crate) fn parse(text: &str, has_bind: bool) -> Result<Parsing, Issues> {
         return Err(issues);
     }
     let tokens = tokens(text, &mut issues);
-    let mut parser = Parser { text, tokens, at: 0, issues, places: vec![0], within: [0; 4], has_bind };
+    let mut parser = Parser { text, tokens, at: 0, issues, offsets: vec![0], within: [0; 4], has_bind };
     let root = parser.expression().and_then(|root| {
         parser.end()?;
         Ok(root)
     });
-    let Parser { issues, places, .. } = parser;
+    let Parser { issues, offsets, .. } = parser;
     issues.into_result()?;
     match root {
-        Ok(root) => Ok(Parsing { root, places }),
+        Ok(root) => Ok(Parsing { root, offsets }),
         Err(Stop) => unreachable!("only an issue stops the parser"),
     }
 }
@@ -66,7 +66,7 @@ pub(super) struct Parser<'t> {
     tokens: Vec<Spot>,
     at: usize,
     pub issues: Issues,
-    places: Vec<u32>,
+    offsets: Vec<u32>,
     within: [u16; 4],
     /// `cel.bind` is a macro.
     pub has_bind: bool,
@@ -144,23 +144,23 @@ impl Parser<'_> {
         self.unexpected("<EOF>", fits)
     }
 
-    /// A number for a node that stands at `place`.
-    pub fn id(&mut self, place: u32) -> u32 {
-        self.places.push(place);
-        self.places.len() as u32 - 1
+    /// A number for a node that stands at `offset`.
+    pub fn id(&mut self, offset: u32) -> u32 {
+        self.offsets.push(offset);
+        self.offsets.len() as u32 - 1
     }
 
-    pub fn place(&self, id: u32) -> u32 {
-        self.places[id as usize]
+    pub fn offset(&self, id: u32) -> u32 {
+        self.offsets[id as usize]
     }
 
     /// Whether macros made more of the expression than can be checked.
     pub fn is_full(&self) -> bool {
-        self.places.len() as u32 > LARGEST
+        self.offsets.len() as u32 > LARGEST
     }
 
-    fn make(&mut self, place: u32, kind: Kind) -> Parsed {
-        let id = self.id(place);
+    fn make(&mut self, offset: u32, kind: Kind) -> Parsed {
+        let id = self.id(offset);
         let counted = matches!(kind, Kind::Select(_) | Kind::Call(_));
         let mut below = 0;
         let expression = Expression { id, depth: 0, kind };
@@ -173,7 +173,7 @@ impl Parser<'_> {
         Ok(Expression { depth, ..expression })
     }
 
-    fn call(&mut self, place: u32, function: &str, arguments: Vec<Expression>) -> Parsed {
-        self.make(place, Kind::Call(Box::new(Call { function: function.into(), target: None, arguments })))
+    fn call(&mut self, offset: u32, function: &str, arguments: Vec<Expression>) -> Parsed {
+        self.make(offset, Kind::Call(Box::new(Call { function: function.into(), target: None, arguments })))
     }
 }

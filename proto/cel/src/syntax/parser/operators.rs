@@ -22,11 +22,11 @@ impl Parser<'_> {
     pub(super) fn expression(&mut self) -> Parsed {
         self.enter(Rule::Expression)?;
         let mut result = self.either()?;
-        if let Some(place) = self.accept("?") {
+        if let Some(offset) = self.accept("?") {
             let first = self.either()?;
             self.expect(":")?;
             let second = self.expression()?;
-            result = self.call(place, operator::CONDITIONAL, vec![result, first, second])?;
+            result = self.call(offset, operator::CONDITIONAL, vec![result, first, second])?;
         }
         self.within[Rule::Expression as usize] -= 1;
         Ok(result)
@@ -46,24 +46,24 @@ impl Parser<'_> {
         if !self.is(sign) {
             return Ok(first);
         }
-        let (mut terms, mut places) = (vec![Some(first)], Vec::new());
-        while let Some(place) = self.accept(sign) {
-            places.push(place);
+        let (mut terms, mut offsets) = (vec![Some(first)], Vec::new());
+        while let Some(offset) = self.accept(sign) {
+            offsets.push(offset);
             terms.push(Some(term(self)?));
         }
-        self.balance(function, &mut terms, &places)
+        self.balance(function, &mut terms, &offsets)
     }
 
-    fn balance(&mut self, function: &str, terms: &mut [Option<Expression>], places: &[u32]) -> Parsed {
-        let middle = places.len() / 2;
-        let Some(place) = places.get(middle) else {
+    fn balance(&mut self, function: &str, terms: &mut [Option<Expression>], offsets: &[u32]) -> Parsed {
+        let middle = offsets.len() / 2;
+        let Some(offset) = offsets.get(middle) else {
             return Ok(terms[0].take().expect("each term is taken once"));
         };
         let (before, after) = terms.split_at_mut(middle + 1);
-        let first = self.balance(function, before, &places[..middle])?;
-        let second = self.balance(function, after, &places[middle + 1..])?;
+        let first = self.balance(function, before, &offsets[..middle])?;
+        let second = self.balance(function, after, &offsets[middle + 1..])?;
         let depth = first.depth.max(second.depth);
-        let joined = self.call(*place, function, vec![first, second])?;
+        let joined = self.call(*offset, function, vec![first, second])?;
         Ok(Expression { depth, ..joined })
     }
 
@@ -85,9 +85,9 @@ impl Parser<'_> {
         let mut result = operand(self)?;
         while let Some((_, function)) = signs.iter().find(|(sign, _)| self.is(sign)) {
             self.enter(rule)?;
-            let place = self.take().start;
+            let offset = self.take().start;
             let second = operand(self)?;
-            result = self.call(place, function, vec![result, second])?;
+            result = self.call(offset, function, vec![result, second])?;
         }
         self.within[rule as usize] = before;
         Ok(result)
@@ -98,13 +98,13 @@ impl Parser<'_> {
             if !self.is(sign) || (sign == "-" && matches!(self.next(1), Token::Int | Token::Float)) {
                 continue;
             }
-            let place = self.spot().start;
+            let offset = self.spot().start;
             let mut times = 0;
             while self.accept(sign).is_some() {
                 times += 1;
             }
             let operand = self.member()?;
-            return if times % 2 == 0 { Ok(operand) } else { self.call(place, function, vec![operand]) };
+            return if times % 2 == 0 { Ok(operand) } else { self.call(offset, function, vec![operand]) };
         }
         self.member()
     }
@@ -113,17 +113,17 @@ impl Parser<'_> {
         let before = self.within[Rule::Member as usize];
         let mut result = self.primary()?;
         loop {
-            let place = self.spot().start;
+            let offset = self.spot().start;
             if self.accept(".").is_some() {
                 self.enter(Rule::Member)?;
-                result = self.selection(place, result)?;
+                result = self.selection(offset, result)?;
             } else if self.accept("[").is_some() {
                 self.enter(Rule::Member)?;
                 let optional = self.accept("?").is_some();
                 let index = self.expression()?;
                 self.expect("]")?;
                 let function = if optional { operator::OPTIONAL_INDEX } else { operator::INDEX };
-                result = self.call(place, function, vec![result, index])?;
+                result = self.call(offset, function, vec![result, index])?;
             } else {
                 self.within[Rule::Member as usize] = before;
                 return Ok(result);
@@ -132,7 +132,7 @@ impl Parser<'_> {
     }
 
     /// What follows a point: a field, or a function that is called on `operand`.
-    fn selection(&mut self, place: u32, operand: Expression) -> Parsed {
+    fn selection(&mut self, offset: u32, operand: Expression) -> Parsed {
         let optional = self.accept("?").is_some();
         let name = self.spot();
         let Some(field) = self.field_name() else {
@@ -146,9 +146,9 @@ impl Parser<'_> {
         }
         if optional {
             let field = self.make(name.start, Kind::Literal(Literal::String(field)))?;
-            return self.call(place, operator::OPTIONAL_SELECT, vec![operand, field]);
+            return self.call(offset, operator::OPTIONAL_SELECT, vec![operand, field]);
         }
-        self.make(place, Kind::Select(Box::new(Select { operand, field, test: false })))
+        self.make(offset, Kind::Select(Box::new(Select { operand, field, test: false })))
     }
 
     pub(super) fn field_name(&mut self) -> Option<Name> {

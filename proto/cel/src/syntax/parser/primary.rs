@@ -82,9 +82,9 @@ impl Parser<'_> {
     }
 
     /// Reports what is wrong, and lets the parser go on.
-    pub fn broken(&mut self, place: u32, message: String) -> Parsed {
-        self.issues.add(Some(place), message);
-        self.make(place, Kind::Broken)
+    pub fn broken(&mut self, offset: u32, message: String) -> Parsed {
+        self.issues.add(Some(offset), message);
+        self.make(offset, Kind::Broken)
     }
 
     /// A name: a variable, a function that is called, or a message that is made.
@@ -123,7 +123,7 @@ impl Parser<'_> {
             let spot = self.take();
             name.push_str(self.shown(spot));
         }
-        let place = self.take().start;
+        let offset = self.take().start;
         let mut fields = Vec::new();
         while !self.is("}") {
             if self.accept(",").is_some() {
@@ -141,11 +141,11 @@ impl Parser<'_> {
             }
         }
         self.expect("}")?;
-        self.make(place, Kind::Struct(name.into(), fields))
+        self.make(offset, Kind::Struct(name.into(), fields))
     }
 
     fn list(&mut self) -> Parsed {
-        let place = self.take().start;
+        let offset = self.take().start;
         self.first(ELEMENT)?;
         let mut elements = Vec::new();
         while !self.is("]") {
@@ -159,11 +159,11 @@ impl Parser<'_> {
             }
         }
         self.expect("]")?;
-        self.make(place, Kind::List(elements))
+        self.make(offset, Kind::List(elements))
     }
 
     fn map(&mut self) -> Parsed {
-        let place = self.take().start;
+        let offset = self.take().start;
         self.first(ENTRY)?;
         let mut entries = Vec::new();
         while !self.is("}") {
@@ -179,7 +179,7 @@ impl Parser<'_> {
             }
         }
         self.expect("}")?;
-        self.make(place, Kind::Map(entries))
+        self.make(offset, Kind::Map(entries))
     }
 }
 

@@ -59,22 +59,22 @@ pub(super) fn enforce_order(
             return Err(no_merge_key(fields, key));
         }
         match position(&order, &element) {
-            Some(place) => named.push((place, element)),
+            Some(index) => named.push((index, element)),
             None => {
-                let place = position(&present, &element).unwrap_or(usize::MAX);
-                server_only.push((place, element));
+                let index = position(&present, &element).unwrap_or(usize::MAX);
+                server_only.push((index, element));
             }
         }
     }
-    named.sort_by_key(|(place, _)| *place);
-    server_only.sort_by_key(|(place, _)| *place);
-    let place_before = |element: &Value| position(&present, element);
+    named.sort_by_key(|(index, _)| *index);
+    server_only.sort_by_key(|(index, _)| *index);
+    let position_before = |element: &Value| position(&present, element);
     let mut named = named.into_iter().map(|(_, element)| element).peekable();
     let mut server_only = server_only.into_iter().map(|(_, element)| element).peekable();
     let mut ordered = Vec::new();
     // Two sorted rows become one: an element that only the server has goes first if it stood before the next named one.
     while let (Some(next), Some(other)) = (named.peek(), server_only.peek()) {
-        let takes_named = match (place_before(next), place_before(other)) {
+        let takes_named = match (position_before(next), position_before(other)) {
             (Some(next), Some(other)) => next < other,
             _ => true,
         };

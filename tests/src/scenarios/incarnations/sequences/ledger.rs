@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::harness::{Api, Result, eventually};
-use crate::scenarios::years::MARKED;
+use crate::scenarios::operations::MARKED;
 
 const PACE: Duration = Duration::from_millis(200);
 /// Even numbers are written to the first, and odd ones to the second.

@@ -49,7 +49,7 @@ impl World {
         }
     }
 
-    fn reach(&self, host: &str, port: u16) -> Result<String, Refusal> {
+    fn reach(&self, host: &str, port: u16) -> Result<String, Rejection> {
         let caller = Identity { namespace: "shop", labels: &self.labels["web"], named_ports: &[] };
         let Reached { addresses, are_own } = Search { cluster: self, caller }.reach(host, port)?;
         Ok(format!("{}{addresses:?}", if are_own { "own " } else { "" }))
@@ -103,8 +103,8 @@ impl Cluster for World {
     }
 
     /// A name's owner can give it any addresses: `a.b.c.d+e.f.g.h.test` has those two.
-    fn resolve(&self, _: &str, name: &str) -> Result<Vec<IpAddr>, Refusal> {
-        Ok(name.strip_suffix(".test").ok_or(Refusal::Unresolved)?.split('+').map(ip).collect())
+    fn resolve(&self, _: &str, name: &str) -> Result<Vec<IpAddr>, Rejection> {
+        Ok(name.strip_suffix(".test").ok_or(Rejection::Unresolved)?.split('+').map(ip).collect())
     }
 }
 
@@ -127,17 +127,17 @@ fn nothing_of_a_node_is_reached_but_the_gateway_itself() {
     for (host, port, expected) in [
         ("203.0.113.1.test", 8080, Ok("[203.0.113.1:8080]")),
         ("203.0.113.1+192.0.2.1.test", 443, Ok("own [192.0.2.1:443]")),
-        ("192.0.2.1", 10250, Err(Refusal::OfNode)),
-        ("172.17.0.1.test", 22, Err(Refusal::OfNode)),
-        ("127.0.0.1", 443, Err(Refusal::Special)),
-        ("0.0.0.0.test", 443, Err(Refusal::Special)),
-        ("[::ffff:127.0.0.1]", 80, Err(Refusal::Special)),
-        ("169.254.0.9.test", 80, Err(Refusal::Special)),
-        ("198.51.100.6", 80, Err(Refusal::ExternalIp)),
-        ("auth.sso.svc", 81, Err(Refusal::NoService)),
-        ("auth.cluster.local", 80, Err(Refusal::NoService)),
-        ("auth.sso", 80, Err(Refusal::Unresolved)),
-        ("circle", 80, Err(Refusal::Unresolved)),
+        ("192.0.2.1", 10250, Err(Rejection::OfNode)),
+        ("172.17.0.1.test", 22, Err(Rejection::OfNode)),
+        ("127.0.0.1", 443, Err(Rejection::Special)),
+        ("0.0.0.0.test", 443, Err(Rejection::Special)),
+        ("[::ffff:127.0.0.1]", 80, Err(Rejection::Special)),
+        ("169.254.0.9.test", 80, Err(Rejection::Special)),
+        ("198.51.100.6", 80, Err(Rejection::ExternalIp)),
+        ("auth.sso.svc", 81, Err(Rejection::NoService)),
+        ("auth.cluster.local", 80, Err(Rejection::NoService)),
+        ("auth.sso", 80, Err(Rejection::Unresolved)),
+        ("circle", 80, Err(Rejection::Unresolved)),
     ] {
         assert_eq!(world.reach(host, port), expected.map(str::to_owned), "{host}");
     }
@@ -152,36 +152,39 @@ fn policies_hold_by_whichever_name_a_pod_is_reached() {
     for (policy, expected) in [
         (from(json!({ "namespaceSelector": team("shop"), "podSelector": { "matchLabels": { "app": "web" } } })), None),
         (from(json!({ "ipBlock": { "cidr": "10.0.0.0/8" } })), None),
-        (from(json!({ "podSelector": {} })), Some(Refusal::Ingress)),
-        (("sso", json!({ "ingress": [{ "from": [{ "namespaceSelector": team("shop") }] }] })), Some(Refusal::Gateway)),
+        (from(json!({ "podSelector": {} })), Some(Rejection::Ingress)),
+        (
+            ("sso", json!({ "ingress": [{ "from": [{ "namespaceSelector": team("shop") }] }] })),
+            Some(Rejection::Gateway),
+        ),
         (
             from(
                 json!({ "namespaceSelector": {}, "podSelector": { "matchLabels": { "k8s-app": "keelson-gateway" } } }),
             ),
-            Some(Refusal::Ingress),
+            Some(Rejection::Ingress),
         ),
-        (from(json!({ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.244.3.0/24"] } })), Some(Refusal::Ingress)),
+        (from(json!({ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.244.3.0/24"] } })), Some(Rejection::Ingress)),
         (to(json!([{ "to": [{ "namespaceSelector": team("sso") }], "ports": [{ "port": "http" }] }])), None),
-        (to(json!([])), Some(Refusal::Egress)),
-        (to(json!([{ "ports": [{ "port": 80 }, { "port": 9091, "protocol": "UDP" }] }])), Some(Refusal::Egress)),
+        (to(json!([])), Some(Rejection::Egress)),
+        (to(json!([{ "ports": [{ "port": 80 }, { "port": 9091, "protocol": "UDP" }] }])), Some(Rejection::Egress)),
         (
             to(json!([{ "to": [{ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.0.0.0/8"] } }] }])),
-            Some(Refusal::Egress),
+            Some(Rejection::Egress),
         ),
         (("shop", json!({ "podSelector": { "matchLabels": { "app": "db" } }, "policyTypes": ["Egress"] })), None),
     ] {
         let world = World::new(std::slice::from_ref(&policy));
         for (host, port) in NAMES {
             let reached =
-                world.reach(host, port).map_err(|why| if why == Refusal::Special { expected } else { Some(why) });
+                world.reach(host, port).map_err(|why| if why == Rejection::Special { expected } else { Some(why) });
             assert_eq!(
                 reached,
                 expected.map_or(Ok("[10.244.0.5:9091]".to_owned()), |it| Err(Some(it))),
                 "{host} {policy:?}"
             );
         }
-        assert_eq!(world.reach("10.244.0.6", 80), Err(Refusal::NoPod));
+        assert_eq!(world.reach("10.244.0.6", 80), Err(Rejection::NoPod));
     }
     let closed = World::new(&[to(json!([{ "to": [{ "namespaceSelector": {} }] }]))]);
-    assert_eq!(["203.0.113.1", "192.0.2.1"].map(|host| closed.reach(host, 443)), [const { Err(Refusal::Egress) }; 2]);
+    assert_eq!(["203.0.113.1", "192.0.2.1"].map(|host| closed.reach(host, 443)), [const { Err(Rejection::Egress) }; 2]);
 }

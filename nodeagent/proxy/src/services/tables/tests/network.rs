@@ -38,10 +38,10 @@ impl Host {
 
     /// Runs something inside, and waits for it.
     pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let (sender, answer) = channel();
+        let (sender, response) = channel();
         let job = move || drop(sender.send(work()));
         self.jobs.send(Box::new(job)).expect("the host is there");
-        answer.recv().expect("the work does not panic")
+        response.recv().expect("the work does not panic")
     }
 
     pub fn ip(&self, arguments: &str) {
@@ -76,8 +76,8 @@ impl Host {
         thread::spawn(move || {
             let mut question = [0; 100];
             while let Ok((_, client)) = socket.recv_from(&mut question) {
-                let answer = format!("{name} answers {}", twins::written(client.ip()));
-                let _ = socket.send_to(answer.as_bytes(), client);
+                let response = format!("{name} answers {}", twins::written(client.ip()));
+                let _ = socket.send_to(response.as_bytes(), client);
             }
         });
     }
@@ -135,7 +135,7 @@ pub fn connect(version: IpVersion, to: &str) -> io::Result<String> {
     within(version.socket(to), Duration::from_secs(5))
 }
 
-/// For those who expect no answer.
+/// For those who expect no response.
 pub fn quick(version: IpVersion, to: &str) -> io::Result<String> {
     within(version.socket(to), Duration::from_millis(500))
 }
@@ -143,9 +143,9 @@ pub fn quick(version: IpVersion, to: &str) -> io::Result<String> {
 /// What is answered on a connection.
 pub fn ask(mut stream: TcpStream) -> io::Result<String> {
     stream.shutdown(Shutdown::Write)?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 fn within(to: SocketAddr, time: Duration) -> io::Result<String> {

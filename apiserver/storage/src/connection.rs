@@ -1,0 +1,340 @@
+//! The task through which a thread's calls go: one connection, batches by draining, answers in any order.
+//!
+//! It opens raftstore's pipelined stream, without HTTP/2 where both are on one machine ([`keelson_wire::line`]); a store
+//! that does not know it (an etcd) gets unary calls instead. When the connection is lost, the calls under way fail as
+//! `Lost` (their outcome is unknown) and the next endpoint is tried.
+
+use std::{
+    collections::HashMap,
+    fmt::Display,
+    future::poll_fn,
+    io,
+    path::Path,
+    pin::pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
+use keelson_process::FileStream;
+use keelson_wire::{
+    line::{Messages, PREFACE},
+    store::{Call, PipelineRequest, PipelineResponse, answer, store_client::StoreClient},
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    sync::{Semaphore, mpsc, oneshot},
+    time::Instant,
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::{codec::Framed, sync::PollSender};
+use tonic::{Code, Streaming, transport::Channel};
+
+use super::{
+    Error, Pending,
+    endpoints::{Connection, Endpoints},
+    unary,
+};
+
+/// Calls in one message.
+const BATCH: usize = 128;
+/// Calls under way on one stream, and unary calls at once.
+const IN_FLIGHT: usize = 4096;
+/// A store that says nothing for so long while calls wait has stopped. Sooner, a slow response that is still wanted would be cut off.
+const SILENCE: Duration = super::DEADLINE;
+const GREETING: Duration = Duration::from_secs(2);
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+type Reply = oneshot::Sender<Result<answer::Response, Error>>;
+
+type Direct = Framed<FileStream, Messages<PipelineRequest, PipelineResponse>>;
+
+enum Line {
+    /// Without HTTP/2, to a store on this machine.
+    Direct(Direct),
+    Pipelined(mpsc::Sender<PipelineRequest>, Streaming<PipelineResponse>),
+    Unary(Channel),
+}
+
+/// How a line ended.
+enum End {
+    Lost,
+    Finished,
+}
+
+pub(super) async fn run(mut calls: mpsc::Receiver<Pending>, endpoints: Arc<Endpoints>) {
+    keelson_process::supervised!("store-connection", serve(&mut calls, &endpoints)).await
+}
+
+async fn serve(calls: &mut mpsc::Receiver<Pending>, endpoints: &Endpoints) {
+    let mut pause = FIRST_PAUSE;
+    loop {
+        let (line, endpoint) = match open(endpoints).await {
+            Ok(opened) => opened,
+            Err(error) => {
+                tracing::warn!(%error, "store is not reachable");
+                if !fail_waiting(calls, &error, pause).await {
+                    return;
+                }
+                pause = (pause * 2).min(LONGEST_PAUSE);
+                continue;
+            }
+        };
+        pause = FIRST_PAUSE;
+        let is_current = || endpoints.choice().current() == endpoint;
+        let spoken = async {
+            match line {
+                Line::Direct(line) => {
+                    let (requests, answers) = line.split();
+                    pipelined(calls, requests, answers, is_current).await
+                }
+                Line::Pipelined(requests, answers) => {
+                    pipelined(calls, PollSender::new(requests), answers, is_current).await
+                }
+                Line::Unary(channel) => unary_calls(calls, channel).await,
+            }
+        };
+        // Calls that are under way go with their line, and their callers take that as a lost response.
+        let end = tokio::select! {
+            biased;
+            end = spoken => end,
+            () = endpoints.left(&endpoint) => continue,
+        };
+        match end {
+            End::Finished => return,
+            End::Lost => endpoints.pass_on(&endpoint),
+        }
+    }
+}
+
+/// Refuses what waits and what comes during the pause. False when the last handle is gone.
+async fn fail_waiting(calls: &mut mpsc::Receiver<Pending>, error: &Error, pause: Duration) -> bool {
+    let until = tokio::time::Instant::now() + pause;
+    loop {
+        match tokio::time::timeout_at(until, calls.recv()).await {
+            Ok(Some(pending)) => drop(pending.reply.send(Err(error.clone()))),
+            Ok(None) => return false,
+            Err(_) => return true,
+        }
+    }
+}
+
+async fn open(endpoints: &Endpoints) -> Result<(Line, Arc<str>), Error> {
+    if let Some((path, endpoint)) = endpoints.file() {
+        let greeted = tokio::select! {
+            greeted = tokio::time::timeout(GREETING, open_direct(&path)) => greeted,
+            () = endpoints.left(&endpoint) => Ok(Err(io::ErrorKind::TimedOut.into())),
+        };
+        match greeted.unwrap_or_else(|late| Err(late.into())) {
+            Ok(line) => return Ok((Line::Direct(line), endpoint)),
+            // Nobody is there, or an etcd: what follows finds out.
+            Err(error) => tracing::debug!(%error, "no direct line to the store"),
+        }
+    }
+    let Connection { channel, endpoint } = endpoints.connect().await?;
+    let (sender, requests) = mpsc::channel(4);
+    let mut client = StoreClient::new(channel.clone())
+        .max_decoding_message_size(unary::MESSAGE_LIMIT)
+        .max_encoding_message_size(unary::MESSAGE_LIMIT);
+    let opened = tokio::select! {
+        opened = client.pipeline(ReceiverStream::new(requests)) => opened,
+        () = endpoints.left(&endpoint) => return Err(Error::Unreachable(format!("{endpoint} does not respond"))),
+    };
+    match opened {
+        Ok(answers) => Ok((Line::Pipelined(sender, answers.into_inner()), endpoint)),
+        Err(status) if status.code() == Code::Unimplemented => Ok((Line::Unary(channel), endpoint)),
+        Err(status) => {
+            endpoints.pass_on(&endpoint);
+            Err(Error::Unreachable(status.to_string()))
+        }
+    }
+}
+
+async fn open_direct(path: &Path) -> io::Result<Direct> {
+    let mut stream = FileStream::connect(path).await?;
+    stream.write_all(PREFACE).await?;
+    let mut response = [0; PREFACE.len()];
+    stream.read_exact(&mut response).await?;
+    if response != *PREFACE {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the store does not know it"));
+    }
+    Ok(Framed::new(stream, Messages::up_to(unary::MESSAGE_LIMIT)))
+}
+
+async fn pipelined<Failed: Display>(
+    calls: &mut mpsc::Receiver<Pending>,
+    mut requests: impl Sink<PipelineRequest> + Unpin,
+    mut answers: impl Stream<Item = Result<PipelineResponse, Failed>> + Unpin,
+    is_current: impl Fn() -> bool,
+) -> End {
+    let mut waiting: HashMap<u64, Reply> = HashMap::new();
+    let mut next_id = 0u64;
+    let mut batch = Vec::with_capacity(BATCH);
+    // What was sent has gone, and there is a place for more: what is drained can be sent without waiting.
+    let mut is_clear = false;
+    let mut heard = Instant::now();
+    let mut silence = pin!(tokio::time::sleep(SILENCE));
+    loop {
+        let room = IN_FLIGHT.saturating_sub(waiting.len()).min(BATCH);
+        tokio::select! {
+            biased;
+            answered = answers.next() => match answered {
+                Some(Ok(response)) => {
+                    heard = Instant::now();
+                    resolve(&mut waiting, response);
+                }
+                Some(Err(error)) => return lose(waiting, &error.to_string()),
+                None => return lose(waiting, "the store closed the stream"),
+            },
+            cleared = poll_fn(|context| poll_clear(&mut requests, context)), if !is_clear => match cleared {
+                Ok(()) => is_clear = true,
+                Err(_) => return lose(waiting, "the stream ended"),
+            },
+            taken = calls.recv_many(&mut batch, room), if is_clear && room > 0 => {
+                if taken == 0 {
+                    return End::Finished;
+                }
+                // What is sent now would be cut off in a moment, and its outcome be in doubt.
+                if !is_current() {
+                    for pending in batch.drain(..) {
+                        let _ = pending.reply.send(Err(Error::Unreachable("its member is being left".to_owned())));
+                    }
+                    if waiting.is_empty() {
+                        return End::Lost;
+                    }
+                    continue;
+                }
+                if waiting.is_empty() {
+                    heard = Instant::now();
+                }
+                let mut message = Vec::with_capacity(batch.len());
+                for pending in batch.drain(..) {
+                    next_id += 1;
+                    waiting.insert(next_id, pending.reply);
+                    message.push(Call { id: next_id, request: Some(pending.request), traceparent: pending.traceparent });
+                }
+                if requests.start_send_unpin(PipelineRequest { calls: message }).is_err() {
+                    return lose(waiting, "the stream ended");
+                }
+                is_clear = false;
+            }
+            () = silence.as_mut(), if !waiting.is_empty() => {
+                if heard.elapsed() >= SILENCE {
+                    return lose(waiting, "the store is silent");
+                }
+                silence.as_mut().reset(heard + SILENCE);
+            }
+        }
+    }
+}
+
+fn poll_clear<Requests: Sink<PipelineRequest> + Unpin>(
+    requests: &mut Requests,
+    context: &mut Context<'_>,
+) -> Poll<Result<(), Requests::Error>> {
+    ready!(requests.poll_flush_unpin(context))?;
+    requests.poll_ready_unpin(context)
+}
+
+fn resolve(waiting: &mut HashMap<u64, Reply>, response: PipelineResponse) {
+    for received in response.answers {
+        let Some(reply) = waiting.remove(&received.id) else { continue };
+        let result = match received.response {
+            Some(answer::Response::Failure(failure)) => {
+                Err(Error::from_code(Code::from_i32(failure.code), failure.message))
+            }
+            Some(response) => Ok(response),
+            None => Err(Error::Protocol("an empty response")),
+        };
+        // Who asked may have gone.
+        let _ = reply.send(result);
+    }
+}
+
+fn lose(waiting: HashMap<u64, Reply>, reason: &str) -> End {
+    tracing::warn!(reason, calls = waiting.len(), "the store's stream is lost");
+    for reply in waiting.into_values() {
+        let _ = reply.send(Err(Error::Lost(reason.to_owned())));
+    }
+    End::Lost
+}
+
+async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> End {
+    let slots = Arc::new(Semaphore::new(IN_FLIGHT));
+    let (lost, mut losses) = mpsc::channel::<()>(1);
+    loop {
+        let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let pending = tokio::select! {
+            pending = calls.recv() => pending,
+            _ = losses.recv() => return End::Lost,
+        };
+        let Some(pending) = pending else { return End::Finished };
+        let (channel, lost) = (channel.clone(), lost.clone());
+        tokio::spawn(async move {
+            let _slot = slot;
+            let result = tokio::select! {
+                result = unary::call(channel, pending.request) => result,
+                () = lost.closed() => Err(Error::left()),
+            };
+            if matches!(&result, Err(error) if error.is_transient()) {
+                // One word is enough, whoever says it.
+                let _ = lost.try_send(());
+            }
+            let _ = pending.reply.send(result);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+    use keelson_wire::store::{Answer, ReadIndexRequest, ReadIndexResponse, call};
+
+    use super::*;
+
+    type Store = Framed<tokio::io::DuplexStream, Messages<PipelineResponse, PipelineRequest>>;
+
+    /// What comes of calls to a store that does what `serve` does.
+    async fn conversation(calls: usize, serve: impl AsyncFn(&mut Store)) -> Vec<Result<answer::Response, Error>> {
+        // Less than a message: who writes has to wait for who reads.
+        let (ours, theirs) = tokio::io::duplex(16);
+        let (sender, mut queue) = mpsc::channel(calls);
+        let mut replies = Vec::new();
+        for _ in 0..calls {
+            let (reply, answered) = oneshot::channel();
+            let request = call::Request::ReadIndex(ReadIndexRequest {});
+            let traceparent = "x".repeat(100);
+            sender.try_send(Pending { request, traceparent, reply }).expect("room");
+            replies.push(answered);
+        }
+        let line = Framed::new(ours, Messages::<PipelineRequest, PipelineResponse>::up_to(1 << 20));
+        let (requests, answers) = line.split();
+        let mut store = Framed::new(theirs, Messages::up_to(1 << 20));
+        let both = async { tokio::join!(pipelined(&mut queue, requests, answers, || true), serve(&mut store)) };
+        tokio::select! {
+            answered = join_all(replies) => answered.into_iter().map(|reply| reply.expect("an answer")).collect(),
+            _ = both => panic!("somebody was not answered"),
+        }
+    }
+
+    #[tokio::test]
+    async fn calls_are_served_over_a_line_with_little_room() {
+        let answered = conversation(300, async |store| {
+            while let Some(request) = store.next().await {
+                let response = || Some(answer::Response::ReadIndex(ReadIndexResponse::default()));
+                let calls = request.expect("well-formed").calls;
+                let answers = calls.iter().map(|call| Answer { id: call.id, response: response() }).collect();
+                store.send(PipelineResponse { answers }).await.expect("sent");
+            }
+        });
+        assert!(answered.await.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_has_stopped_is_given_up() {
+        let answered = conversation(1, async |_| std::future::pending().await).await;
+        assert!(matches!(&answered[..], [Err(Error::Lost(reason))] if reason == "the store is silent"), "{answered:?}");
+    }
+}

@@ -1,0 +1,75 @@
+//! The agent's listener: logs, exec, attach, port-forward and usage for the API server by gRPC (keelson.node.v1), and by HTTP what
+//! the node tells of itself, to whom the API server lets.
+
+mod exec;
+mod guests;
+mod inspection;
+mod log_format;
+mod log_tail;
+mod logs;
+mod pages;
+mod port_forward;
+mod quota;
+mod serve;
+mod service;
+mod tls;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use keelson_process::BoxError;
+use keelson_process::identity::{self, ClientAuth, TlsFiles};
+use tokio::net::TcpListener;
+
+use crate::context::Context;
+use crate::pods::dispatcher::Directory;
+use crate::usage::Meter;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot listen at {address}: {source}")]
+    Listen { address: SocketAddr, source: std::io::Error },
+    #[error(transparent)]
+    Identity(#[from] identity::Error),
+}
+
+/// Opens the port; the future serves until the process stops.
+pub async fn open(
+    context: Context,
+    directory: Directory,
+    address: SocketAddr,
+    files: &TlsFiles,
+) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
+    open_with(context, directory, Arc::default(), address, files).await
+}
+
+/// The same with a meter that runs: only that can tell rates.
+pub async fn open_with(
+    context: Context,
+    directory: Directory,
+    meter: Arc<Meter>,
+    address: SocketAddr,
+    files: &TlsFiles,
+) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
+    open_traced(context, directory, meter, address, files, None).await
+}
+
+/// The same with the directory of the agent's spans.
+pub(crate) async fn open_traced(
+    context: Context,
+    directory: Directory,
+    meter: Arc<Meter>,
+    address: SocketAddr,
+    files: &TlsFiles,
+    traces: Option<std::path::PathBuf>,
+) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
+    let mut configuration = files.server_config(ClientAuth::Optional)?;
+    configuration.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+    let shutdown = context.process.shutdown.clone();
+    let connections = tls::accept(listener, configuration, shutdown.clone());
+    let pages = pages::Pages::new(context.clone(), directory.clone(), meter.clone(), traces);
+    let service = service::NodeService { context, directory, meter, quota: quota::Quota::default() };
+    Ok(Box::pin(serve::run(connections, service, pages, shutdown)))
+}

@@ -1,0 +1,206 @@
+//! Sockets, TLS and who may come in.
+//!
+//! Identities are checked once, when a connection is made: whoever is not on the list never reaches a service. A listener has
+//! so many places; who comes when all are taken is turned away, for the files of the log and of the state need descriptors
+//! too. And who says nothing has no place for long.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use keelson_process::Shutdown;
+use keelson_process::identity::Identity;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::lanes::{Lanes, Seat};
+use super::serving::{Handler, serve};
+use super::socket::{Greeting, HANDSHAKE_TIMEOUT, ListenAddress, Listener, Socket, bind_file};
+
+/// Handshakes that are under way at once; more connections wait in the kernel's queue.
+const HANDSHAKES: usize = 64;
+/// Those who are turned away are told of in the log no more often.
+const COMPLAINT: Duration = Duration::from_secs(10);
+
+/// The address of one listener, and its TLS if it has any.
+pub struct Endpoint {
+    pub name: &'static str,
+    pub address: ListenAddress,
+    /// Of an address only.
+    pub tls: Option<EndpointTls>,
+    /// Shared by listeners that have one limit of connections.
+    pub lanes: Arc<Lanes>,
+}
+
+#[derive(Clone)]
+pub struct EndpointTls {
+    pub config: Arc<rustls::ServerConfig>,
+    /// Common names that may come in; empty: every name that the CA has signed.
+    pub allowed: Vec<String>,
+}
+
+/// Binds the listener and serves it until the shutdown. Returns the bound address, if it is one, at once.
+pub async fn listen(endpoint: Endpoint, handler: impl Handler, shutdown: Shutdown) -> io::Result<Option<SocketAddr>> {
+    let Endpoint { name, lanes, .. } = endpoint;
+    let address = match endpoint.address {
+        ListenAddress::Address(address) => address,
+        ListenAddress::File(path) => {
+            serve_as_it_is(name, bind_file(&path)?, handler, shutdown, lanes);
+            return Ok(None);
+        }
+    };
+    let listener = TcpListener::bind(address).await?;
+    let bound = listener.local_addr()?;
+    match endpoint.tls {
+        None => serve_as_it_is(name, listener, handler, shutdown, lanes),
+        Some(tls) => {
+            let acceptor = TlsAcceptor::from(tls.config);
+            let allowed: Arc<[String]> = tls.allowed.into();
+            let ending = shutdown.clone();
+            tokio::spawn(accept(name, listener, shutdown, lanes, move |stream, seat, slot| {
+                let (acceptor, allowed) = (acceptor.clone(), allowed.clone());
+                let (handler, ending) = (handler.clone(), ending.clone());
+                async move {
+                    if let Some(stream) = handshake(name, &acceptor, &allowed, stream).await {
+                        drop(slot);
+                        serve(stream, seat, handler, ending).await;
+                    }
+                }
+            }));
+        }
+    }
+    Ok(Some(bound))
+}
+
+/// Without TLS.
+fn serve_as_it_is(
+    name: &'static str,
+    listener: impl Listener,
+    handler: impl Handler,
+    shutdown: Shutdown,
+    lanes: Arc<Lanes>,
+) {
+    let ending = shutdown.clone();
+    tokio::spawn(accept(name, listener, shutdown, lanes, move |stream, seat, slot| {
+        let (handler, ending) = (handler.clone(), ending.clone());
+        async move {
+            let greeting = stream.greeting().await;
+            drop(slot);
+            match greeting {
+                Some(Greeting::Http2) => serve(stream, seat, handler, ending).await,
+                Some(Greeting::Other) => {
+                    handler.serve_line(stream, ending).await;
+                    drop(seat);
+                }
+                None => {}
+            }
+        }
+    }));
+}
+
+async fn accept<Source, Welcome>(
+    endpoint: &'static str,
+    listener: Source,
+    shutdown: Shutdown,
+    lanes: Arc<Lanes>,
+    welcome: impl Fn(Source::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + Sync + 'static,
+) where
+    Source: Listener,
+    Welcome: Future<Output = ()> + Send + 'static,
+{
+    keelson_process::supervised!(
+        format!("{endpoint}-listener"),
+        accept_all(endpoint, &listener, &shutdown, &lanes, welcome.clone())
+    )
+    .await
+}
+
+async fn accept_all<Source, Welcome>(
+    endpoint: &'static str,
+    listener: &Source,
+    shutdown: &Shutdown,
+    lanes: &Arc<Lanes>,
+    welcome: impl Fn(Source::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + Sync + 'static,
+) where
+    Source: Listener,
+    Welcome: Future<Output = ()> + Send + 'static,
+{
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let mut complained: Option<Instant> = None;
+    loop {
+        let Ok(slot) = handshakes.clone().acquire_owned().await else { return };
+        let stream = tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok(stream) => stream,
+                Err(error) => {
+                    // Most likely out of descriptors: some will be free again.
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                    continue;
+                }
+            },
+            () = shutdown.begun() => return,
+        };
+        let Some(seat) = lanes.seat() else {
+            if complained.is_none_or(|when| when.elapsed() >= COMPLAINT) {
+                complained = Some(Instant::now());
+                let peer = stream.peer();
+                tracing::warn!(
+                    endpoint,
+                    ?peer,
+                    "rejected a connection: there are too many connections (--max-connections)"
+                );
+            }
+            continue;
+        };
+        if let Err(error) = stream.without_delay() {
+            tracing::debug!(%error, "a connection was closed before it was served");
+            continue;
+        }
+        let (lane, welcome) = (seat.handle().clone(), welcome.clone());
+        lane.spawn(async move {
+            match seat.take(stream) {
+                Ok(stream) => welcome(stream, seat, slot).await,
+                Err(error) => tracing::warn!(%error, listener = endpoint, "cannot move a connection to another thread"),
+            }
+        });
+    }
+}
+
+async fn handshake(
+    endpoint: &str,
+    acceptor: &TlsAcceptor,
+    allowed: &[String],
+    stream: TcpStream,
+) -> Option<TlsStream<TcpStream>> {
+    let peer = stream.peer_addr().ok();
+    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+        Ok(Ok(stream)) => stream,
+        // The client only checked that the port is open.
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
+        Ok(Err(error)) => {
+            tracing::info!(%error, ?peer, listener = endpoint, "TLS handshake failed");
+            return None;
+        }
+        Err(_) => {
+            tracing::info!(?peer, listener = endpoint, "TLS handshake took too long");
+            return None;
+        }
+    };
+    if allowed.is_empty() {
+        return Some(stream);
+    }
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let identity = certificate.and_then(|certificate| Identity::of_certificate(certificate));
+    match identity {
+        Some(identity) if allowed.contains(&identity.common_name) => Some(stream),
+        identity => {
+            let name = identity.map(|identity| identity.common_name);
+            tracing::warn!(?peer, ?name, listener = endpoint, "rejected a client whose certificate is not allowed");
+            None
+        }
+    }
+}
