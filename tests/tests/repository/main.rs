@@ -3,6 +3,7 @@
 mod commands;
 mod layout;
 mod links;
+mod public_api;
 mod sandbox;
 mod words;
 mod writes;

@@ -1,0 +1,72 @@
+//! Runs rustdoc on our libraries, against what `deploy/test` has built. `cargo doc` would compile every dependency once more.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::top;
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn json_of(command: &mut Command) -> Value {
+    let output = command.current_dir(top()).output().expect("the toolchain runs");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("it prints JSON")
+}
+
+/// The JSON of each library. `build` is `target/debug`.
+pub fn of_workspace(build: &Path) -> Vec<Value> {
+    let messages = std::fs::read_to_string(build.join("artifacts.json")).expect("deploy/test has listed its build");
+    let messages = Vec::from_iter(messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()));
+    let is_library = |it: &&Value| ["lib", "proc-macro", "rlib"].contains(&text(&it["target"]["kind"][0]));
+    // The last counts. A crate is built again with its tests, and with fewer features for build scripts.
+    let mut libraries = Vec::from_iter(messages.iter().filter(is_library));
+    libraries.sort_by_key(|it| (it["profile"]["test"] == false, list(&it["features"]).len()));
+    let libraries: HashMap<_, _> = libraries.into_iter().map(|it| (text(&it["package_id"]), it)).collect();
+
+    let arguments = ["metadata", "--format-version=1", "--offline", "--filter-platform=host-tuple"];
+    let metadata = json_of(Command::new(env!("CARGO")).args(arguments));
+    let ours = list(&metadata["resolve"]["nodes"])
+        .iter()
+        .filter(|it| list(&metadata["workspace_members"]).contains(&it["id"]));
+    let document = |package: &Value| {
+        let library = libraries.get(text(&package["id"]))?;
+        let mut rustdoc = Command::new(Path::new(env!("CARGO")).with_file_name("rustdoc"));
+        rustdoc.args([
+            "-Zunstable-options",
+            "--output-format=json",
+            "--out-dir=-",
+            "--document-hidden-items",
+            "--cap-lints=allow",
+        ]);
+        rustdoc.args([
+            "--crate-name",
+            text(&library["target"]["name"]),
+            "--edition",
+            text(&library["target"]["edition"]),
+        ]);
+        rustdoc.arg(text(&library["target"]["src_path"])).arg("-L").arg(build.join("deps"));
+        rustdoc.args(list(&library["features"]).iter().map(|feature| format!("--cfg=feature={feature}")));
+        for dependency in list(&package["deps"]) {
+            let file = libraries.get(text(&dependency["pkg"])).map(|it| text(&it["filenames"][0]));
+            rustdoc.args(file.map(|file| format!("--extern={}={file}", text(&dependency["name"]))));
+        }
+        rustdoc.env("RUSTC_BOOTSTRAP", "1").env("CARGO_PKG_VERSION", env!("CARGO_PKG_VERSION"));
+        rustdoc.env("CARGO_MANIFEST_DIR", Path::new(text(&library["manifest_path"])).parent()?);
+        let script = messages.iter().find(|it| it["package_id"] == package["id"] && it["out_dir"].is_string());
+        if let Some(script) = script {
+            rustdoc.env("OUT_DIR", text(&script["out_dir"]));
+            rustdoc.envs(list(&script["env"]).iter().map(|pair| (text(&pair[0]), text(&pair[1]))));
+        }
+        Some(json_of(&mut rustdoc))
+    };
+    ours.filter_map(document).collect()
+}
