@@ -128,7 +128,7 @@ mod tests {
 
     fn plan(words: &str) -> Result<Plan> {
         let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-        Plan::new(&Selection::of(&words), &[UnitTest { package: "scheduler".into(), name: "tests::a_walk".into() }])
+        Plan::new(&Selection::of(&words), &[UnitTest { package: "scheduler".into(), name: "tests::a_readme".into() }])
     }
 
     #[test]
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn a_part_of_a_name_selects_tests_of_any_kind_and_a_misspelling_is_an_error() -> Result<()> {
-        let found = plan("wal scheduler")?;
-        assert_eq!(found.nextest.as_deref(), Some("--filterset=test(~wal) | package(=scheduler)"));
+        let found = plan("readm scheduler")?;
+        assert_eq!(found.nextest.as_deref(), Some("--filterset=test(~readm) | package(=scheduler)"));
         assert_eq!(found.scenarios, [Job::Scenarios(vec!["up", "readme", "readme-trace", "purge"])]);
         assert!(plan("readme tutoriel").is_err_and(|error| error.to_string().contains("tutoriel")));
         Ok(())
@@ -168,7 +168,7 @@ mod tests {
         for other in [
             failed("tutorial", Err("a write is lost".into())),
             failed("tutorial", catching(|| panic!("{:?}", wait()))),
-            failed("tests::a_walk", wait()),
+            failed("tests::a_readme", wait()),
         ] {
             assert_eq!(second_tries(&[failed("readme", wait()), other]), []);
         }
