@@ -9,12 +9,13 @@ use keelson_client::{Client, Kubeconfig, ListOptions};
 use crate::cluster::Cluster;
 use crate::error::{Error, Result, in_time};
 use crate::layout::Layout;
+use crate::pki::Pairs;
 use crate::supervisor::Record;
 use crate::{kubeconfig, plan, servers};
 
 pub const USER_AGENT: &str = concat!("keelson/", env!("CARGO_PKG_VERSION"));
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-const TIMEOUT: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(100);
 
 /// As the operator, or on a worker as its node, which may see all nodes.
 pub fn client(layout: &Layout) -> Result<Client> {
@@ -29,7 +30,18 @@ pub fn client_of_any_server(layout: &Layout, cluster: &Cluster) -> Result<Client
 
 fn client_as(layout: &Layout, identity: &str) -> Result<Client> {
     let path = layout.kubeconfig(identity);
-    Client::from_kubeconfig(&path, USER_AGENT).map_err(|error| Error::tried(format!("use {}", path.display()), error))
+    let client = || Client::from_kubeconfig(&path, USER_AGENT);
+    // The supervisor may be renewing the certificate, and have replaced only its key so far.
+    let after_renewal = |error| {
+        if path.exists()
+            && let Ok(_pairs) = Pairs::lock(layout)
+        {
+            client()
+        } else {
+            Err(error)
+        }
+    };
+    client().or_else(after_renewal).map_err(|error| Error::tried(format!("use {}", path.display()), error))
 }
 
 /// What each API server says the nodes are. All are asked at once.
@@ -62,7 +74,7 @@ pub async fn wait_until_served(client: &Client, limit: Duration, logs: &str) -> 
                 Ok(Err(error)) => last = error.to_string(),
                 Err(_) => last = "no response".to_owned(),
             }
-            tokio::time::sleep(TIMEOUT).await;
+            tokio::time::sleep(POLL).await;
         }
     };
     let in_time = tokio::time::timeout(limit, answered).await.is_ok();
@@ -104,7 +116,7 @@ pub async fn wait_until_ready(
                     return;
                 }
             }
-            tokio::time::sleep(TIMEOUT).await;
+            tokio::time::sleep(POLL).await;
         }
     };
     let in_time = tokio::time::timeout(limit, ready).await.is_ok();
@@ -145,4 +157,25 @@ fn reported_since(node: &Node, agent: &Record) -> bool {
 fn ready_condition(node: &Node) -> Option<&NodeCondition> {
     let conditions = node.status.as_ref()?.conditions.as_deref()?;
     conditions.iter().find(|condition| condition.type_ == "Ready")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Network;
+    use crate::{files, pki};
+
+    #[tokio::test]
+    async fn a_client_does_not_fail_on_half_of_a_renewal() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let (layout, cluster) = (Layout::new(root.path()), Cluster::new(0, Network::Host, 1, 1, Default::default()));
+        pki::ensure(&layout, &cluster, &[])?;
+        kubeconfig::write(&layout, "operator", "https://127.0.0.1:1", false)?;
+        let other = Pairs::lock(&layout)?.read("node-1")?;
+        for (extension, text) in [("key", other.key), ("next-crt", other.certificate)] {
+            files::write(&layout.pki_file("operator", extension), text.as_bytes(), 0o600)?;
+        }
+        assert!(Client::from_kubeconfig(layout.kubeconfig("operator"), USER_AGENT).is_err());
+        client(&layout).map(drop)
+    }
 }
