@@ -14,16 +14,17 @@ use keelson_questions::controllers::{Question, Step, Workload};
 use serde::de::DeserializeOwned;
 use serde_json::{Result, Value, from_value, json};
 
-use crate::deployment::rollout;
-use crate::dynamic::ResourceType;
-use crate::garbage::decide::{Decision, Owner, Policy, decide};
-use crate::garbage::{graph::Graph, identity::Observed};
-use crate::nodelifecycle::eviction::{self, Stay};
-use crate::podcontrol::NewPod;
-use crate::replicaset::plan::Change;
-use crate::replicaset::{Replicated, rank};
-use crate::slim::Pod;
-use crate::{daemonset, deployment, job, meta, podcontrol, replicaset, revisions, statefulset};
+use crate::cluster::garbage::decide::{Decision, Owner, Policy, decide};
+use crate::cluster::garbage::graph::Graph;
+use crate::cluster::garbage::identity::Observed;
+use crate::cluster::nodelifecycle::eviction::{self, Stay};
+use crate::framework::dynamic::ResourceType;
+use crate::objects::{Pod, meta};
+use crate::workloads::deployment::{self, rollout};
+use crate::workloads::podcontrol::{self, NewPod};
+use crate::workloads::replicaset::plan::Change;
+use crate::workloads::replicaset::{self, Replicated, rank};
+use crate::workloads::{daemonset, job, revisions, statefulset};
 
 /// A plan does not wait: planners are told a time at which every `minReadySeconds` has passed.
 const LATER: SignedDuration = SignedDuration::from_hours(24);
@@ -74,8 +75,7 @@ fn step(Workload { owner, parts, pods, nodes }: Workload) -> Result<Step> {
             let (set, nodes): (DaemonSet, _) = (from_value(owner)?, typed(nodes)?);
             let Some(spec) = &set.spec else { return Ok(step) };
             let update = revisions::foreseen(&set, &spec.template, &history(parts)?);
-            let hash = update.metadata.labels.as_ref().and_then(|labels| labels.get(revisions::OF_POD));
-            let hash = hash.map_or("", String::as_str);
+            let hash = meta::label(&update.metadata, revisions::OF_POD).unwrap_or_default();
             let plan = daemonset::plan::plan(&daemonset::view::View::new(spec, &pods, &nodes, hash, later));
             step.create
                 .extend(batch(plan.create.iter().map(|node| daemonset::node::pod(&set, &spec.template, hash, node))));
@@ -89,7 +89,7 @@ fn step(Workload { owner, parts, pods, nodes }: Workload) -> Result<Step> {
 fn roll_out(owner: &Deployment, mut sets: Vec<Arc<ReplicaSet>>, pods: &[Arc<Pod>], now: Timestamp, step: &mut Step) {
     let mut by_set: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
     for pod in pods {
-        let controller = pod.metadata.owner_references.iter().flatten().find(|it| it.controller == Some(true));
+        let controller = meta::controller_of(&pod.metadata);
         by_set.entry(controller.map(|it| it.uid.clone()).unwrap_or_default()).or_default().push(pod.clone());
     }
     let pods_of = |set: &ReplicaSet| by_set.get(meta::uid(&set.metadata)).map_or(&[][..], Vec::as_slice);

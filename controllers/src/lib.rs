@@ -2,69 +2,23 @@
 //!
 //! Each controller is a folder: pure planners (`plan` and its like), which decide from what was observed and nothing
 //! else, and around them an event handler, which turns changes into keys, and a reconciler, which runs the plan for a key and
-//! carries it out. The frame of them all is `workers`; what they share is `context`; `registry` lists them.
+//! carries it out. They are grouped in `workloads`, `network`, `volumes` and `cluster`. All run in the `framework` and read
+//! `objects`, and `registry` lists them.
 //!
 //! One process of several runs the controllers: the one that holds the Lease. Every write depends on the Lease still
 //! being held, so a leader that was replaced while it slept changes nothing.
 #![forbid(unsafe_code)]
 
-mod attachdetach;
-mod backends;
-mod claims;
-mod configrollout;
-mod context;
-mod cronjob;
-mod daemonset;
-mod deployment;
-mod disruption;
-mod dynamic;
-mod endpoints;
-mod endpointslice;
-mod endpointslicemirroring;
-mod entry;
-mod ephemeralvolume;
+mod cluster;
 mod error;
-mod expectations;
-mod follow;
 mod forecast;
-mod garbage;
-mod gateway;
-mod horizontalpodautoscaler;
-mod informers;
-mod job;
-mod localvolume;
-mod meta;
-mod namespace;
-mod nodeipam;
-mod nodelifecycle;
-mod nodes;
+mod framework;
+mod network;
+mod objects;
 mod options;
-mod ownership;
-mod patching;
-mod persistentvolume;
-mod podcontrol;
-mod podgc;
-mod pods;
 mod registry;
-mod replicaset;
-mod replicationcontroller;
-mod resourceclaim;
-mod restart;
-mod revisions;
-mod rootca;
-mod scaled;
-mod scales;
-mod serviceaccount;
-mod servicelb;
-mod slices;
-mod slim;
-mod statefulset;
-mod storage;
-mod storageprotection;
-mod telemetry;
-mod template;
-mod ttlafterfinished;
-mod workers;
+mod released;
+mod volumes;
 mod workloads;
 
 use std::sync::Arc;
@@ -74,13 +28,13 @@ use keelson_client::{Client, leader};
 use keelson_process::Process;
 use keelson_process::identity::{ClientAuth, TlsFiles};
 
-use context::Context;
 pub use error::Error;
+use framework::context::Context;
+use framework::telemetry::{self, Reconciliations};
 pub use options::Options;
 use registry::Prepared;
-use telemetry::Reconciliations;
 
-/// How often a starting process looks whether the API server is there yet.
+/// How often a starting process checks whether the API server is there yet.
 const KNOCK: Duration = Duration::from_millis(100);
 
 /// Runs the controllers until the process is asked to end. Having lost the Lease, it stands for election again.
@@ -117,12 +71,12 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits until the API server answers at all. A candidate that fails to reach it waits for seconds between its tries,
+/// Waits until the API server responds at all. A candidate that fails to reach it waits for seconds between its tries,
 /// which is right while others may lead, and a waste of time while a cluster starts.
 async fn await_api_server(client: &Client, process: &Process) {
     let mut told = false;
     loop {
-        match dynamic::discover(client).await {
+        match framework::dynamic::discover(client).await {
             Err(error) if error.is_transport() => {
                 if !std::mem::replace(&mut told, true) {
                     tracing::info!(%error, "waiting for the API server");

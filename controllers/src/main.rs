@@ -1,4 +1,5 @@
 //! The controllers process.
+#![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 

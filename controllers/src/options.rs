@@ -10,6 +10,8 @@ use keelson_client::leader::{LeaderOptions, unique_identity};
 use keelson_objects::durations;
 use keelson_process::TelemetryOptions;
 
+use crate::released::ClusterCidrs;
+
 /// Runs the controllers of a cluster.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "controllers", version, args_override_self = true)]
@@ -193,31 +195,6 @@ impl Nodes {
     pub(crate) fn ranges(&self) -> impl Iterator<Item = (IpNet, u8)> {
         let further = self.cluster_cidrs.0.iter().skip(1).map(|range| (*range, self.mask_in(*range)));
         [(self.cluster_cidr, self.mask())].into_iter().chain(further)
-    }
-}
-
-/// All values of `--cluster-cidr`, for which the released field has no room. It has no flag of its own.
-#[derive(Clone, Debug)]
-struct ClusterCidrs(Vec<IpNet>);
-
-impl clap::Args for ClusterCidrs {
-    fn augment_args(flags: clap::Command) -> clap::Command {
-        flags
-    }
-
-    fn augment_args_for_update(flags: clap::Command) -> clap::Command {
-        flags
-    }
-}
-
-impl clap::FromArgMatches for ClusterCidrs {
-    fn from_arg_matches(given: &clap::ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(given.get_many("cluster_cidr").into_iter().flatten().copied().collect()))
-    }
-
-    fn update_from_arg_matches(&mut self, given: &clap::ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(given)?;
-        Ok(())
     }
 }
 

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use crate::context::Context;
-use crate::entry::{Entry, Start};
+use crate::cluster::{garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount};
 use crate::error::Error;
+use crate::framework::entry::Start;
+use crate::framework::{Context, Entry};
+use crate::network::{endpoints, endpointslice, endpointslicemirroring, servicelb};
 use crate::options::Options;
-use crate::{
-    attachdetach, configrollout, cronjob, daemonset, deployment, disruption, endpoints, endpointslice,
-    endpointslicemirroring, ephemeralvolume, garbage, horizontalpodautoscaler, job, localvolume, namespace, nodeipam,
-    nodelifecycle, persistentvolume, podgc, replicaset, replicationcontroller, resourceclaim, rootca, serviceaccount,
-    servicelb, statefulset, storageprotection, ttlafterfinished,
+use crate::volumes::{attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection};
+use crate::workloads::{
+    configrollout, cronjob, daemonset, deployment, disruption, horizontalpodautoscaler, job, replicaset,
+    replicationcontroller, resourceclaim, statefulset, ttlafterfinished,
 };
 
 const ENTRIES: &[Entry] = &[
@@ -39,7 +40,7 @@ const ENTRIES: &[Entry] = &[
     endpointslicemirroring::ENTRY,
     endpoints::ENTRY,
     servicelb::ENTRY,
-    crate::gateway::ENTRY,
+    crate::network::gateway::ENTRY,
     persistentvolume::ENTRY,
     localvolume::ENTRY,
     attachdetach::ENTRY,
@@ -76,7 +77,13 @@ pub fn prepare(options: &Options) -> Result<Prepared, Error> {
 pub async fn start(context: &Arc<Context>, Prepared(controllers, options): Prepared) {
     let supervise = |(entry, start)| {
         let (started, runs) = tokio::sync::oneshot::channel();
-        keelson_process::spawn(crate::restart::keep(context.clone(), entry, options.clone(), start, started));
+        keelson_process::spawn(crate::framework::restart::keep(
+            context.clone(),
+            entry,
+            options.clone(),
+            start,
+            started,
+        ));
         runs
     };
     join_all(controllers.into_iter().map(supervise)).await;

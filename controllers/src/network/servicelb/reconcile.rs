@@ -1,0 +1,203 @@
+//! One round for one Service: write its addresses and its condition if they are not what they should be.
+
+use std::collections::{BTreeSet, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_claims::service::CONFLICT;
+use keelson_client::address_pools::{self, Pools};
+use keelson_client::events::EventRecorder;
+use keelson_client::informer::Informer;
+use keelson_client::{Client, ObjectKey, Patch, reference};
+use parking_lot::Mutex;
+use serde_json::{Map, Value, json};
+
+use super::rivals::{Rivals, Taken};
+use super::{plan, pools, requests};
+use crate::framework::{Context, Error, Reconciler};
+use crate::network::slices::SERVICE;
+
+pub struct Balancers {
+    client: Client,
+    services: Informer<Service>,
+    nodes: Informer<Node>,
+    slices: Informer<EndpointSlice>,
+    pool_config: Informer<ConfigMap>,
+    events: EventRecorder,
+    /// A change queues all Services, and their rounds share the decisions.
+    decided: Mutex<Option<(Inputs, Arc<Decisions>)>>,
+}
+
+/// What the decisions follow from.
+#[derive(PartialEq)]
+struct Inputs {
+    changes_of_services: u64,
+    changes_of_nodes: u64,
+    api_address: Option<IpAddr>,
+    pools: Pools,
+}
+
+struct Decisions {
+    assignments: pools::Assignments,
+    rivals: Rivals,
+}
+
+/// The message of the Service's condition, if it has that.
+pub fn conflict_of(service: &Service) -> Option<&str> {
+    let all = service.status.as_ref()?.conditions.as_ref()?;
+    all.iter().find(|condition| condition.type_ == CONFLICT).map(|condition| condition.message.as_str())
+}
+
+/// Those of other controllers stay as they are.
+fn conditions(service: &Service, conflict: Option<String>) -> Value {
+    let all = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let others = all.filter(|condition| condition.type_ != CONFLICT).map(|condition| json!(condition));
+    let own = conflict.map(|message| {
+        json!({ "type": CONFLICT, "status": "True", "reason": "ClaimedEarlier", "message": message,
+            "lastTransitionTime": keelson_objects::time::now_seconds() })
+    });
+    others.chain(own).collect()
+}
+
+impl Balancers {
+    pub fn new(context: &Context, pool_config: Informer<ConfigMap>) -> Self {
+        Self {
+            client: context.client.clone(),
+            services: context.informer(),
+            nodes: context.informer(),
+            slices: context.informer(),
+            pool_config,
+            events: context.events("service-controller"),
+            decided: Mutex::default(),
+        }
+    }
+
+    fn decisions(&self, pools: &Pools) -> Arc<Decisions> {
+        let mut decided = self.decided.lock();
+        let (services, nodes) = (self.services.store(), self.nodes.store());
+        let api_address = self.slices.get("default", "kubernetes").and_then(|slice| address_pools::api_address(&slice));
+        let inputs = Inputs {
+            changes_of_services: services.changes(),
+            changes_of_nodes: nodes.changes(),
+            api_address,
+            pools: pools.clone(),
+        };
+        decided.take_if(|(known, _)| *known != inputs);
+        let (_, decisions) = decided.get_or_insert_with(|| {
+            let of_nodes = nodes.values().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+            let of_nodes: HashSet<IpAddr> = of_nodes.filter_map(|one| one.address.parse().ok()).collect();
+            let reserved: BTreeSet<IpAddr> = of_nodes.iter().copied().chain(api_address).collect();
+            let all = || services.values().map(Arc::as_ref);
+            let pooled = all().filter(|one| !pools.is_empty() && plan::is_served(one) && plan::is_for_pools(one));
+            let assignments = pools::assign(pools, &reserved, pooled);
+            let of_gateway = nodes.values().flat_map(|node| plan::gateway_sockets(node)).collect();
+            let rivals = Rivals::of(all(), pools, of_nodes).beside_gateway(of_gateway);
+            (inputs, Arc::new(Decisions { assignments, rivals }))
+        });
+        decisions.clone()
+    }
+
+    /// The addresses that the nodes offer it.
+    fn node_addresses(&self, key: &ObjectKey, service: &Service) -> Result<Vec<IpAddr>, String> {
+        let with_pods = if plan::is_local(service) { self.nodes_with_pods(key) } else { HashSet::new() };
+        let nodes = self.nodes.store();
+        let planned = plan::plan(service, nodes.values().map(Arc::as_ref), |node| with_pods.contains(node));
+        Ok(planned.map_err(|rejection| rejection.to_string())?.iter().filter_map(|text| text.parse().ok()).collect())
+    }
+
+    /// The addresses that it is to have, and the first of its claims that another Service has.
+    fn plan(&self, key: &ObjectKey, service: &Service, pools: &Pools) -> (Result<Vec<IpAddr>, String>, Option<Taken>) {
+        let decisions = self.decisions(pools);
+        let Decisions { assignments, rivals } = &*decisions;
+        if !plan::is_served(service) {
+            return (Ok(Vec::new()), rivals.any(key, &[]));
+        }
+        if !pools.is_empty() && plan::is_for_pools(service) {
+            let assigned = assignments.get(key).cloned().unwrap_or(Ok(Vec::new()));
+            return (assigned.map_err(|rejection| rejection.to_string()), rivals.any(key, &[]));
+        }
+        let offered = self.node_addresses(key, service);
+        let conflict = rivals.any(key, offered.as_deref().unwrap_or_default());
+        let addresses = offered.and_then(|mut addresses| {
+            let Some(conflict) = &conflict else { return Ok(addresses) };
+            // A port that another Service has at one node does not cost this one its other ports there, or the other nodes.
+            addresses.retain(|address| rivals.on_nodes(key).is_none() && !rivals.has_nothing_at(key, *address));
+            if addresses.is_empty() { Err(conflict.to_string()) } else { Ok(addresses) }
+        });
+        (addresses, conflict)
+    }
+
+    /// The nodes that have ready pods of the Service.
+    fn nodes_with_pods(&self, key: &ObjectKey) -> HashSet<String> {
+        let slices = self.slices.by_index(SERVICE, &key.to_string());
+        let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+        let is_ready = |conditions: &Option<_>| {
+            conditions.as_ref().and_then(|one: &k8s_openapi::api::discovery::v1::EndpointConditions| one.ready)
+                != Some(false)
+        };
+        endpoints.filter(|one| is_ready(&one.conditions)).filter_map(|one| one.node_name.clone()).collect()
+    }
+}
+
+impl Reconciler for Balancers {
+    type Key = ObjectKey;
+
+    async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
+        let Some(service) = self.services.get_key(key).filter(|service| service.metadata.deletion_timestamp.is_none())
+        else {
+            return Ok(None);
+        };
+        let (about, is_served) = (reference(service.as_ref()), plan::is_served(&service));
+        let fail = |why: &str| {
+            if is_served {
+                self.events.warning(&about, "SyncLoadBalancerFailed", format!("Error syncing load balancer: {why}"));
+            }
+        };
+        let (planned, conflict, has_pools) = match Pools::of(&self.pool_config) {
+            Ok(pools) => {
+                let (planned, conflict) = self.plan(key, &service, &pools);
+                (planned, conflict.or_else(|| self.decisions(&pools).rivals.at_gateway(key)), !pools.is_empty())
+            }
+            // A typing mistake takes no address away.
+            Err(invalid) => {
+                fail(&format!("the ConfigMap kube-system/load-balancer-pools is invalid: {invalid}"));
+                return Ok(None);
+            }
+        };
+        let has_failed = planned.is_err();
+        let planned = planned.inspect_err(|rejection| fail(rejection)).unwrap_or_default();
+        let wanted: Vec<String> = planned.iter().map(ToString::to_string).collect();
+        let (present, conflict) = (plan::present(&service), conflict.map(|taken| taken.to_string()));
+        let (moves, mut status) = (is_served && wanted != present, Map::new());
+        if moves {
+            status.insert("loadBalancer".to_owned(), json!({ "ingress": plan::ingress(&wanted) }));
+        }
+        if conflict.as_deref() != conflict_of(&service) {
+            status.insert("conditions".to_owned(), conditions(&service, conflict));
+        }
+        if status.is_empty() {
+            return Ok(None);
+        }
+        let patch = json!({ "metadata": { "resourceVersion": service.metadata.resource_version }, "status": status });
+        let api = self.client.namespaced::<Service>(&key.namespace);
+        api.patch_status(&key.name, &Patch::Merge(patch)).await?;
+        for message in requests::ignored(&service, has_pools && plan::is_for_pools(&service)).filter(|_| moves) {
+            self.events.warning(&about, "UnsupportedAnnotation", message);
+        }
+        match (present.is_empty(), wanted.is_empty()) {
+            _ if !moves || has_failed => {}
+            (true, _) => self.events.normal(&about, "EnsuredLoadBalancer", "Ensured load balancer"),
+            (false, false) => {
+                self.events.normal(&about, "UpdatedLoadBalancer", "Updated load balancer with new hosts");
+            }
+            (false, true) => {
+                let message = "There are no available nodes for LoadBalancer";
+                self.events.warning(&about, "UnAvailableLoadBalancer", message);
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,64 @@
+//! What the controllers of storage share: claims, volumes and classes as they are found in caches.
+
+use std::fmt;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_client::ObjectKey;
+use keelson_client::storage::{claim_behind, claim_of};
+
+use crate::objects::meta;
+use crate::objects::slim::Pod;
+
+/// The index of volumes that nobody has, by their class.
+pub const FREE: &str = "free";
+/// The index of claims that have no volume yet, by the class that they name.
+pub const WAITING: &str = "waiting";
+/// The index of volumes by the claim that they are for, and of pods by the claims that they use, as keys.
+pub const CLAIM: &str = "claim";
+
+/// The key of the claim that the volume is for.
+pub fn claim_key(volume: &PersistentVolume) -> Option<String> {
+    let claim = claim_of(volume)?;
+    Some(meta::join_key(claim.namespace.as_deref()?, claim.name.as_deref()?))
+}
+
+/// The keys of the claims that a pod uses.
+pub fn claims_of_pod(pod: &Pod) -> Vec<String> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let claims = volumes.filter_map(|volume| claim_behind(meta::name(&pod.metadata), volume));
+    claims.map(|claim| meta::join_key(meta::namespace(&pod.metadata), &claim)).collect()
+}
+
+/// What these controllers work on, one at a time.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Item {
+    Claim(ObjectKey),
+    Volume(ObjectKey),
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Claim(key) => write!(formatter, "claim {key}"),
+            Self::Volume(key) => write!(formatter, "volume {key}"),
+        }
+    }
+}
+
+/// What to tell the user in an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    pub is_warning: bool,
+    pub reason: &'static str,
+    pub message: String,
+}
+
+impl Notice {
+    pub fn normal(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { is_warning: false, reason, message: message.into() }
+    }
+
+    pub fn warning(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { is_warning: true, reason, message: message.into() }
+    }
+}

@@ -1,0 +1,174 @@
+//! The volume for a claim, and what becomes of it later.
+
+use k8s_openapi::api::core::v1::{
+    LocalVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,
+    PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
+};
+use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_client::reference;
+use keelson_objects::storage::directories::{CONFIRMS, CREATE, FINALIZER, FOLDER, NODE, PROVISIONER};
+use keelson_objects::storage::{PROVISIONED_BY, SELECTED_NODE};
+
+use crate::objects::meta;
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Why there is no volume for a claim.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum Rejection {
+    /// Another node may do.
+    #[error("node {0:?} keeps no volumes: it is not there, or its agent has not said where")]
+    Node(String),
+    #[error("{0}")]
+    Never(&'static str),
+}
+
+/// The name of the volume for a claim, and of its directory.
+pub fn name(claim: &PersistentVolumeClaim) -> String {
+    format!("pvc-{}", meta::uid(&claim.metadata))
+}
+
+/// The volume for a claim on the node that the scheduler chose for it. `node` finds a node by its name.
+pub fn volume(
+    claim: &PersistentVolumeClaim,
+    class: &StorageClass,
+    node: impl FnOnce(&str) -> Option<std::sync::Arc<Node>>,
+) -> Result<PersistentVolume, Rejection> {
+    let request = claim.spec.clone().unwrap_or_default();
+    if request.volume_mode.as_deref() == Some("Block") {
+        return Err(Rejection::Never("a directory is no block device: volumeMode has to be Filesystem"));
+    }
+    if request.data_source.is_some() || request.data_source_ref.is_some() {
+        return Err(Rejection::Never("directories are made empty: there can be no dataSource"));
+    }
+    let Some(chosen) = meta::annotation(&claim.metadata, SELECTED_NODE) else {
+        let why =
+            "a directory is made where its first pod runs: the class needs volumeBindingMode WaitForFirstConsumer";
+        return Err(Rejection::Never(why));
+    };
+    let node = node(chosen).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
+    let folder = meta::annotation(&node.metadata, FOLDER).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
+    let hostname = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
+    let requirement = NodeSelectorRequirement {
+        key: HOSTNAME.to_owned(),
+        operator: "In".to_owned(),
+        values: Some(vec![hostname.cloned().unwrap_or_else(|| chosen.to_owned())]),
+    };
+    let terms = vec![NodeSelectorTerm { match_expressions: Some(vec![requirement]), match_fields: None }];
+    let policy = class.reclaim_policy.clone().unwrap_or_else(|| "Delete".to_owned());
+    let name = name(claim);
+    // An agent of an earlier release would leave it at `true`, and its successor would then replace lost data by nothing.
+    let create = meta::annotation(&node.metadata, CONFIRMS).map(|_| (CREATE.to_owned(), "true".to_owned()));
+    Ok(PersistentVolume {
+        metadata: ObjectMeta {
+            labels: Some([(NODE.to_owned(), chosen.to_owned())].into()),
+            annotations: Some(
+                [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())].into_iter().chain(create).collect(),
+            ),
+            finalizers: (policy == "Delete").then(|| vec![FINALIZER.to_owned()]),
+            name: Some(name.clone()),
+            ..Default::default()
+        },
+        spec: Some(PersistentVolumeSpec {
+            access_modes: request.access_modes,
+            capacity: request.resources.and_then(|resources| resources.requests),
+            claim_ref: Some(reference(claim)),
+            local: Some(LocalVolumeSource { fs_type: None, path: format!("{folder}/{name}") }),
+            node_affinity: Some(VolumeNodeAffinity { required: Some(NodeSelector { node_selector_terms: terms }) }),
+            persistent_volume_reclaim_policy: Some(policy),
+            storage_class_name: class.metadata.name.clone(),
+            volume_attributes_class_name: request.volume_attributes_class_name,
+            volume_mode: Some("Filesystem".to_owned()),
+            ..Default::default()
+        }),
+        status: None,
+    })
+}
+
+/// What is to be done about a volume that was made so.
+#[derive(Debug, PartialEq)]
+pub enum Step {
+    /// Its directory goes before it does, or stays: the finalizers that say so.
+    Finalizers(Vec<String>),
+    /// Nobody has it any more.
+    Delete,
+    Nothing,
+}
+
+pub fn is_ours(volume: &PersistentVolume) -> bool {
+    meta::annotation(&volume.metadata, PROVISIONED_BY) == Some(PROVISIONER)
+}
+
+pub fn upkeep(volume: &PersistentVolume) -> Step {
+    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+    let (is_deleted_with_claim, is_leaving) = (policy == Some("Delete"), volume.metadata.deletion_timestamp.is_some());
+    let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
+    let held = finalizers.iter().position(|finalizer| finalizer == FINALIZER);
+    match held {
+        Some(requirement) if !is_deleted_with_claim => {
+            finalizers.remove(requirement);
+            return Step::Finalizers(finalizers);
+        }
+        None if is_deleted_with_claim && !is_leaving => {
+            finalizers.push(FINALIZER.to_owned());
+            return Step::Finalizers(finalizers);
+        }
+        _ => {}
+    }
+    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    match phase {
+        Some("Released") if is_deleted_with_claim && !is_leaving => Step::Delete,
+        _ => Step::Nothing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::objects::fixtures::object;
+
+    fn provisioned(spec: Value, chosen: Option<&str>) -> Result<PersistentVolume, Rejection> {
+        let claim = json!({"metadata": {"name": "data", "namespace": "default", "uid": "7",
+            "annotations": chosen.map(|node| json!({SELECTED_NODE: node}))}, "spec": spec});
+        let claim = object(claim);
+        let class = object(json!({"metadata": {"name": "standard"}, "provisioner": PROVISIONER}));
+        let node = json!({"metadata": {"annotations": {FOLDER: "/data"}, "labels": {HOSTNAME: "host-a"}}});
+        let node: Node = object(node);
+        volume(&claim, &class, |name| (name == "a").then(|| Arc::new(node)))
+    }
+
+    #[test]
+    fn a_volume_is_a_directory_of_the_chosen_node() {
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        let made = serde_json::to_value(provisioned(spec, Some("a")).expect("a volume")).expect("JSON");
+        assert_eq!(made["spec"]["local"]["path"], "/data/pvc-7");
+        assert_eq!(made["metadata"]["labels"][NODE], "a");
+        assert_eq!(made["metadata"]["finalizers"], json!([FINALIZER]));
+        let requirement = &made["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
+        assert_eq!(requirement["values"], json!(["host-a"]));
+
+        assert_eq!(provisioned(json!({}), Some("b")), Err(Rejection::Node("b".to_owned())));
+        for (spec, chosen) in [(json!({}), None), (json!({"volumeMode": "Block"}), Some("a"))] {
+            assert!(matches!(provisioned(spec, chosen), Err(Rejection::Never(_))));
+        }
+    }
+
+    #[test]
+    fn the_policy_decides_about_the_directory() {
+        let step = |policy: &str, phase: &str, finalizers: Value| {
+            let volume = json!({"metadata": {"finalizers": finalizers}, "spec": {"persistentVolumeReclaimPolicy": policy},
+                "status": {"phase": phase}});
+            upkeep(&object(volume))
+        };
+        assert_eq!(step("Delete", "Bound", json!([FINALIZER])), Step::Nothing);
+        assert_eq!(step("Delete", "Released", json!([FINALIZER])), Step::Delete);
+        assert_eq!(step("Retain", "Released", json!([])), Step::Nothing);
+        assert_eq!(step("Retain", "Bound", json!(["x", FINALIZER])), Step::Finalizers(vec!["x".to_owned()]));
+        assert_eq!(step("Delete", "Bound", json!([])), Step::Finalizers(vec![FINALIZER.to_owned()]));
+    }
+}
