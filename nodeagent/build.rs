@@ -1,4 +1,4 @@
-//! Builds the two helpers that run beside containers (see `pause/`): static programs without a standard library.
+//! Builds the two helpers that run beside containers (see `pause/`): static binaries without a standard library.
 //!
 //! They are compiled by calling the compiler directly. As workspace members they would need a panic strategy and
 //! linker flags that Cargo sets for a whole profile only.

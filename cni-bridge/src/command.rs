@@ -26,8 +26,8 @@ fn named(name: &str) -> Option<Plugin> {
     }
 }
 
-/// Runs one call. `program` is `argv[0]`.
-pub fn execute(program: &str, environment: &Environment, input: &[u8]) -> Result<String, Error> {
+/// Runs one call. `binary` is `argv[0]`.
+pub fn execute(binary: &str, environment: &Environment, input: &[u8]) -> Result<String, Error> {
     let command = environment.command()?;
     if command == Command::Version {
         return Ok(json!({ "cniVersion": version::reported(input), "supportedVersions": SUPPORTED }).to_string());
@@ -39,8 +39,8 @@ pub fn execute(program: &str, environment: &Environment, input: &[u8]) -> Result
         return Err(Error::incompatible_version(&config.cni_version));
     }
 
-    let program = Path::new(program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let plugin = named(program).or_else(|| named(&config.kind)).ok_or_else(|| {
+    let binary = Path::new(binary).file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let plugin = named(binary).or_else(|| named(&config.kind)).ok_or_else(|| {
         Error::config(format!("plugin type {:?} is not one of bridge, host-local, loopback, portmap", config.kind))
     })?;
 
@@ -97,9 +97,9 @@ mod tests {
             // No container id.
             ("bridge", "ADD", br#"{"cniVersion":"1.0.0","name":"n","type":"bridge"}"#, 4),
         ];
-        for (program, command, input, code) in table {
-            let error = execute(program, &environment(command), input).expect_err("a bad call");
-            assert_eq!(error.code, *code, "{program} {command}: {error}");
+        for (binary, command, input, code) in table {
+            let error = execute(binary, &environment(command), input).expect_err("a bad call");
+            assert_eq!(error.code, *code, "{binary} {command}: {error}");
         }
     }
 }

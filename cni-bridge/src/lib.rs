@@ -6,6 +6,7 @@
 //! It is started once for every pod, so it is built to be done quickly: one thread, no runtime, blocking netlink
 //! sockets, one message where one does (a veth pair is made, named, attached and moved in a single request), and
 //! host-local addresses are taken without starting another process.
+#![forbid(unsafe_code)]
 
 mod bridge;
 mod command;

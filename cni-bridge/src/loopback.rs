@@ -35,7 +35,7 @@ pub fn add(request: &Request) -> Result<CniResult, Error> {
     Ok(CniResult { interfaces: vec![interface], ips, ..CniResult::default() })
 }
 
-/// Answers well where the namespace is gone.
+/// Succeeds where the namespace is gone.
 pub fn del(request: &Request) -> Result<(), Error> {
     let Some(namespace) = NetworkNamespace::open_if_exists(&request.netns) else { return Ok(()) };
     let mut netlink = namespace.run(|| Netlink::open().map_err(refused))?;

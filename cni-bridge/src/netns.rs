@@ -34,7 +34,7 @@ impl NetworkNamespace {
         &self.file
     }
 
-    /// Runs `work` inside and comes back, whatever `work` answers.
+    /// Runs `work` inside and comes back, whatever `work` returns.
     pub fn run<T>(&self, work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         let home = NetworkNamespace::open("/proc/self/ns/net")?;
         self.enter()?;

@@ -12,7 +12,7 @@ pub fn open(request: &Request, result: &CniResult) -> Result<(), Error> {
     if mappings.is_empty() {
         return Ok(());
     }
-    // Answers to the node's loopback address come in by these.
+    // Replies to the node's loopback address come in by these.
     for interface in result.interfaces.iter().filter(|interface| interface.sandbox.is_empty()) {
         let name = format!("net/ipv4/conf/{}/route_localnet", interface.name);
         if std::path::Path::new("/proc/sys").join(&name).exists() {

@@ -38,6 +38,14 @@ impl Namespace {
             inside.join().expect("work in a namespace")
         })
     }
+
+    /// The output of a command line, which has to succeed. `ip` and `nft` are in Debian's iproute2 and nftables.
+    fn command(&self, line: &str) -> String {
+        let (binary, words) = line.split_once(' ').expect("a binary and its arguments");
+        let output = self.run(|| Command::new(binary).args(words.split(' ')).output().expect(binary));
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).expect("text")
+    }
 }
 
 struct Node {
@@ -62,12 +70,18 @@ impl Node {
     }
 
     fn call(&self, command: &str, id: &str, netns: &str, config: &Value) -> Output {
-        let call = || call("bridge", command, id, netns, "eth0", config);
-        self.namespace.run(call)
+        self.namespace.run(|| call("bridge", command, id, netns, "eth0", config))
     }
 
     fn add(&self, id: &str, netns: &Namespace, config: &Value) -> Value {
         succeeded(self.call("ADD", id, &netns.path(), config))
+    }
+
+    /// A machine elsewhere, on a link of the node's own: another bridge with a "container" that is that machine.
+    fn link_to(&self, id: &str, machine: &Namespace) {
+        let mut link = self.config("192.168.77.0/24");
+        (link["name"], link["bridge"], link["ipMasq"]) = ("link".into(), "link0".into(), false.into());
+        self.add(id, machine, &link);
     }
 
     fn reserved(&self) -> Vec<String> {
@@ -97,7 +111,7 @@ fn call(plugin: &str, command: &str, id: &str, netns: &str, interface: &str, con
         .spawn()
         .expect("start the plugin");
     child.stdin.take().expect("stdin").write_all(config.to_string().as_bytes()).expect("write");
-    child.wait_with_output().expect("the plugin's answer")
+    child.wait_with_output().expect("the plugin's result")
 }
 
 fn succeeded(output: Output) -> Value {
@@ -151,14 +165,10 @@ fn the_host_forgets_who_had_an_address_before() {
     let config = node.config("10.244.3.0/24");
     let (one, two) = (Namespace::new(), Namespace::new());
     node.add("one", &one, &config);
-    let ip = |words: &str| {
-        let run = || Command::new("ip").args(words.split(' ')).output().expect("ip (Debian: iproute2)");
-        String::from_utf8(node.namespace.run(run).stdout).expect("text")
-    };
-    ip("neigh replace 10.244.3.3 dev cnio0 lladdr 02:00:00:00:00:01 nud reachable");
-    assert!(ip("neigh show 10.244.3.3").contains("02:00:00:00:00:01"));
+    node.namespace.command("ip neigh replace 10.244.3.3 dev cnio0 lladdr 02:00:00:00:00:01 nud reachable");
+    assert!(node.namespace.command("ip neigh show 10.244.3.3").contains("02:00:00:00:00:01"));
     assert_eq!(node.add("two", &two, &config)["ips"][0]["address"], "10.244.3.3/24");
-    let known = ip("neigh show 10.244.3.3");
+    let known = node.namespace.command("ip neigh show 10.244.3.3");
     assert!(!known.contains("02:00:00:00:00:01"), "{known}");
 }
 
@@ -168,13 +178,8 @@ fn what_leaves_the_pod_network_carries_the_nodes_address() {
     let config = node.config("10.244.3.0/24");
     let pod = Namespace::new();
     node.add("pod", &pod, &config);
-    // A machine elsewhere, on a link of the node's own: another bridge with a "container" that is that machine.
     let elsewhere = Namespace::new();
-    let mut link = node.config("192.168.77.0/24");
-    link["name"] = "link".into();
-    link["bridge"] = "link0".into();
-    link["ipMasq"] = false.into();
-    node.add("elsewhere", &elsewhere, &link);
+    node.link_to("elsewhere", &elsewhere);
 
     let listener = elsewhere.run(|| TcpListener::bind("192.168.77.2:80").expect("listen"));
     pod.run(|| TcpStream::connect("192.168.77.2:80").expect("connect"));
@@ -203,13 +208,9 @@ fn a_node_with_another_subnet_has_another_gateway() {
     assert!(error["msg"].as_str().is_some_and(|text| text.contains("already has an IP address")), "{error}");
     now["forceAddress"] = true.into();
     node.add("two", &two, &now);
-    let run = |program: &str, words: &str| {
-        let run = || Command::new(program).args(words.split(' ')).output().expect("ip and nft");
-        String::from_utf8(node.namespace.run(run).stdout).expect("text")
-    };
-    let addresses = run("ip", "-4 address show dev cnio0");
+    let addresses = node.namespace.command("ip -4 address show dev cnio0");
     assert!(addresses.contains("10.244.7.1/24") && !addresses.contains("10.244.3.1"), "{addresses}");
-    let chains = run("nft", "list table ip keelson-cni");
+    let chains = node.namespace.command("nft list table ip keelson-cni");
     assert!(chains.contains("10.244.7.0/24") && !chains.contains("10.244.3.0/24"), "{chains}");
     // What the first one had is still given back.
     succeeded(node.call("DEL", "one", &one.path(), &before));
@@ -227,11 +228,9 @@ fn reach(from: &Namespace, address: &str, listener: &TcpListener) -> Option<Stri
 #[test]
 fn ports_of_the_node_lead_to_pods() {
     let node = Node::new();
-    node.namespace.run(|| Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip"));
+    node.namespace.command("ip link set lo up");
     let (outside, web, other) = (Namespace::new(), Namespace::new(), Namespace::new());
-    let mut link = node.config("192.168.77.0/24");
-    (link["name"], link["bridge"], link["ipMasq"]) = ("link".into(), "link0".into(), false.into());
-    node.add("outside", &outside, &link);
+    node.link_to("outside", &outside);
 
     let plain = node.config("10.244.3.0/24");
     let mut config = plain.clone();
@@ -254,7 +253,7 @@ fn ports_of_the_node_lead_to_pods() {
         (&node.namespace, "127.0.0.1:8081", Some("10.244.3.1")),
         (&node.namespace, "127.0.0.1:8082", None),
         (&node.namespace, "192.168.77.1:8080", Some("192.168.77.1")),
-        // Answers between pods on one bridge have to come by way of the node.
+        // Replies between pods on one bridge have to come by way of the node.
         (&other, "10.244.3.1:8080", Some("10.244.3.1")),
         (&web, "192.168.77.1:8080", Some("10.244.3.1")),
     ];
@@ -268,25 +267,21 @@ fn ports_of_the_node_lead_to_pods() {
     let (mut buffer, timeout) = ([0; 16], Some(Duration::from_secs(10)));
     names.set_read_timeout(timeout).expect("a limit");
     client.set_read_timeout(timeout).expect("a limit");
-    let (_, asking) = names.recv_from(&mut buffer).expect("the question");
-    names.send_to(b"me", asking).expect("answered");
-    assert_eq!(client.recv_from(&mut buffer).expect("the answer").1.to_string(), "192.168.77.1:5353");
+    let (_, asking) = names.recv_from(&mut buffer).expect("the query");
+    names.send_to(b"me", asking).expect("responded");
+    assert_eq!(client.recv_from(&mut buffer).expect("the response").1.to_string(), "192.168.77.1:5353");
 
     // Somebody empties the node's tables: CHECK puts back what is ours.
-    let nft = |words: &str| {
-        let run = || Command::new("nft").args(words.split(' ')).output().expect("nft (Debian: nftables)");
-        String::from_utf8(node.namespace.run(run).stdout).expect("text")
-    };
-    nft("flush ruleset");
+    node.namespace.command("nft flush ruleset");
     assert_eq!(reach(&outside, "192.168.77.1:8080", &listener), None);
     let mut checked = with_previous(&config, &result, "1.0.0");
     succeeded(node.call("CHECK", "web", &web.path(), &checked));
     assert_eq!(reach(&outside, "192.168.77.1:8080", &listener).as_deref(), Some("192.168.77.2"));
-    assert!(nft("list ruleset").contains("masquerade-10.244.3.0/24"));
+    assert!(node.namespace.command("nft list ruleset").contains("masquerade-10.244.3.0/24"));
 
     succeeded(node.call("DEL", "web", &web.path(), &config));
     assert_eq!(reach(&outside, "192.168.77.1:8080", &listener), None);
-    assert!(!nft("list ruleset").contains("10.244.3.2"));
+    assert!(!node.namespace.command("nft list ruleset").contains("10.244.3.2"));
 
     // Behind another plugin it is `portmap` that opens them.
     checked["prevResult"]["ips"][0]["address"] = "10.244.3.3/24".into();
@@ -301,17 +296,12 @@ fn ports_of_the_node_lead_to_pods() {
 #[test]
 fn pods_have_ipv6_at_once_and_the_node_keeps_its_router_advertisements() {
     let node = Node::new();
-    let ip = |namespace: &Namespace, words: &str| {
-        let output = namespace.run(|| Command::new("ip").args(words.split(' ')).output().expect("ip"));
-        assert!(output.status.success(), "ip {words}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8(output.stdout).expect("text")
-    };
     let (outside, web, other) = (Namespace::new(), Namespace::new(), Namespace::new());
-    ip(&node.namespace, &format!("link add uplink type veth peer name eth0 netns {}", outside.path()));
+    node.namespace.command(&format!("ip link add uplink type veth peer name eth0 netns {}", outside.path()));
     for (namespace, link, address) in [(&node.namespace, "uplink", "2001:db8::1"), (&outside, "eth0", "2001:db8::2")] {
-        ip(namespace, &format!("address add {address}/64 dev {link} nodad"));
-        ip(namespace, &format!("link set {link} up"));
-        ip(namespace, "link set lo up");
+        namespace.command(&format!("ip address add {address}/64 dev {link} nodad"));
+        namespace.command(&format!("ip link set {link} up"));
+        namespace.command("ip link set lo up");
     }
 
     let mut plain = node.config("10.244.3.0/24");
@@ -321,8 +311,8 @@ fn pods_have_ipv6_at_once_and_the_node_keeps_its_router_advertisements() {
     config["runtimeConfig"] = json!({"portMappings": [{"hostPort": 8080, "containerPort": 80}]});
     let result = node.add("web", &web, &config);
     node.add("other", &other, &plain);
-    assert!(ip(&node.namespace, "link show").contains("alias pod 10.244.3.2 fd00:3::2\n"));
-    assert_eq!(ip(&web, "-6 address show dev eth0 tentative"), "");
+    assert!(node.namespace.command("ip link show").contains("alias pod 10.244.3.2 fd00:3::2\n"));
+    assert_eq!(web.command("ip -6 address show dev eth0 tentative"), "");
     succeeded(node.call("CHECK", "web", &web.path(), &with_previous(&config, &result, "1.0.0")));
     let setting =
         |name: &str| node.namespace.run(|| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")));

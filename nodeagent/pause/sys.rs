@@ -220,7 +220,7 @@ pub extern "C" fn rust_eh_personality() {}
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut u8 {
     for index in 0..count {
-        // SAFETY: the caller promises `count` bytes at both places.
+        // SAFETY: the caller promises `count` bytes at both addresses.
         unsafe { to.add(index).write_volatile(from.add(index).read()) };
     }
     to
@@ -235,7 +235,7 @@ pub unsafe extern "C" fn memmove(to: *mut u8, from: *const u8, count: usize) -> 
         return unsafe { memcpy(to, from, count) };
     }
     for index in (0..count).rev() {
-        // SAFETY: the caller promises `count` bytes at both places.
+        // SAFETY: the caller promises `count` bytes at both addresses.
         unsafe { to.add(index).write_volatile(from.add(index).read()) };
     }
     to
@@ -257,7 +257,7 @@ pub unsafe extern "C" fn memset(to: *mut u8, value: i32, count: usize) -> *mut u
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn memcmp(left: *const u8, right: *const u8, count: usize) -> i32 {
     for index in 0..count {
-        // SAFETY: the caller promises `count` bytes at both places.
+        // SAFETY: the caller promises `count` bytes at both addresses.
         let (left, right) = unsafe { (left.add(index).read_volatile(), right.add(index).read_volatile()) };
         if left != right {
             return i32::from(left) - i32::from(right);

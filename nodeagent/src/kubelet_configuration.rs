@@ -77,7 +77,7 @@ const MET: &[&str] = &[
     "volumeStatsAggPeriod",
 ];
 
-/// The arguments with a KubeletConfiguration's fields in the place of its `--config`; other arguments, and configuration
+/// The arguments with a KubeletConfiguration's fields instead of its `--config`; other arguments, and configuration
 /// files of flag names, are left as they are. `warn` is told of each field that changes nothing here: such a file was written for
 /// upstream's agent, and never stops this one.
 pub fn expand_and_warn(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<OsString>, Error> {

@@ -1,6 +1,5 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
-mod command_line;
 pub mod context;
 pub mod csi;
 mod damage;
@@ -14,10 +13,15 @@ pub mod images;
 pub mod kubelet_configuration;
 #[path = "../proxy/src/listeners.rs"]
 mod listeners;
+mod local_volumes;
+mod machine;
 mod metrics;
 pub mod network;
 pub mod node;
+mod node_facts;
+mod object_watches;
 mod options;
+mod percent;
 mod plugins;
 pub mod pods;
 pub mod policy_gate;
@@ -28,6 +32,7 @@ mod redaction;
 pub mod registries;
 mod released;
 pub mod resources;
+mod retry;
 mod run;
 pub mod runtime;
 pub mod server;
@@ -39,9 +44,9 @@ pub mod usage;
 pub mod volumes;
 mod watch_file;
 
-pub use options::Options;
 pub use process::process;
-pub use run::{Error, run};
+pub use released::options::{Options, run};
+pub use run::Error;
 
 // Its name in earlier releases.
 #[doc(hidden)]

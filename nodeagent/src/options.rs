@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Parser;
@@ -30,7 +31,7 @@ pub struct Options {
     pub hostname_override: Option<String>,
     /// IP address of the node, or with dual stack one of each family, the primary first; that of the default route by default.
     #[arg(long)]
-    pub node_ip: Option<IpAddr>,
+    pub node_ip: Option<DualStack<IpAddr>>,
     /// Directory for pod volumes and the agent's state.
     #[arg(long, default_value = "/var/lib/keelson/kubelet")]
     pub root_dir: PathBuf,
@@ -146,7 +147,7 @@ pub struct Options {
     /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr: pods get addresses of
     /// a second family only if it has a range of that family.
     #[arg(long, default_value = "10.244.0.0/16")]
-    pub non_masquerade_cidr: IpNet,
+    pub non_masquerade_cidr: DualStack<IpNet>,
     /// Maximum number of parallel image pulls. A pull waits at most 15s for pulls from other registries.
     #[arg(long, default_value_t = 4)]
     pub max_parallel_image_pulls: usize,
@@ -200,6 +201,34 @@ pub struct Options {
     pub node_status_update_frequency: u64,
     #[command(flatten)]
     pub telemetry: TelemetryOptions,
+}
+
+/// `A`, or `A,B` of different families.
+#[derive(Clone, Copy, Debug)]
+pub struct DualStack<T> {
+    pub first: T,
+    pub second: Option<T>,
+}
+
+impl<T> DualStack<T> {
+    pub fn all(self) -> Vec<T> {
+        [self.first].into_iter().chain(self.second).collect()
+    }
+}
+
+impl<T: FromStr<Err: ToString>> FromStr for DualStack<T> {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |item: &str| item.trim().parse().map_err(|error: T::Err| error.to_string());
+        match text.split_once(',') {
+            None => Ok(DualStack { first: parse(text)?, second: None }),
+            Some((first, second)) if first.contains(':') != second.contains(':') => {
+                Ok(DualStack { first: parse(first)?, second: Some(parse(second)?) })
+            }
+            Some(_) => Err("expected at most one of IPv4 and one of IPv6".to_owned()),
+        }
+    }
 }
 
 impl Options {
@@ -271,6 +300,24 @@ mod tests {
     #[test]
     fn the_flags_do_not_contradict_one_another() {
         Options::command().debug_assert();
+    }
+
+    #[test]
+    fn address_and_range_are_given_once_for_each_family() {
+        let parse = |flags: &str| {
+            let line = format!("nodeagent --kubeconfig=k --cert=c --key=k --client-ca-file=ca {flags}");
+            let parsed = Options::try_parse_from(line.split_whitespace()).ok()?;
+            let (first, second) = parsed.node_ip.map_or((None, None), |ips| (Some(ips.first), ips.second));
+            Some(format!("{first:?} {second:?} {:?}", parsed.non_masquerade_cidr.second))
+        };
+        assert_eq!(parse("").as_deref(), Some("None None None"));
+        assert_eq!(
+            parse("--node-ip=2001:db8::1,192.0.2.1 --non-masquerade-cidr=fd00::/56,10.1.0.0/16").as_deref(),
+            Some("Some(2001:db8::1) Some(192.0.2.1) Some(10.1.0.0/16)")
+        );
+        for flags in ["--node-ip=192.0.2.1,192.0.2.2", "--node-ip=::1,", "--node-ip=192.0.2.1,::1,::2"] {
+            assert_eq!(parse(flags), None, "{flags}");
+        }
     }
 
     #[test]

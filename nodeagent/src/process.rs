@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use keelson_process::{allocator, configuration};
 
-use crate::command_line::CommandLine;
 use crate::kubelet_configuration;
+use crate::options::Options;
 
 pub fn process() -> ExitCode {
     allocator::one_heap();
@@ -21,10 +21,10 @@ pub fn process() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let line: CommandLine = match configuration::parse_from(arguments) {
-        Ok(line) => line,
+    let options: Options = match configuration::parse_from(arguments) {
+        Ok(options) => options,
         Err(error) => error.exit(),
     };
-    let telemetry = line.options.telemetry.clone();
-    keelson_process::main("nodeagent", &telemetry, |process| crate::run::run_with(line, process))
+    let telemetry = options.telemetry.clone();
+    keelson_process::main("nodeagent", &telemetry, |process| crate::run::run(options, process))
 }

@@ -15,20 +15,20 @@ use keelson_process::identity::TlsFiles;
 use keelson_process::{BoxError, Process, supervised};
 use tokio::sync::{Notify, Semaphore, watch as state};
 
-use crate::command_line::CommandLine;
 use crate::context::{Context, NodeFacts, Parts};
 use crate::csi::Csi;
 use crate::eviction::{Evictor, Soft};
 use crate::images::collector::{self, Collector};
+use crate::machine::pressure::{Lasting, Pressure};
+use crate::machine::readings::Machine;
+use crate::machine::thresholds::Thresholds;
 use crate::node::heartbeat::Heartbeat;
-use crate::node::machine::Machine;
 use crate::node::object::{self, Description};
-use crate::node::pressure::{Lasting, Pressure};
-use crate::node::thresholds::Thresholds;
 use crate::node::{addresses, capacity, cni_config, forwarding, info, watch};
+use crate::node_facts::ClusterDns;
+use crate::object_watches::References;
+use crate::options::{DualStack, Options};
 use crate::pods::dispatcher::{self, Directory};
-use crate::pods::dns::ClusterDns;
-use crate::pods::references::References;
 use crate::policy_gate::PolicyGate;
 use crate::probes::tally::Tally;
 use crate::registries::providers::Providers;
@@ -36,9 +36,8 @@ use crate::runtime::{self, Registries, Runtime};
 use crate::shutdown::Warden;
 use crate::usage::Meter;
 use crate::volumes::directories::Directories;
-use crate::volumes::local_volumes;
 use crate::volumes::tokens::Tokens;
-use crate::{Options, huge_pages, kubelet_configuration, private_directory, server};
+use crate::{huge_pages, kubelet_configuration, local_volumes, private_directory, server};
 
 /// Sandboxes and containers made at once: enough to keep containerd busy, few enough not to drown it.
 const PARALLEL_STARTS: usize = 10;
@@ -63,12 +62,7 @@ pub enum Error {
     Part { part: &'static str, source: BoxError },
 }
 
-pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    run_with(options.into(), process).await
-}
-
-pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), Error> {
-    let CommandLine { options, second_ip, second_range } = line;
+pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error> {
     let name = match &options.hostname_override {
         Some(name) => name.to_lowercase(),
         None => addresses::hostname()?,
@@ -91,7 +85,7 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
     let allocatable = huge_pages::in_allocatable(allocatable, huge_pages::pools());
     let facts = NodeFacts {
         name: name.clone(),
-        ips: [options.node_ip.unwrap_or_else(addresses::default_ip)].into_iter().chain(second_ip).collect(),
+        ips: options.node_ip.map_or_else(|| vec![addresses::default_ip()], DualStack::all),
         root_dir: std::path::absolute(&options.root_dir)?,
         cgroup_root: options.cgroup_root.clone().unwrap_or_else(|| format!("/keelson/{name}")),
         dns: ClusterDns {
@@ -188,9 +182,9 @@ pub(crate) async fn run_with(line: CommandLine, process: Process) -> Result<(), 
         cni_conf_dir: options.cni_conf_dir.clone(),
         bridge: options.cni_bridge.clone(),
         addresses: options.cni_state_dir.join("addresses"),
-        pods: options.non_masquerade_cidr,
+        pods: options.non_masquerade_cidr.first,
     };
-    let pod_ranges: Vec<_> = [options.non_masquerade_cidr].into_iter().chain(second_range).collect();
+    let pod_ranges = options.non_masquerade_cidr.all();
     let forwarding = supervised!("firewall", forwarding::run_for(context.clone(), &pod_ranges));
     let (collector, mut requests) = Collector::new();
     let policy = image_policy(&options)?;

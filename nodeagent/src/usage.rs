@@ -1,6 +1,6 @@
 //! What the node and its containers use, for `kubectl top` and for autoscalers.
 //!
-//! The kernel counts processor time. A rate needs two looks at the count, so the agent takes one now and then, and remembers
+//! The kernel counts CPU time. A rate needs two samples of the count, so the agent takes one now and then, and remembers
 //! the last two: who asks gets the average since one of them.
 
 use std::collections::{HashMap, VecDeque};
@@ -12,16 +12,16 @@ use keelson_wire::node::{Measurement, Usage, measurement};
 use parking_lot::Mutex;
 
 use crate::context::Context;
-use crate::node::machine::{busy, meminfo};
+use crate::machine::readings::{busy, meminfo};
 use crate::runtime::{Container, ContainerFilter, ContainerState};
 
-/// Upstream's agent looks as often.
+/// Upstream's agent samples as often.
 const PERIOD: Duration = Duration::from_secs(10);
 /// An average over less says little.
 const SHORTEST: Duration = Duration::from_secs(5);
 
-/// Processor time until a moment, in nanoseconds.
-struct Look {
+/// CPU time until a moment, in nanoseconds.
+struct Sample {
     at: Instant,
     node: u64,
     /// By container id.
@@ -29,18 +29,18 @@ struct Look {
 }
 
 #[derive(Default)]
-pub struct Meter(Mutex<VecDeque<Look>>);
+pub struct Meter(Mutex<VecDeque<Sample>>);
 
 impl Meter {
-    /// Looks until the process stops.
+    /// Takes samples until the process stops.
     pub async fn run(&self, context: &Context) -> Result<(), BoxError> {
         loop {
-            match look(context).await {
-                Ok((look, _)) => {
-                    let mut looks = self.0.lock();
-                    looks.push_back(look);
-                    if looks.len() > 2 {
-                        looks.pop_front();
+            match sample(context).await {
+                Ok((sample, _)) => {
+                    let mut samples = self.0.lock();
+                    samples.push_back(sample);
+                    if samples.len() > 2 {
+                        samples.pop_front();
                     }
                 }
                 Err(error) => tracing::warn!(%error, "cannot tell what the containers use"),
@@ -53,9 +53,9 @@ impl Meter {
     }
 
     pub async fn measure(&self, context: &Context) -> Result<Measurement, BoxError> {
-        let (now, containers) = look(context).await?;
-        let looks = self.0.lock();
-        let before = base(looks.iter(), now.at);
+        let (now, containers) = sample(context).await?;
+        let samples = self.0.lock();
+        let before = base(samples.iter(), now.at);
         let node = before.map(|before| Usage {
             memory_bytes: memory().unwrap_or_default(),
             ..usage(now.node.saturating_sub(before.node), now.at - before.at)
@@ -79,10 +79,10 @@ impl Meter {
     }
 }
 
-/// The newest look that is old enough, or else the oldest.
-fn base<'l>(looks: impl DoubleEndedIterator<Item = &'l Look> + Clone, now: Instant) -> Option<&'l Look> {
-    let long_ago = |look: &&Look| now.duration_since(look.at) >= SHORTEST;
-    looks.clone().rev().find(long_ago).or_else(|| looks.clone().next()).filter(|look| look.at < now)
+/// The newest sample that is old enough, or else the oldest.
+fn base<'l>(samples: impl DoubleEndedIterator<Item = &'l Sample> + Clone, now: Instant) -> Option<&'l Sample> {
+    let long_ago = |sample: &&Sample| now.duration_since(sample.at) >= SHORTEST;
+    samples.clone().rev().find(long_ago).or_else(|| samples.clone().next()).filter(|sample| sample.at < now)
 }
 
 fn usage(nanoseconds: u64, window: Duration) -> Usage {
@@ -101,17 +101,17 @@ fn age(container: &Container) -> Option<Duration> {
 }
 
 /// What is counted now, and the running containers with their memory.
-async fn look(context: &Context) -> Result<(Look, Vec<(Container, u64)>), BoxError> {
+async fn sample(context: &Context) -> Result<(Sample, Vec<(Container, u64)>), BoxError> {
     let containers = context.runtime.containers(&ContainerFilter::default()).await?;
-    let mut look = Look { at: Instant::now(), node: nanoseconds(busy()?), containers: HashMap::new() };
+    let mut sample = Sample { at: Instant::now(), node: nanoseconds(busy()?), containers: HashMap::new() };
     let mut running = Vec::new();
     for container in containers.into_iter().filter(Container::is_running) {
         if let Some(usage) = context.runtime.usage(&container.id) {
-            look.containers.insert(container.id.clone(), usage.cpu_nanoseconds);
+            sample.containers.insert(container.id.clone(), usage.cpu_nanoseconds);
             running.push((container, usage.memory_working_set_bytes));
         }
     }
-    Ok((look, running))
+    Ok((sample, running))
 }
 
 fn nanoseconds(time: Duration) -> u64 {
@@ -130,17 +130,17 @@ mod tests {
     #[test]
     fn the_average_is_of_the_last_seconds() {
         let begin = Instant::now();
-        let look = |second: u64| Look {
+        let sample = |second: u64| Sample {
             at: begin + Duration::from_secs(second),
             node: second * 500_000_000,
             containers: HashMap::new(),
         };
-        let looks = [look(0), look(10)];
+        let samples = [sample(0), sample(10)];
         let since = |second: u64| {
-            base(looks.iter(), begin + Duration::from_secs(second)).map(|look| (look.at - begin).as_secs())
+            base(samples.iter(), begin + Duration::from_secs(second)).map(|sample| (sample.at - begin).as_secs())
         };
         assert_eq!([since(0), since(12), since(15), since(19)], [None, Some(0), Some(10), Some(10)]);
-        assert_eq!(base([].iter(), begin).map(|look| look.node), None);
+        assert_eq!(base([].iter(), begin).map(|sample| sample.node), None);
         let half = usage(5_000_000_000, Duration::from_secs(10));
         assert_eq!((half.cpu_nanocores, half.window_milliseconds), (500_000_000, 10_000));
     }

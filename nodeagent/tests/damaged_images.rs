@@ -5,9 +5,10 @@ mod support;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keelson_wait::eventually;
 use nodeagent::runtime::Runtime;
 
-use support::{IMAGE, Node, Registry, busybox, container_spec, digest, eventually, exited, log_text, run};
+use support::{IMAGE, Node, Registry, busybox, container_spec, digest, exited, log_text, run};
 
 /// That file in every snapshot that has it.
 fn unpacked(node: &Node, file: &str) -> Vec<PathBuf> {
@@ -37,7 +38,7 @@ async fn runs_whole(node: &Node, runtime: &Runtime, image: &str, pod: &str) {
     let mut spec = container_spec("main", "cat /etc/group");
     spec.image = image.to_owned();
     let ended = exited(runtime, &run(runtime, &sandbox, &spec).await.id).await;
-    eventually("its output", || log_text(&ended) == "root:x:0:\nweb:x:102:\n").await;
+    eventually("its output", async || log_text(&ended) == "root:x:0:\nweb:x:102:\n").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,13 +6,14 @@ mod support;
 use std::fs;
 use std::time::{Duration, Instant};
 
+use keelson_wait::eventually;
 use nodeagent::runtime::{
     ContainerFilter, ContainerState, Error, Event, ExecSpec, Mount, Output, RegistryAuth, Resources, Security, Session,
     TerminalSize, TerminationMessagePolicy,
 };
 use tokio::io::AsyncWriteExt;
 
-use support::{IMAGE, Node, Registry, TIMEOUT, busybox, container_spec, eventually, exited, log_text, run};
+use support::{IMAGE, Node, Registry, TIMEOUT, busybox, container_spec, exited, log_text, run};
 
 async fn drain(session: &mut Session) -> (String, String) {
     let (mut stdout, mut stderr) = (String::new(), String::new());
@@ -64,7 +65,7 @@ async fn a_pod_lives_and_leaves_nothing() {
     let container = run(&runtime, &sandbox, &spec).await;
     println!("sandbox {made:?}, container {:?}", start.elapsed());
     assert!(container.is_running() && container.pid > 0);
-    eventually("the container is up", || log_text(&container).contains("up\n")).await;
+    eventually("the container is up", async || log_text(&container).contains("up\n")).await;
     let text = log_text(&container);
     assert!(text.contains("yes hello\n0\nweb\nsearch default.svc.cluster.local\nnameserver 10.96.0.10\n"), "{text}");
     assert!(text.contains("from the volume\n"));
@@ -99,8 +100,10 @@ async fn a_pod_lives_and_leaves_nothing() {
     let addresses = fs::read_dir(node.path("ipam/test")).expect("store").flatten();
     let addresses = addresses.filter(|entry| entry.file_name().to_string_lossy().starts_with("10.")).count();
     assert_eq!(addresses, 0, "the address is free");
-    eventually("the shim is gone", || support::shims(&node.path("containerd.sock").display().to_string()).is_empty())
-        .await;
+    eventually("the shim is gone", async || {
+        support::shims(&node.path("containerd.sock").display().to_string()).is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,7 +117,7 @@ async fn containers_end_in_all_ways() {
     let container = run(&runtime, &sandbox, &image_command).await;
     let ended = exited(&runtime, &container.id).await;
     assert_eq!(ended.exit().map(|exit| (exit.exit_code, exit.reason.as_str())), Some((0, "Completed")));
-    eventually("its output", || log_text(&ended) == "from the image\n").await;
+    eventually("its output", async || log_text(&ended) == "from the image\n").await;
 
     let mut fallback = container_spec("fallback", "echo the reason; exit 3");
     fallback.termination_message_policy = TerminationMessagePolicy::FallbackToLogsOnError;
@@ -140,7 +143,7 @@ async fn containers_end_in_all_ways() {
     // It hears no SIGTERM: the grace runs out.
     let deaf = container_spec("deaf", "trap '' TERM; echo up; while true; do sleep 0.05; done");
     let container = run(&runtime, &sandbox, &deaf).await;
-    eventually("it is deaf", || log_text(&container).contains("up")).await;
+    eventually("it is deaf", async || log_text(&container).contains("up")).await;
     let ended = runtime.stop_container(&container.id, Duration::from_millis(300)).await.expect("stop");
     assert_eq!(ended.exit().map(|exit| exit.exit_code), Some(137));
 
@@ -168,7 +171,7 @@ async fn security_contexts_are_held() {
     };
     let container = run(&runtime, &sandbox, &spec).await;
     let ended = exited(&runtime, &container.id).await;
-    eventually("its output", || log_text(&ended).contains("NoNewPrivs")).await;
+    eventually("its output", async || log_text(&ended).contains("NoNewPrivs")).await;
     let text = log_text(&ended);
     assert!(text.contains("uid=101(web) gid=102(web) groups=77"), "{text}");
     assert!(
@@ -189,7 +192,7 @@ async fn security_contexts_are_held() {
     assert!(sandbox_shared.ips.is_empty() && sandbox_shared.netns.is_none());
     let container = run(&runtime, &sandbox_shared, &container_spec("look", "ps")).await;
     let ended = exited(&runtime, &container.id).await;
-    eventually("it sees the pause process", || log_text(&ended).contains("/pause")).await;
+    eventually("it sees the pause process", async || log_text(&ended).contains("/pause")).await;
     for sandbox in [sandbox, sandbox_shared] {
         runtime.remove_sandbox(&sandbox.id).await.expect("remove");
     }
@@ -251,7 +254,7 @@ async fn commands_run_inside() {
     assert_eq!(session.wait().await.expect("exit"), 5);
     drop(session);
 
-    eventually("execs leave nothing", || {
+    eventually("execs leave nothing", async || {
         fs::read_dir(node.path("run/io")).map(|entries| entries.count() == 0).unwrap_or(true)
     })
     .await;
@@ -290,7 +293,7 @@ async fn attaching_reaches_stdin_with_and_without_a_terminal() {
     let mut brief = container_spec("brief", "echo said");
     brief.stdin = true;
     let brief = run(&runtime, &sandbox, &brief).await;
-    eventually("its process is gone", || std::fs::read_link(format!("/proc/{}/root", brief.pid)).is_err()).await;
+    eventually("its process is gone", async || std::fs::read_link(format!("/proc/{}/root", brief.pid)).is_err()).await;
     assert!(runtime.attach(&brief.id, true).await.is_err(), "an attach that comes too late is an error");
 
     for tty in [false, true] {
@@ -301,7 +304,7 @@ async fn attaching_reaches_stdin_with_and_without_a_terminal() {
         spec.stdin = true;
         spec.tty = tty;
         let container = run(&runtime, &sandbox, &spec).await;
-        eventually("its log is there", || container.log_path.exists()).await;
+        eventually("its log is there", async || container.log_path.exists()).await;
         let mut session = runtime.attach(&container.id, true).await.expect("attach");
         let mut stdin = session.stdin.take().expect("stdin");
         stdin.write_all(b"one\n").await.expect("write");
@@ -314,7 +317,7 @@ async fn attaching_reaches_stdin_with_and_without_a_terminal() {
         stdin.write_all(b"end\n").await.expect("write");
         wait_for_output(&mut session, "got end").await;
         assert_eq!(session.wait().await.expect("exit"), 9);
-        eventually("all of it is in the log", || {
+        eventually("all of it is in the log", async || {
             let text = log_text(&container);
             text.contains("got one") && text.contains("got end")
         })
@@ -344,8 +347,9 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
     let before = lines();
     let shared_memory = node.path("run/shm").join(&sandbox.id);
     fs::write(shared_memory.join("go"), "").expect("tell it to end");
-    eventually("it logs on", || lines() > before + 20).await;
-    eventually("the other has ended", || node.ctr(&["tasks", "list"]).is_ok_and(|list| list.contains("STOPPED"))).await;
+    eventually("it logs on", async || lines() > before + 20).await;
+    eventually("the other has ended", async || node.ctr(&["tasks", "list"]).is_ok_and(|list| list.contains("STOPPED")))
+        .await;
 
     let runtime = node.connect().await;
     let found = runtime.sandbox(&sandbox.id).await.expect("state").expect("the sandbox is known");
@@ -363,7 +367,7 @@ async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
 
     node.kill_containerd();
     let during = lines();
-    eventually("it logs on without containerd", || lines() > during + 20).await;
+    eventually("it logs on without containerd", async || lines() > during + 20).await;
     let mut events = runtime.events();
     node.start_containerd();
     tokio::time::timeout(TIMEOUT, async { while events.recv().await != Some(Event::Resync) {} })
@@ -482,7 +486,7 @@ async fn images_come_from_registries() {
     spec.image = reference.clone();
     let container = run(&runtime, &sandbox, &spec).await;
     let ended = exited(&runtime, &container.id).await;
-    eventually("its output", || log_text(&ended) == "it runs\n").await;
+    eventually("its output", async || log_text(&ended) == "it runs\n").await;
     runtime.remove_sandbox(&sandbox.id).await.expect("remove");
     runtime.remove_image(&reference).await.expect("remove image");
     assert!(runtime.image(&reference).await.expect("image").is_none());

@@ -90,8 +90,8 @@ fn nodes() -> Vec<Node> {
     vec![node(1), node(2)]
 }
 
-/// Looks and acts once, as the agent of a node does.
-async fn look(kernel: &mut Kernel, number: u8) -> u32 {
+/// Reads and acts once, as the agent of a node does.
+async fn sync(kernel: &mut Kernel, number: u8) -> u32 {
     let own = address(&format!("192.168.{number}.10"));
     kernel.read().await.expect("read");
     let uplink = kernel.uplink(own).await.expect("looked up").expect("an interface with the address");
@@ -159,12 +159,12 @@ fn pods_behind_a_router_are_reached_through_a_tunnel_that_comes_back() {
         one.run(|| TcpStream::connect(("10.244.2.5", port)).expect("connect"));
         listener.accept().expect("accept").1.ip()
     };
-    let mtu = two.run_async(async || look(&mut Kernel::start().expect("started"), 2).await);
+    let mtu = two.run_async(async || sync(&mut Kernel::start().expect("started"), 2).await);
     assert_eq!(mtu, 1450);
 
     one.run_async(async || {
         let mut kernel = Kernel::start().expect("started");
-        look(&mut kernel, 1).await;
+        sync(&mut kernel, 1).await;
         // What the node itself sends has an address that replies find.
         assert_eq!(greet(), address("10.244.1.0"));
 
@@ -173,7 +173,7 @@ fn pods_behind_a_router_are_reached_through_a_tunnel_that_comes_back() {
         for harm in ["route del 10.244.2.0/24", "link del keelson-vxlan"] {
             one.ip(harm);
             assert!(notices.disturbed(uplink.as_ref()).await, "{harm}");
-            look(&mut kernel, 1).await;
+            sync(&mut kernel, 1).await;
             assert_eq!(greet(), address("10.244.1.0"), "{harm}");
         }
 

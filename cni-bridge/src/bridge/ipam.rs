@@ -44,34 +44,27 @@ pub fn add(request: &Request) -> Result<CniResult, Error> {
 }
 
 pub fn del(request: &Request) -> Result<(), Error> {
-    match chosen(request)? {
-        Ipam::None => Ok(()),
-        Ipam::HostLocal => host_local::del(request),
-        Ipam::Delegate(plugin) => run(plugin, "DEL", request).map(|_| ()),
-    }
+    call(request, "DEL", host_local::del)
 }
 
 pub fn check(request: &Request) -> Result<(), Error> {
-    match chosen(request)? {
-        Ipam::None => Ok(()),
-        Ipam::HostLocal => host_local::check(request),
-        Ipam::Delegate(plugin) => run(plugin, "CHECK", request).map(|_| ()),
-    }
+    call(request, "CHECK", host_local::check)
 }
 
 pub fn gc(request: &Request) -> Result<(), Error> {
-    match chosen(request)? {
-        Ipam::None => Ok(()),
-        Ipam::HostLocal => host_local::gc(request),
-        Ipam::Delegate(plugin) => run(plugin, "GC", request).map(|_| ()),
-    }
+    call(request, "GC", host_local::gc)
 }
 
 pub fn status(request: &Request) -> Result<(), Error> {
+    call(request, "STATUS", host_local::status)
+}
+
+/// A command without a result. `own` is host-local's function for it.
+fn call(request: &Request, command: &str, own: fn(&Request) -> Result<(), Error>) -> Result<(), Error> {
     match chosen(request)? {
         Ipam::None => Ok(()),
-        Ipam::HostLocal => host_local::status(request),
-        Ipam::Delegate(plugin) => run(plugin, "STATUS", request).map(|_| ()),
+        Ipam::HostLocal => own(request),
+        Ipam::Delegate(plugin) => run(plugin, command, request).map(drop),
     }
 }
 

@@ -1,7 +1,7 @@
 //! hostPort: connections to a port of the node go to a pod.
 //!
 //! Two maps in table `keelson-cni` say where to: `host-ports` for ports of one address of the node (hostIP) and
-//! `all-host-ports` for those of all. So a connection costs two looks, however many ports there are. The rules around them are
+//! `all-host-ports` for those of all. So a connection costs two lookups, however many ports there are. The rules around them are
 //! made once. An entry says in its comment whose it is, which is how it is found again. Of two pods that ask for one port
 //! the later one has it: agents let no two in, so the other one is gone.
 
@@ -76,7 +76,7 @@ impl Maps {
             let name = Data::interface("lo");
             let leaves = Rule::new().within(source, loopback).is_not(meta::OIFNAME, name.clone());
             rules.push((OUT, "from the node itself".to_owned(), leaves.masquerade()));
-            // The bridge routes to loopback addresses so that answers find back; nobody else may come that way.
+            // The bridge routes to loopback addresses so that replies find their way back; nobody else may come that way.
             let stranger = Rule::new().within(destination, loopback).is_not(meta::IIFNAME, name);
             rules.push((GUARD, "loopback is the node's own".to_owned(), stranger.verdict(Verdict::Drop)));
         }

@@ -2,7 +2,7 @@
 
 pub const SUPPORTED: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 
-/// The version to answer in: the one asked for where it is one of ours, the newest otherwise.
+/// The version of the result: the one asked for where it is one of ours, the newest otherwise.
 pub fn reported(input: &[u8]) -> &'static str {
     #[derive(serde::Deserialize)]
     struct Asked {

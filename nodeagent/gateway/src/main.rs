@@ -1,4 +1,5 @@
 //! The gateway's process.
+#![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 

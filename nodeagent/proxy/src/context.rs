@@ -9,8 +9,7 @@ use keelson_client::informer::{Informer, InformerOptions};
 use keelson_client::{Client, ObjectKey};
 use keelson_process::Process;
 
-use crate::Options;
-use crate::families::Families;
+use crate::options::Options;
 
 /// The index of EndpointSlices by the Service that they belong to (`namespace/name`).
 pub const SERVICE: &str = "service";
@@ -33,7 +32,6 @@ pub struct Parts {
     pub process: Process,
     pub client: Client,
     pub options: Options,
-    pub families: Families,
     /// The node's name.
     pub node: String,
     /// The address that the node is known by.
@@ -44,14 +42,14 @@ pub struct Parts {
 }
 
 impl Context {
-    pub fn new(process: Process, client: Client, options: Options, families: Families) -> Self {
+    pub fn new(process: Process, client: Client, options: Options) -> Self {
         let services = Informer::start(&client, InformerOptions::default(), &process.shutdown);
         let by_service = InformerOptions::default()
             .index(SERVICE, |slice| service_of(slice).iter().map(ToString::to_string).collect());
         let endpoint_slices = Informer::start(&client, by_service, &process.shutdown);
         let namespaces = Informer::start(&client, InformerOptions::default(), &process.shutdown);
-        let (node, node_ip) = (options.hostname_override.clone(), options.node_ip);
-        let parts = Parts { process, client, options, families, node, node_ip, services, endpoint_slices, namespaces };
+        let (node, node_ip) = (options.hostname_override.clone(), options.node_ip[0]);
+        let parts = Parts { process, client, options, node, node_ip, services, endpoint_slices, namespaces };
         Self { inner: Arc::new(parts) }
     }
 }

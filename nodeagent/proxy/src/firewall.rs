@@ -43,12 +43,12 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
 fn openings(context: &Context) -> Vec<Passage> {
     let names = context.options.cluster_dns.iter().flat_map(|address| [TCP, UDP].map(|way| (*address, way, dns::PORT)));
     let api = context
-        .families
-        .node_ips
+        .options
+        .node_ip
         .iter()
         .flat_map(|address| api_ports(context, *address).into_iter().map(|port| (*address, TCP, port)));
     let opening = |(address, protocol, port)| {
-        let from = context.families.cluster_cidr(IpVersion::of(address))?;
+        let from = context.options.pods_of(IpVersion::of(address))?;
         Some(Passage::Door(Door { from, address, protocol, port }))
     };
     names.chain(api).filter_map(opening).collect()

@@ -5,17 +5,21 @@
 
 mod context;
 mod dns;
-mod families;
+mod domain;
 mod firewall;
 mod listeners;
-mod options;
+#[doc(hidden)]
+pub mod options;
 mod parts;
 mod policies;
+mod released;
 mod run;
 mod scraping;
 mod services;
 #[cfg(test)]
 mod twins;
 
-pub use options::Options;
-pub use run::{CommandLine, Error, run};
+pub use released::{CommandLine, Options, run};
+pub use run::Error;
+#[doc(hidden)]
+pub use run::run as serve;

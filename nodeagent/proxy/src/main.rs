@@ -1,14 +1,15 @@
 //! The node proxy's process.
+#![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 
 use keelson_process::allocator;
-use nodeproxy::CommandLine;
+use nodeproxy::options::Options;
 
 keelson_process::fast_allocator!(allocator::QUIET);
 
 fn main() -> ExitCode {
-    let command_line: CommandLine = keelson_process::configuration::parse();
-    let telemetry = command_line.options.telemetry.clone();
-    keelson_process::main("nodeproxy", &telemetry, |process| command_line.run(process))
+    let options: Options = keelson_process::configuration::parse();
+    let telemetry = options.telemetry.clone();
+    keelson_process::main("nodeproxy", &telemetry, |process| nodeproxy::serve(options, process))
 }

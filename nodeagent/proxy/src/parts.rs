@@ -3,14 +3,8 @@
 use keelson_nftables::{Batch, Connection, Family, Table, dump};
 use keelson_process::BoxError;
 
-use crate::{Options, dns, policies, services};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Part {
-    Services,
-    NetworkPolicy,
-    Dns,
-}
+use crate::options::{Options, Part};
+use crate::{dns, policies, services};
 
 impl Part {
     /// Removes what an earlier process has left of it.

@@ -6,9 +6,8 @@ use keelson_client::Client;
 use keelson_process::{BoxError, Process, supervised};
 
 use crate::context::Context;
-use crate::families::Families;
-use crate::parts::Part;
-use crate::{Options, dns, firewall, policies, scraping, services};
+use crate::options::{Options, Part};
+use crate::{dns, firewall, policies, scraping, services};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -20,36 +19,8 @@ pub enum Error {
     Part { part: &'static str, source: BoxError },
 }
 
-/// Implements Services, NetworkPolicies and the cluster DNS on this node.
-#[derive(Clone, Debug, clap::Parser)]
-#[command(name = "nodeproxy", version, mut_args = Families::widen)]
-pub struct CommandLine {
-    #[command(flatten)]
-    pub(crate) families: Families,
-    #[command(flatten)]
-    pub options: Options,
-    #[command(flatten)]
-    metrics_ports: scraping::Ports,
-    /// Parts that other software takes over. The proxy removes its rules for them.
-    #[arg(long, value_name = "PARTS", value_enum, value_delimiter = ',')]
-    disable: Vec<Part>,
-}
-
-impl CommandLine {
-    pub async fn run(self, process: Process) -> Result<(), Error> {
-        serve(self, process).await
-    }
-}
-
-/// With the defaults for all flags that [`Options`] does not have.
-pub async fn run(options: Options, process: Process) -> Result<(), Error> {
-    let families = Families::from(&options);
-    serve(CommandLine { families, options, metrics_ports: scraping::Ports::default(), disable: Vec::new() }, process)
-        .await
-}
-
-async fn serve(command_line: CommandLine, process: Process) -> Result<(), Error> {
-    let CommandLine { families, mut options, metrics_ports, disable } = command_line;
+pub async fn run(mut options: Options, process: Process) -> Result<(), Error> {
+    let disable = options.disable.clone();
     for part in &disable {
         part.remove(&options).await.map_err(|source| Error::Part { part: "the removal of a disabled part", source })?;
     }
@@ -63,10 +34,10 @@ async fn serve(command_line: CommandLine, process: Process) -> Result<(), Error>
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeproxy/", env!("CARGO_PKG_VERSION")))?;
-    let context = Context::new(process, client, options, families);
+    let context = Context::new(process, client, options);
     let scraped = context.clone();
     keelson_process::spawn(async move {
-        keelson_process::supervised!("metrics-ports", scraping::run(scraped.clone(), metrics_ports.clone())).await;
+        keelson_process::supervised!("metrics-ports", scraping::run(scraped.clone())).await;
     });
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(

@@ -27,19 +27,9 @@ const PERMITTED_FOR: Duration = Duration::from_secs(60);
 const PERMISSIONS: usize = 64;
 const RETRY: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Ports {
-    /// Port on the node's address at which kube-proxy's metrics are served to bearer tokens that may get /metrics; 0 disables it.
-    #[arg(long, default_value_t = 0)]
-    metrics_port: u16,
-    /// The same for the metrics of the cluster DNS, under CoreDNS's names.
-    #[arg(long, default_value_t = 0)]
-    dns_metrics_port: u16,
-}
-
 /// Runs until the process stops.
-pub(crate) async fn run(context: Context, ports: Ports) {
-    let mut open = Vec::new();
+pub(crate) async fn run(context: Context) {
+    let (ports, mut open) = (&context.options.metrics_ports, Vec::new());
     let wanted = [("kube-proxy", ports.metrics_port), (DNS, ports.dns_metrics_port)];
     for (service, port) in wanted.into_iter().filter(|(_, port)| *port != 0) {
         match TcpListener::bind((context.node_ip, port)).await {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use prost::Message;
 
 use super::messages::{Ability, NodeCapabilities, NodeInfo, Texts};
+use crate::machine::kubelet_directory;
 use crate::plugins::client::{CallError, call};
 use crate::redaction::Redaction;
-use crate::volumes::kubelet_directory;
 
 /// Upstream's limit for one call.
 const TIMEOUT: Duration = Duration::from_secs(120);

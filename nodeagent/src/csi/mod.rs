@@ -1,7 +1,7 @@
 //! Volumes of CSI drivers.
 //!
 //! A volume comes to a pod by `in use → attached → written down → staged → published`, and leaves by the same steps backwards.
-//! The node calls it in use before it looks at the attachment, so the controller never detaches what is being mounted. The
+//! The node calls it in use before it reads the attachment, so the controller never detaches what is being mounted. The
 //! record is on disk before the driver hears of it, so an agent that was killed knows what to undo. Drivers take every call twice,
 //! so all else is kept in memory and done again after a restart.
 

@@ -165,7 +165,7 @@ impl Csi {
             let why = "the driver has mounted nothing that the node can see: it needs mountPropagation: Bidirectional";
             return Err(why.into());
         }
-        // Once for a pod: what its programs make of modes stays when the agent restarts.
+        // Once for a pod: what its processes make of modes stays when the agent restarts.
         let given = target.with_file_name("given");
         if wanted.follows_group() && !driver.can(Ability::MountGroup) && !given.exists() {
             let pod = wanted.pod.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::Informer;
-use keelson_process::{BoxError, Shutdown};
+use keelson_process::{Backoff, BoxError, Shutdown};
 use tokio::time::timeout;
 
 use super::Csi;
@@ -15,7 +15,7 @@ use super::driver::Driver;
 use crate::plugins::registry::{self, FOLDER, PluginInfo, Socket, sockets};
 use crate::watch_file::DirectoryWatch;
 
-/// Between looks when nothing happens; also between two publications for a driver that asks for them.
+/// Between scans when nothing happens; also between two publications for a driver that asks for them.
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// A plugin that hangs keeps the others waiting for no longer.
@@ -44,7 +44,7 @@ impl Csi {
         // A machine may be out of watches; then the period has to do.
         let watch = DirectoryWatch::new(&self.root.join(FOLDER)).ok();
         let mut known = Known::default();
-        let mut retry = FIRST_RETRY;
+        let mut retry = Backoff::new(FIRST_RETRY, PERIOD);
         nodes.synced().await;
         loop {
             let uid = nodes.get("", &self.node).and_then(|node| node.metadata.uid.clone());
@@ -53,15 +53,16 @@ impl Csi {
                 None => false,
             };
             self.reminder.notify_one();
-            let wait = if is_settled { PERIOD } else { retry };
+            let wait = if is_settled { PERIOD } else { retry.fail() };
             let changed = async {
                 match &watch {
                     Some(watch) => watch.changed().await,
                     None => std::future::pending().await,
                 }
             };
-            let has_changed = timeout(wait, changed).await.is_ok();
-            retry = if is_settled || has_changed { FIRST_RETRY } else { (retry * 2).min(PERIOD) };
+            if timeout(wait, changed).await.is_ok() || is_settled {
+                retry.reset();
+            }
         }
     }
 

@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::Container;
 use super::Devices;
 use super::messages::{ContainerResponse, DeviceIds};
 use super::record::{Claim, PreparedDevice, Record};
+use crate::machine::kubelet_directory;
 use crate::plugins::client::call;
 use crate::runtime::{self, Extras, cdi};
-use crate::volumes::kubelet_directory;
 
 /// Upstream's limit.
 const PRE_START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keelson_process::Backoff;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Devices;
@@ -39,7 +40,7 @@ impl Devices {
     }
 
     async fn follow_socket(self: Arc<Self>, socket: PathBuf) {
-        let mut retry = FIRST_RETRY;
+        let mut failures = 1;
         loop {
             let begun = Instant::now();
             // That a socket does not respond, or is of an unknown type, is logged where CSI drivers register.
@@ -53,8 +54,8 @@ impl Devices {
                     }
                 }
             }
-            retry = if begun.elapsed() > LONGEST_RETRY { FIRST_RETRY } else { (retry * 2).min(LONGEST_RETRY) };
-            tokio::time::sleep(retry).await;
+            failures = if begun.elapsed() > LONGEST_RETRY { 1 } else { failures + 1 };
+            tokio::time::sleep(Backoff::new(FIRST_RETRY, LONGEST_RETRY).after(failures)).await;
         }
     }
 

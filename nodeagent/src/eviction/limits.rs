@@ -6,7 +6,7 @@ use keelson_objects::quantity::{self, Format};
 use keelson_process::BoxError;
 
 use super::Evictor;
-use crate::node::pressure::Resource;
+use crate::machine::pressure::Resource;
 use crate::pods::state_file;
 use crate::resources::quantity_value;
 use crate::runtime::Space;

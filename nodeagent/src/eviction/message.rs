@@ -3,7 +3,7 @@
 use keelson_objects::quantity::{Format, Quantity};
 
 use super::ranking::Candidate;
-use crate::node::pressure::{Resource, Shortage};
+use crate::machine::pressure::{Resource, Shortage};
 use crate::resources::quantity_value;
 use crate::spec;
 

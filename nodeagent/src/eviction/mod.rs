@@ -18,15 +18,16 @@ use tokio::sync::{Notify, watch};
 use crate::context::Context;
 use crate::events::{self, PodEvents};
 use crate::images::collector::Collector;
-use crate::node::pressure::{Lasting, Pressure, Readings, Resource, Shortage};
-use crate::node::thresholds::Thresholds;
+use crate::machine::pressure::{Lasting, Pressure, Readings, Resource, Shortage};
+use crate::machine::thresholds::Thresholds;
 use crate::pods::dispatcher::Directory;
-use crate::pods::mail::Mail;
 use crate::pods::memory::{EVICTED, PodVerdict};
+use crate::pods::message::Message;
 use crate::pods::state_file;
 use crate::runtime::{Container, ContainerFilter, Space};
 use crate::{spec, volumes};
 use ranking::Candidate;
+
 pub use soft::Soft;
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -56,15 +57,10 @@ pub struct Evictor {
 const OVER_LIMIT: &str = "ephemeralpodfs.limit";
 
 impl Evictor {
-    /// Runs until the process stops.
-    pub async fn run(mut self) -> Result<(), BoxError> {
-        self.keep().await
-    }
-
-    /// The same, and can be called again after a panic.
+    /// Runs until the process stops. It can be called again after a panic.
     pub(crate) async fn keep(&mut self) -> Result<(), BoxError> {
         loop {
-            if let Err(error) = self.look().await {
+            if let Err(error) = self.sync().await {
                 tracing::warn!(%error, "cannot tell whether the node is short of anything, or relieve it");
             }
             self.hold_to_limits().await;
@@ -87,7 +83,7 @@ impl Evictor {
         Ok((Pressure::of(&all), urgent))
     }
 
-    async fn look(&mut self) -> Result<(), BoxError> {
+    async fn sync(&mut self) -> Result<(), BoxError> {
         let (pressure, shortages) = self.shortages()?;
         let now = self.lasting.evaluate(pressure, Instant::now());
         if self.pressure.send_if_modified(|known| std::mem::replace(known, now) != now) {
@@ -134,7 +130,7 @@ impl Evictor {
             let is_newest = followed.insert((container.pod.uid.clone(), container.name.clone()));
             if !is_newest && container.exit().is_some() {
                 self.context.runtime.remove_container(&container.id).await?;
-                self.directory.send(&container.pod.uid, Mail::ContainerChanged(container.id)).await;
+                self.directory.send(&container.pod.uid, Message::ContainerChanged(container.id)).await;
             }
         }
         Ok(())
@@ -195,7 +191,7 @@ impl Evictor {
         tracing::warn!(pod = spec::long_name(pod), message, "evicted");
         PodEvents::new(&self.context.recorder, pod).pod_warning(EVICTED, &message);
         let verdict = PodVerdict { reason: EVICTED.to_owned(), message, grace: Some(grace), refused: false };
-        self.directory.send(spec::uid(pod), Mail::Condemned(verdict)).await;
+        self.directory.send(spec::uid(pod), Message::Condemned(verdict)).await;
     }
 
     /// `None` for a pod of which nothing runs: it has nothing to give.

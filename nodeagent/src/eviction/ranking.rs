@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::node::pressure::Resource;
+use crate::machine::pressure::Resource;
 use crate::pods::admission;
 use crate::spec;
 

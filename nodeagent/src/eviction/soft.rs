@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use keelson_objects::durations;
 
-use crate::node::pressure::{Readings, Shortage};
-use crate::node::thresholds::Thresholds;
+use crate::machine::pressure::{Readings, Shortage};
+use crate::machine::thresholds::Thresholds;
 
 pub struct Soft {
     threshold: Thresholds,
@@ -37,7 +37,7 @@ impl Soft {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::pressure::Level;
+    use crate::machine::pressure::Level;
 
     #[test]
     fn the_time_begins_anew_after_a_relief() {

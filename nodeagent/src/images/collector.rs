@@ -11,10 +11,13 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::context::Context;
 use crate::events;
-use crate::node::machine::Disk;
+use crate::machine::readings::Disk;
 use crate::runtime::{Container, ContainerFilter, Error, Image};
 
-/// Looking costs next to nothing.
+#[doc(hidden)]
+pub use crate::released::run_collector as run;
+
+/// A check costs next to nothing.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// The kubelet's `--image-gc-…` flags.
@@ -35,7 +38,7 @@ struct Record {
     last_used: Option<Timestamp>,
 }
 
-/// Answered when all images are gone that nobody uses.
+/// Completed when all images are gone that nobody uses.
 type CollectRequest = oneshot::Sender<()>;
 
 /// For who cannot wait until the disk is as full as the policy has it.
@@ -59,16 +62,7 @@ impl Collector {
     }
 }
 
-/// Runs until the process stops.
-pub async fn run(
-    context: Context,
-    policy: Policy,
-    mut requests: mpsc::Receiver<CollectRequest>,
-) -> Result<(), BoxError> {
-    keep(context, policy, &mut requests).await
-}
-
-/// The same, and can be called again after a panic.
+/// Runs until the process stops. It can be called again after a panic.
 pub(crate) async fn keep(
     context: Context,
     policy: Policy,
@@ -77,7 +71,7 @@ pub(crate) async fn keep(
     let mut known = HashMap::new();
     let mut request = None;
     loop {
-        if let Err(error) = look(&context, policy, &mut known, request.is_some()).await {
+        if let Err(error) = collect(&context, policy, &mut known, request.is_some()).await {
             tracing::warn!(%error, "cannot remove unused images");
             warn(&context, "ImageGCFailed", &error.to_string());
         }
@@ -95,7 +89,7 @@ fn warn(context: &Context, reason: &str, message: &str) {
     context.recorder.event(&events::of_node(&context.node.name), EventType::Warning, reason, message);
 }
 
-async fn look(
+async fn collect(
     context: &Context,
     policy: Policy,
     known: &mut HashMap<String, Record>,
@@ -172,12 +166,9 @@ fn removable<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::time::at;
 
     const POLICY: Policy = Policy { high: 85, low: 80, minimum_age: SignedDuration::from_secs(120) };
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).expect("a timestamp")
-    }
 
     #[test]
     fn removal_begins_at_the_high_mark_and_ends_at_the_low_one() {

@@ -6,8 +6,7 @@ use k8s_openapi::api::core::v1::{Container, Secret};
 
 use super::pull_secrets;
 use super::reference::Reference;
-use crate::events::PodEvents;
-use crate::events::Reason;
+use crate::events::{PodEvents, Reason};
 use crate::runtime::{Image, RegistryAuth, Runtime};
 
 /// Why there is no image for a container.

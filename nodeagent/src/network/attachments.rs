@@ -2,7 +2,6 @@
 //! their ADD, whatever has changed since.
 
 use std::fs;
-use std::io;
 use std::path::PathBuf;
 
 use keelson_files::damage::Failure;
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 use super::config::NetworkList;
 use super::plugin::{Command, Invocation};
 use super::{Error, INTERFACE, Pod};
+use crate::untrusted::if_found;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -113,11 +113,8 @@ impl Attachments {
     }
 
     fn read(&self, chosen: impl Fn(&str) -> bool) -> Result<Vec<Attachment>, Error> {
-        let entries = match fs::read_dir(&self.directory) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(Error::io("listing", &self.directory)(error)),
-        };
+        let listed = if_found(fs::read_dir(&self.directory)).map_err(Error::io("listing", &self.directory))?;
+        let Some(entries) = listed else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for entry in entries {
             let entry = entry.map_err(Error::io("listing", &self.directory))?;

@@ -81,11 +81,7 @@ impl Network {
     }
 
     /// Attaches; on failure what the plugins did is undone. The pod's addresses, in the order of the result.
-    pub async fn add(&self, pod: &Pod<'_>) -> Result<Vec<IpAddr>, Error> {
-        self.add_with(pod, None).await
-    }
-
-    /// The same with more capabilities than `portMappings`.
+    /// `more` has the capabilities beside `portMappings`.
     pub(crate) async fn add_with(&self, pod: &Pod<'_>, more: Option<&Capabilities<'_>>) -> Result<Vec<IpAddr>, Error> {
         let list = NetworkList::first(&self.options.conf_dir)?;
         let mut attachment = Attachment::new(&list, pod);

@@ -1,13 +1,13 @@
 //! Named network namespaces: files that a namespace is bound to, so that it outlives every process.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 
 use super::Error;
+use crate::untrusted::if_found;
 
 pub struct NetworkNamespaces {
     directory: PathBuf,
@@ -62,18 +62,12 @@ impl NetworkNamespaces {
         let path = self.path(name);
         // Unmounts whatever has piled up, then takes the file away.
         while umount2(&path, MntFlags::MNT_DETACH).is_ok() {}
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("removing", path)(error)),
-            _ => Ok(()),
-        }
+        if_found(fs::remove_file(&path)).map(drop).map_err(Error::io("removing", path))
     }
 
     pub fn names(&self) -> Result<Vec<String>, Error> {
-        let entries = match fs::read_dir(&self.directory) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(Error::io("listing", &self.directory)(error)),
-        };
+        let listed = if_found(fs::read_dir(&self.directory)).map_err(Error::io("listing", &self.directory))?;
+        let Some(entries) = listed else { return Ok(Vec::new()) };
         Ok(entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
     }
 }

@@ -129,7 +129,7 @@ impl Plugins {
 
         let input = config.to_string();
         let write = async move {
-            // A plugin may answer without having read all of it.
+            // A plugin may respond without having read all of it.
             let _ = stdin.write_all(input.as_bytes()).await;
         };
         let read = async move {

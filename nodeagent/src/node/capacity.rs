@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-pub use super::machine::{Machine, meminfo};
-use super::thresholds::{Amount, Thresholds};
+pub use crate::machine::readings::{Machine, meminfo};
+use crate::machine::thresholds::{Amount, Thresholds};
 use crate::resources::{quantity_milli, quantity_value};
 
 pub type Resources = BTreeMap<String, Quantity>;

@@ -10,6 +10,9 @@ use serde_json::{Value, json};
 
 use crate::network::{self, OWN_CONFIGURATION};
 
+#[doc(hidden)]
+pub use crate::released::{ensure, keep};
+
 /// Where the CNI configuration belongs.
 #[derive(Clone, Debug)]
 pub struct Network {
@@ -22,9 +25,9 @@ pub struct Network {
 }
 
 /// A bridge of the node's own and addresses from its pod CIDR. What is given out is written down in `network.addresses`: nodes
-/// that share a machine must not share the place, or one would go on where another left off, and give out again what has
+/// that share a machine must not share that directory, or one would go on where another left off, and give out again what has
 /// just been freed. Pods see each other by their own addresses, whatever node they are on. A node may get another subnet:
-/// then the bridge takes the new gateway's address in the place of the old one.
+/// then the bridge takes the new gateway's address instead of the old one.
 fn document(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> Value {
     let default_route = |subnet: &IpNet| json!({"dst": if subnet.addr().is_ipv4() { "0.0.0.0/0" } else { "::/0" }});
     let mut document = json!({
@@ -73,13 +76,9 @@ pub enum Outcome {
     Written(PathBuf),
 }
 
-/// Writes the configuration if the directory holds none but ours. `mtu` is that of the pods' interfaces, where it is known.
-pub fn keep(network: &Network, subnet: IpNet, mtu: Option<u32>) -> io::Result<Outcome> {
-    keep_for(network, &[network.pods], &[subnet], mtu)
-}
-
-/// The same with one of the cluster's ranges `pods`, and one subnet, of each family.
-pub(super) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> io::Result<Outcome> {
+/// Writes the configuration if the directory holds none but ours. `pods` has the cluster's range of each family, and `subnets` the
+/// node's. `mtu` is that of the pods' interfaces, where it is known.
+pub(crate) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> io::Result<Outcome> {
     let directory = &network.cni_conf_dir;
     Durable.create_directory(directory, 0o755)?;
     let path = directory.join(OWN_CONFIGURATION);
@@ -101,15 +100,6 @@ pub(crate) fn discard_if_damaged(directory: &std::path::Path) -> io::Result<()> 
         Err(Failure::Damaged(_)) => Durable.remove(&path),
         _ => Ok(()),
     }
-}
-
-/// [`keep`] for a subnet as a Node has it. Returns the path if something was written.
-pub fn ensure(network: &Network, pod_cidr: &str) -> io::Result<Option<PathBuf>> {
-    let subnet = pod_cidr.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    Ok(match keep(network, subnet, None)? {
-        Outcome::Written(path) => Some(path),
-        Outcome::Foreign | Outcome::Kept => None,
-    })
 }
 
 #[cfg(test)]

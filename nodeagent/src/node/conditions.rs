@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::pressure::Pressure;
+use crate::machine::pressure::Pressure;
 
 /// What was found out about the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,10 +110,7 @@ pub fn say_the_same(one: &[NodeCondition], other: &[NodeCondition]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).expect("a timestamp")
-    }
+    use crate::time::at;
 
     #[test]
     fn ready_needs_runtime_and_network() {

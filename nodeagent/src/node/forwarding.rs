@@ -10,18 +10,16 @@ use keelson_process::BoxError;
 
 use crate::context::Context;
 
+#[doc(hidden)]
+pub use crate::released::run_forwarding as run;
+
 /// Asking whether anything has changed is one short message.
 const PERIOD: Duration = Duration::from_secs(2);
 const NAME: &str = "keelson";
 /// Where cni-bridge has its rules.
 const PLUGINS: &str = "keelson-cni";
 
-/// Runs until the process stops. `pods` are the addresses of all pods of the cluster.
-pub async fn run(context: Context, pods: IpNet) -> Result<(), BoxError> {
-    run_for(context, &[pods]).await
-}
-
-/// The same with a range of each family.
+/// Runs until the process stops. `pods` has the cluster's range of each family.
 pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxError> {
     let mut seen = None;
     // So that a flush is noticed that came while the agent was away.

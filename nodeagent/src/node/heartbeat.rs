@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerImage, Node, NodeCondition, NodeStatus};
 use keelson_client::informer::Informer;
 use keelson_objects::storage::damage::{IMAGES_DAMAGED, VOLUMES_LOST};
-use keelson_process::BoxError;
 use keelson_process::health::HealthCheck;
+use keelson_process::{Backoff, BoxError};
 use tokio::sync::Notify;
 
 use super::conditions::{self, Findings};
@@ -19,8 +19,7 @@ use crate::events;
 
 /// An unchanged status is reported again after this long.
 const REPORT_EVERY: Duration = Duration::from_secs(300);
-const RETRY: Duration = Duration::from_millis(200);
-const LONGEST_RETRY: Duration = Duration::from_secs(5);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// Images that the status lists at most (`--node-status-max-images` of the kubelet).
 const MAX_IMAGES: usize = 50;
 
@@ -52,18 +51,13 @@ pub struct Heartbeat {
     pub nodes: Informer<Node>,
     pub description: Description,
     pub period: Duration,
-    /// Something of the node changed: look now.
+    /// Something of the node changed: report it now.
     pub changed: Arc<Notify>,
     pub registered: HealthCheck,
 }
 
 impl Heartbeat {
-    /// Runs until the process stops.
-    pub async fn run(self) -> Result<(), BoxError> {
-        self.keep().await
-    }
-
-    /// The same, and can be called again after a panic.
+    /// Runs until the process stops. It can be called again after a panic.
     pub(crate) async fn keep(&self) -> Result<(), BoxError> {
         let Some(node) = self.register().await else { return Ok(()) };
         self.registered.set_ok();
@@ -110,7 +104,7 @@ impl Heartbeat {
 
     /// Tries until the API server takes it; `None` when the process stops before.
     async fn register(&self) -> Option<Node> {
-        let mut wait = RETRY;
+        let mut retry = RETRY;
         loop {
             let status = self.status(&[]).await;
             match self.description.register(&self.context.client, status).await {
@@ -121,7 +115,7 @@ impl Heartbeat {
                 Err(error) => tracing::warn!(%error, "cannot register the node yet"),
             }
             tokio::select! {
-                () = tokio::time::sleep(wait) => wait = (wait * 2).min(LONGEST_RETRY),
+                () = tokio::time::sleep(retry.fail()) => {}
                 () = self.context.process.shutdown.begun() => return None,
             }
         }

@@ -1,4 +1,4 @@
-//! The node as the cluster sees it: its object, its Lease, its conditions, its place in the pod network.
+//! The node as the cluster sees it: its object, its Lease, its conditions, its part of the pod network.
 
 pub mod addresses;
 pub mod capacity;
@@ -8,9 +8,8 @@ pub mod forwarding;
 pub mod heartbeat;
 pub mod info;
 pub mod lease;
-pub mod machine;
 pub mod object;
-pub mod pressure;
 pub mod routes;
-pub mod thresholds;
 pub mod watch;
+
+pub use crate::machine::{pressure, readings as machine, thresholds};

@@ -1,4 +1,4 @@
-//! Keeps the node's place in the pod network: its own subnet, and the ways to the pods of other nodes.
+//! Keeps the node's part of the pod network: its own subnet, and the ways to the pods of other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,23 +14,15 @@ use super::cni_config::{self, Outcome};
 use super::routes::{self, Kernel, Notices, Uplink};
 use crate::context::Context;
 
+#[doc(hidden)]
+pub use crate::released::run_network as run;
+
 const RETRY: Duration = Duration::from_secs(5);
 /// Who changes one link or route changes more.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// Runs until the process stops. `changed` is notified when the node's network has become ready or otherwise, and when
-/// its object is another.
-pub async fn run(
-    context: Context,
-    nodes: Informer<Node>,
-    network: Network,
-    changed: Arc<Notify>,
-) -> Result<(), BoxError> {
-    let pods = [network.pods];
-    run_for(context, nodes, network, &pods, changed).await
-}
-
-/// The same where `pods` has the cluster's range of each family.
+/// Runs until the process stops. `pods` has the cluster's range of each family. `changed` is notified when the node's network has
+/// become ready or otherwise, and when its object is another.
 pub(crate) async fn run_for(
     context: Context,
     nodes: Informer<Node>,
@@ -61,7 +53,7 @@ pub(crate) async fn run_for(
     let mut disturbed = true;
     loop {
         // Before the first full state, routes of an earlier agent are left alone.
-        let outcome = if nodes.has_synced() { follower.look(disturbed).await } else { Ok(()) };
+        let outcome = if nodes.has_synced() { follower.sync(disturbed).await } else { Ok(()) };
         let retry = outcome.is_err();
         disturbed = retry || !nodes.has_synced();
         if let Err(error) = outcome {
@@ -99,7 +91,7 @@ struct Follower {
 
 impl Follower {
     /// `disturbed`: somebody has changed links, addresses or routes.
-    async fn look(&mut self, disturbed: bool) -> Result<(), routes::Error> {
+    async fn sync(&mut self, disturbed: bool) -> Result<(), routes::Error> {
         let facts = &self.context.node;
         if disturbed {
             self.kernel.read().await?;
@@ -125,7 +117,7 @@ impl Follower {
         self.context.runtime.set_pod_cidrs(&subnets);
         if self.network.bridge.is_empty() {
             // Another plugin makes the routes. Those of an earlier agent go.
-            return self.kernel.apply(&routes::Ways::new(), None, None).await;
+            return self.kernel.apply_for(&routes::Ways::new(), None, &[]).await;
         }
         let store = self.nodes.store();
         let others = store.values().map(|node| -> &Node { node });

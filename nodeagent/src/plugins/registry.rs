@@ -8,7 +8,7 @@ use std::time::Duration;
 use prost::Message;
 
 use super::client::{CallError, call};
-use crate::volumes::kubelet_directory;
+use crate::machine::kubelet_directory;
 
 pub const FOLDER: &str = "plugins_registry";
 pub const CSI_PLUGIN: &str = "CSIPlugin";

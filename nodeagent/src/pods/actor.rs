@@ -1,8 +1,8 @@
-//! A pod's actor: takes mail in, keeps the three inputs of the planner up to date, lets the planner decide and the
+//! A pod's actor: takes messages in, keeps the three inputs of the planner up to date, lets the planner decide and the
 //! executor act.
 //!
-//! The role itself never waits for containerd, a registry or the API server: operations run as tasks and come back as
-//! mail. A role that is made anew begins from what containerd and the pod's state file say.
+//! The actor itself never waits for containerd, a registry or the API server: operations run as tasks and come back as
+//! a message. An actor that is made anew begins from what containerd and the pod's state file say.
 
 mod outcomes;
 mod probing;
@@ -27,24 +27,22 @@ use tokio::task::JoinHandle;
 use self::saver::Saver;
 use super::execute::{Job, Turns};
 use super::link::Link;
-use super::mail::{Done, Failure, Mail};
 use super::memory::{Memory, Operation, PodVerdict};
+use super::message::{Done, Failure, Message};
 use super::observation::Observation;
 use super::plan::{self, Action, Plan};
 use super::references::PodReferences;
 use super::{allocation, cgroups, deadline, state_file};
 use crate::context::Context;
-use crate::events::PodEvents;
-use crate::events::Reason;
+use crate::events::{PodEvents, Reason};
 use crate::probes::{Kind, worker::Worker};
-use crate::runtime;
-use crate::spec;
 use crate::volumes::claimed;
+use crate::{runtime, spec};
 
 /// Shared with the dispatcher, who decides it.
 pub type Pending = Arc<Mutex<Option<Reason>>>;
 
-/// What makes a pod's role, also anew.
+/// What makes a pod's actor, also anew.
 #[derive(Clone)]
 pub struct Factory {
     pub context: Context,
@@ -67,13 +65,13 @@ pub struct Factory {
 }
 
 impl Factory {
-    pub fn make(&self) -> PodRole {
+    pub fn make(&self) -> PodActor {
         let pod = self.newest.lock().clone();
-        // From its second incarnation on, the role has to find out what the first one did.
+        // From its second incarnation on, the actor has to find out what the first one did.
         let known = self.known.swap(true, Ordering::AcqRel);
         let memory = Memory { gone_from_api: self.gone, ..Memory::default() };
         let directory = state_file::directory(&self.context.node.root_dir, spec::uid(&pod));
-        PodRole {
+        PodActor {
             saver: Saver::new(directory.clone()),
             directory,
             events: PodEvents::new(&self.context.recorder, &pod),
@@ -98,7 +96,8 @@ impl Factory {
     }
 }
 
-pub struct PodRole {
+#[doc(hidden)]
+pub struct PodActor {
     factory: Factory,
     known: bool,
     pod: Arc<Pod>,
@@ -135,8 +134,12 @@ impl Drop for Task {
     }
 }
 
-impl Role for PodRole {
-    type Mail = Mail;
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use PodActor as PodRole;
+
+impl Role for PodActor {
+    type Mail = Message;
 
     async fn started(&mut self) -> Result<(), BoxError> {
         if self.known {
@@ -153,25 +156,25 @@ impl Role for PodRole {
         Ok(())
     }
 
-    async fn handle(&mut self, mail: Mail) -> Result<(), BoxError> {
-        match mail {
-            Mail::Pod(pod) => self.update_pod(pod),
-            Mail::Gone => self.memory.gone_from_api = true,
-            Mail::Condemned(verdict) => self.condemn_pod(verdict),
-            Mail::ContainerChanged(id) => self.look_at_container(&id).await?,
-            Mail::SandboxChanged(id) => self.look_at_sandbox(&id).await?,
-            Mail::Resync => self.recover().await?,
-            Mail::Finished(operation, number, outcome) => self.finish(operation, number, *outcome),
-            Mail::Probe(report) => self.heed_probe(report),
-            Mail::SourcesChanged => self.refresh_sources(),
-            Mail::Wake => self.wake(),
+    async fn handle(&mut self, message: Message) -> Result<(), BoxError> {
+        match message {
+            Message::Pod(pod) => self.update_pod(pod),
+            Message::Gone => self.memory.gone_from_api = true,
+            Message::Condemned(verdict) => self.condemn_pod(verdict),
+            Message::ContainerChanged(id) => self.observe_container(&id).await?,
+            Message::SandboxChanged(id) => self.observe_sandbox(&id).await?,
+            Message::Resync => self.recover().await?,
+            Message::Finished(operation, number, outcome) => self.finish(operation, number, *outcome),
+            Message::Probe(report) => self.heed_probe(report),
+            Message::SourcesChanged => self.refresh_sources(),
+            Message::Wake => self.wake(),
         }
         self.reconcile();
         Ok(())
     }
 }
 
-impl PodRole {
+impl PodActor {
     fn context(&self) -> &Context {
         &self.factory.context
     }
@@ -371,7 +374,7 @@ impl PodRole {
         });
     }
 
-    /// Runs an operation off the arbiter; its end comes back as mail, whatever its end is.
+    /// Runs an operation off the arbiter; its end comes back as a message, whatever its end is.
     fn spawn(&mut self, operation: Operation, work: impl Future<Output = Result<Done, Failure>> + Send + 'static) {
         self.counter += 1;
         let number = self.counter;
@@ -383,7 +386,7 @@ impl PodRole {
             // A task of its own, so that a panic is an outcome and not the end of the pod.
             let mut inner = AbortOnDrop(runner.spawn(work));
             let outcome = (&mut inner.0).await.unwrap_or_else(|error| Err(Failure::new(format!("broke off: {error}"))));
-            link.send(Mail::Finished(ended, number, Box::new(outcome))).await;
+            link.send(Message::Finished(ended, number, Box::new(outcome))).await;
         });
         self.memory.running.insert(operation.clone());
         self.tasks.insert(operation, Task { number, handle });
@@ -403,7 +406,7 @@ impl PodRole {
             let handle = self.context().tasks.spawn(async move {
                 // A millisecond more, so that the clock is past the instant for certain.
                 tokio::time::sleep(wait + Duration::from_millis(1)).await;
-                link.send(Mail::Wake).await;
+                link.send(Message::Wake).await;
             });
             Task { number: 0, handle }
         });

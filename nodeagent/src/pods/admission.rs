@@ -1,4 +1,4 @@
-//! Whether a pod that is new to this node may run here: the kubelet's own look at what was decided elsewhere.
+//! Whether a pod that is new to this node may run here: the kubelet's own check of what was decided elsewhere.
 //!
 //! A pod with a `spec.nodeName` of its own never met the scheduler. A rejection is for good: the pod fails, and who owns
 //! it makes another. So what cannot be told counts as fine. Reasons, messages and their order are upstream's
@@ -32,7 +32,7 @@ const OS: &str = "linux";
 /// What a pod is held against.
 #[derive(Clone, Copy, Debug)]
 pub struct Host<'a> {
-    /// Without it neither labels nor taints are looked at.
+    /// Without it neither labels nor taints are checked.
     pub node: Option<&'a Node>,
     /// Holds for what the Node does not say.
     pub allocatable: &'a BTreeMap<String, Quantity>,

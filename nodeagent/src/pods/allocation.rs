@@ -75,7 +75,7 @@ pub fn applied(pod: &Arc<Pod>, allocation: &Allocation) -> Arc<Pod> {
     Arc::new(given)
 }
 
-/// Whether a container has to begin anew to get `now` in the place of `before`: its resize policy decides for each resource
+/// Whether a container has to begin anew to get `now` instead of `before`: its resize policy decides for each resource
 /// whose request or limit changes.
 pub fn needs_restart(container: &Container, before: &ResourceRequirements, now: &ResourceRequirements) -> bool {
     let cpu = |resources: &ResourceRequirements| {

@@ -36,7 +36,7 @@ pub fn of_container(container: &Container) -> Resources {
     settings(amounts.cpu_request, amounts.cpu_limit, amounts.memory_limit)
 }
 
-/// The same with the pod's limits where it has none (KEP-2837): programs that size their heaps see only their own cgroup.
+/// The same with the pod's limits where it has none (KEP-2837): processes that size their heaps see only their own cgroup.
 pub(super) fn of_container_in(pod: &Pod, container: &Container) -> Resources {
     let [own, whole] = [&container.resources, &spec::spec(pod).resources].map(|one| Amounts::of(one.as_ref()));
     settings(own.cpu_request, own.cpu_limit.or(whole.cpu_limit), own.memory_limit.or(whole.memory_limit))

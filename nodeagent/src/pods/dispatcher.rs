@@ -21,16 +21,16 @@ use super::admission::{self, Host};
 use super::allocation::{self, Allocation};
 use super::execute::Turns;
 use super::link::Link;
-use super::mail::Mail;
 use super::memory::{NODE_SHUTDOWN, PREEMPTING, PodVerdict};
+use super::message::Message;
 use super::static_pods::Files;
-use super::{cgroups, mirrors, rejections, state_file};
+use super::{cgroups, mirrors, state_file};
 use crate::context::Context;
 use crate::events::{PodEvents, Reason};
-use crate::runtime;
-use crate::spec;
+use crate::retry::rejections;
+use crate::{runtime, spec};
 
-/// Mails that wait for a pod at most; the dispatcher waits when one is that far behind.
+/// Messages that wait for a pod at most; the dispatcher waits when one is that far behind.
 const MAILBOX: usize = 256;
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// How long all pods wait for the API server to show the Node of one that may have to be refused.
@@ -56,10 +56,10 @@ impl Directory {
     }
 
     /// To a pod's actor; dropped if there is none.
-    pub async fn send(&self, uid: &str, mail: Mail) {
+    pub async fn send(&self, uid: &str, message: Message) {
         let link = self.pods.lock().get(uid).map(|(_, link)| link.clone());
         if let Some(link) = link {
-            link.send(mail).await;
+            link.send(message).await;
         }
     }
 }
@@ -161,10 +161,10 @@ impl Dispatcher {
                     None => return Err("the container runtime's events ended".into()),
                 },
                 due = context.csi.due() => for uid in due {
-                    self.send(&uid, Mail::SourcesChanged).await;
+                    self.send(&uid, Message::SourcesChanged).await;
                 },
                 affected = context.devices.affected_pods() => for uid in affected {
-                    self.send(&uid, Mail::Wake).await;
+                    self.send(&uid, Message::Wake).await;
                 },
                 Some(uid) = done.recv() => self.let_go(&uid).await,
                 () = context.process.shutdown.begun() => return Ok(()),
@@ -181,7 +181,7 @@ impl Dispatcher {
             if !spec::is_static(&pod) {
                 let present = store.get(spec::namespace(&pod), spec::name(&pod));
                 let is_there = present.is_some_and(|present| spec::uid(present) == uid);
-                entry.link.send(if is_there { Mail::Resync } else { Mail::Gone }).await;
+                entry.link.send(if is_there { Message::Resync } else { Message::Gone }).await;
             }
         }
     }
@@ -241,7 +241,7 @@ impl Dispatcher {
         match change {
             Event::Applied { old, new } => {
                 if let Some(old) = old.filter(|old| spec::uid(old) != spec::uid(&new)) {
-                    self.send(spec::uid(&old), Mail::Gone).await;
+                    self.send(spec::uid(&old), Message::Gone).await;
                 }
                 if !spec::is_mirror(&new) {
                     self.apply(new).await;
@@ -253,8 +253,8 @@ impl Dispatcher {
                     *entry.newest.lock() = pod.clone();
                 }
                 let uid = spec::uid(&pod).to_owned();
-                self.send(&uid, Mail::Pod(pod)).await;
-                self.send(&uid, Mail::Gone).await;
+                self.send(&uid, Message::Pod(pod)).await;
+                self.send(&uid, Message::Gone).await;
             }
             Event::Resync => {}
         }
@@ -267,7 +267,7 @@ impl Dispatcher {
                 let Some(entry) = self.entries.get(spec::uid(&pod)) else { return };
                 *entry.newest.lock() = pod.clone();
                 let link = entry.link.clone();
-                link.send(Mail::Pod(pod)).await;
+                link.send(Message::Pod(pod)).await;
             }
             None => {
                 let rejection = self.evaluate(&pod).await;
@@ -327,7 +327,7 @@ impl Dispatcher {
         let message = "Preempted in order to admit critical pod".to_owned();
         PodEvents::new(&self.context.recorder, pod).pod_warning(PREEMPTING, &message);
         let verdict = PodVerdict { reason: PREEMPTING.to_owned(), message, grace: None, refused: false };
-        self.send(spec::uid(pod), Mail::Condemned(verdict)).await;
+        self.send(spec::uid(pod), Message::Condemned(verdict)).await;
     }
 
     fn refuse(&self, pod: &Pod, rejection: &Reason) -> PodVerdict {
@@ -385,22 +385,22 @@ impl Dispatcher {
         match event {
             runtime::Event::ContainerStarted { .. } => {}
             runtime::Event::ContainerExited { pod_uid, container_id } => {
-                self.send(&pod_uid, Mail::ContainerChanged(container_id)).await;
+                self.send(&pod_uid, Message::ContainerChanged(container_id)).await;
             }
             runtime::Event::SandboxExited { pod_uid, sandbox_id } => {
-                self.send(&pod_uid, Mail::SandboxChanged(sandbox_id)).await;
+                self.send(&pod_uid, Message::SandboxChanged(sandbox_id)).await;
             }
             runtime::Event::Resync => {
                 for entry in self.entries.values() {
-                    entry.link.send(Mail::Resync).await;
+                    entry.link.send(Message::Resync).await;
                 }
             }
         }
     }
 
-    async fn send(&self, uid: &str, mail: Mail) {
+    async fn send(&self, uid: &str, message: Message) {
         if let Some(entry) = self.entries.get(uid) {
-            entry.link.send(mail).await;
+            entry.link.send(message).await;
         }
     }
 

@@ -4,8 +4,12 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
 
+pub use crate::node_facts::ClusterDns;
 use crate::runtime::DnsConfig;
 use crate::spec;
+
+#[doc(hidden)]
+pub use crate::released::dns_config as config;
 
 const MAX_SERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
@@ -15,14 +19,6 @@ const MAX_HOSTNAME: usize = 63;
 const RESOLVED_STUBS: [&str; 2] = ["127.0.0.53", "127.0.0.54"];
 /// Where it names the servers that it asks itself.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
-
-/// The cluster's DNS as the agent was told it.
-#[derive(Clone, Debug, Default)]
-pub struct ClusterDns {
-    pub servers: Vec<String>,
-    /// `cluster.local`
-    pub domain: String,
-}
 
 /// A reason and a message for people who wonder about a pod's names.
 pub type Warning = (&'static str, String);
@@ -162,11 +158,6 @@ pub fn short_hostname(pod: &Pod) -> String {
     let name = spec::spec(pod).hostname.as_deref().filter(|name| !name.is_empty()).unwrap_or(spec::name(pod));
     let name: String = name.chars().take(MAX_HOSTNAME).collect();
     name.trim_end_matches(['-', '.']).to_owned()
-}
-
-/// The configuration alone.
-pub fn config(pod: &Pod, cluster: &ClusterDns, host: &DnsConfig) -> DnsConfig {
-    config_and_warnings(pod, cluster, host).0
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The way to a pod's actor, for the tasks that work for it.
 //!
-//! A role lives as long as somebody holds its inbox. The tasks of a pod, and the factory that makes its role anew, hold
-//! this link instead, which the dispatcher cuts when the pod is done with. A role may be at work before its supervisor
+//! An actor lives as long as somebody holds its inbox. The tasks of a pod, and the factory that makes its actor anew, hold
+//! this link instead, which the dispatcher cuts when the pod is done with. An actor may be at work before its supervisor
 //! has handed the inbox over: what is sent until then waits.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use keelson_process::supervision::Inbox;
 use tokio::sync::watch;
 
-use super::mail::Mail;
+use super::message::Message;
 
 #[derive(Clone)]
 pub struct Link {
@@ -19,7 +19,7 @@ pub struct Link {
 #[derive(Clone)]
 enum State {
     Unconnected,
-    Connected(Inbox<Mail>),
+    Connected(Inbox<Message>),
     Cut,
 }
 
@@ -30,24 +30,24 @@ impl Default for Link {
 }
 
 impl Link {
-    pub fn connect(&self, inbox: Inbox<Mail>) {
+    pub fn connect(&self, inbox: Inbox<Message>) {
         self.state.send_replace(State::Connected(inbox));
     }
 
-    /// From now on mail goes nowhere, and the role ends when it has read what it has.
+    /// From now on messages go nowhere, and the actor ends when it has read what it has.
     pub fn cut(&self) {
         self.state.send_replace(State::Cut);
     }
 
-    /// Waits for the inbox and for a place in it. Mail for a pod that is done with is dropped.
-    pub async fn send(&self, mail: Mail) {
+    /// Waits for the inbox and for room in it. A message for a pod that is done with is dropped.
+    pub async fn send(&self, message: Message) {
         let mut states = self.state.subscribe();
         let inbox = match states.wait_for(|state| !matches!(state, State::Unconnected)).await.as_deref() {
             Ok(State::Connected(inbox)) => inbox.clone(),
             _ => return,
         };
         // Ended: nobody is left to tell.
-        let _ = inbox.send(mail).await;
+        let _ = inbox.send(message).await;
     }
 }
 
@@ -60,10 +60,10 @@ mod tests {
         let link = Link::default();
         let early = tokio::spawn({
             let link = link.clone();
-            async move { link.send(Mail::Wake).await }
+            async move { link.send(Message::Wake).await }
         });
         link.cut();
         early.await.expect("the sender goes on");
-        link.send(Mail::Gone).await;
+        link.send(Message::Gone).await;
     }
 }

@@ -9,9 +9,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
-use super::backoff::{Backoff, Policy};
 use super::observation::Exit;
 pub use crate::events::Reason;
+use crate::retry::backoff::{Backoff, Policy};
 
 /// All that is remembered of a pod.
 #[derive(Clone, Debug, Default)]

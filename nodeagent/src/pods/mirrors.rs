@@ -7,14 +7,14 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use keelson_client::informer::Informer;
 use keelson_client::{DeleteOptions, Error};
+use keelson_process::Backoff;
 use tokio::sync::watch;
 
 use super::memory::TERMINATED;
 use crate::context::Context;
 use crate::spec::{self, MIRROR, MIRROR_UID};
 
-const RETRY: Duration = Duration::from_millis(250);
-const LONGEST_RETRY: Duration = Duration::from_secs(20);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(20));
 
 /// Keeps a mirror for each of `running`, and no other. Runs until the watch ends.
 pub async fn run(context: Context, pods: Informer<Pod>, mut running: watch::Receiver<Vec<Arc<Pod>>>) {
@@ -22,14 +22,14 @@ pub async fn run(context: Context, pods: Informer<Pod>, mut running: watch::Rece
         return;
     }
     let mut changes = pods.subscribe();
-    let mut wait = RETRY;
+    let mut retry = RETRY;
     loop {
         let wanted = running.borrow_and_update().clone();
         let is_settled = settle(&context, &pods, &wanted).await;
         tokio::select! {
-            changed = running.changed() => if changed.is_err() { return } else { wait = RETRY },
-            batch = changes.batch(), if is_settled => if batch.is_none() { return } else { wait = RETRY },
-            () = tokio::time::sleep(wait), if !is_settled => wait = (wait * 2).min(LONGEST_RETRY),
+            changed = running.changed() => if changed.is_err() { return } else { retry.reset() },
+            batch = changes.batch(), if is_settled => if batch.is_none() { return } else { retry.reset() },
+            () = tokio::time::sleep(retry.fail()), if !is_settled => {}
         }
     }
 }

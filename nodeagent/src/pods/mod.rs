@@ -1,6 +1,6 @@
 //! The pods of this node, one actor each.
 //!
-//! [`dispatcher`] gives every pod an [`actor`], after a look at whether a new one may be here ([`admission`]). The
+//! [`dispatcher`] gives every pod an [`actor`], after a check whether a new one may be here ([`admission`]). The
 //! actor keeps three things up to date: the pod as the API has it, what the runtime shows of it ([`observation`]), and
 //! what the agent remembers ([`memory`]). From these [`plan`] decides what to do, [`status`] what to report, both
 //! without I/O; [`execute`] does it.
@@ -8,7 +8,6 @@
 pub mod actor;
 pub mod admission;
 pub mod allocation;
-pub mod backoff;
 pub mod cgroups;
 pub mod deadline;
 pub mod dispatcher;
@@ -20,21 +19,25 @@ mod fixtures;
 pub mod hooks;
 mod host_ports;
 pub mod link;
-pub mod mail;
 pub mod memory;
+#[doc(hidden)]
+pub mod message;
 mod mirrors;
 pub mod observation;
 pub mod plan;
 pub mod qos;
 pub mod references;
-pub(crate) mod rejections;
 mod resizing;
 mod restart_all;
 pub mod security;
-pub mod spec;
 pub mod state_file;
 pub mod static_pods;
 pub mod status;
 pub mod status_patch;
 
 pub use crate::events;
+#[doc(hidden)]
+pub use crate::released::spec;
+pub use crate::retry::backoff;
+#[doc(hidden)]
+pub use message as mail;

@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-use super::backoff::{Backoff, CRASH_LOOP, go_duration};
 use super::memory::{Memory, Operation};
 use super::observation::{self, Observation};
 pub use super::resizing::Resized;
 use crate::events::Reason;
+use crate::retry::backoff::{Backoff, CRASH_LOOP, go_duration};
 use crate::spec::{self, Role};
 use crate::time::later;
 pub(super) use restarting::advance_restart_of_all;

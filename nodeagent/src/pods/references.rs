@@ -1,40 +1,28 @@
-//! The ConfigMaps, Secrets and claims that pods of this node use: each is watched once, for as long as a pod needs it.
+//! The ConfigMaps, Secrets and claims that pods of this node use, and the messages about their changes.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret};
-use keelson_client::informer::{Informer, InformerOptions};
-use keelson_client::{Client, Object, ObjectKey};
-use keelson_process::Shutdown;
-use parking_lot::Mutex;
+use keelson_client::informer::Informer;
+use keelson_client::{Object, ObjectKey};
 use tokio::task::JoinHandle;
 
 use super::link::Link;
-use super::mail::Mail;
+use super::message::Message;
 use crate::environment::variables::Sources;
+use crate::object_watches::Informers;
+pub use crate::object_watches::References;
 use crate::redaction::Redaction;
 use crate::spec;
 use crate::volumes::claimed;
 
-/// The watches of the whole node. Cheap to clone.
-#[derive(Clone)]
-pub struct References {
-    client: Client,
-    shutdown: Shutdown,
-    config_maps: Watches<ConfigMap>,
-    secrets: Watches<Secret>,
-    claims: Watches<PersistentVolumeClaim>,
-}
-
-type Watches<K> = Arc<Mutex<HashMap<ObjectKey, Weak<Informer<K>>>>>;
-
 /// What one pod reads; its watches end with the last pod that needs them.
 pub struct PodReferences {
     namespace: String,
-    config_maps: BTreeMap<String, Arc<Informer<ConfigMap>>>,
-    secrets: BTreeMap<String, Arc<Informer<Secret>>>,
-    claims: BTreeMap<String, Arc<Informer<PersistentVolumeClaim>>>,
+    config_maps: Informers<ConfigMap>,
+    secrets: Informers<Secret>,
+    claims: Informers<PersistentVolumeClaim>,
     listeners: Vec<JoinHandle<()>>,
 }
 
@@ -47,47 +35,17 @@ impl Drop for PodReferences {
 }
 
 impl References {
-    pub fn new(client: Client, shutdown: Shutdown) -> References {
-        References { client, shutdown, config_maps: Arc::default(), secrets: Arc::default(), claims: Arc::default() }
-    }
-
     /// Watches what `pod` names; `link` is told of changes.
     pub fn watch(&self, pod: &Pod, link: &Link) -> PodReferences {
         let named = Named::by(pod);
         let namespace = spec::namespace(pod).to_owned();
-        let mut listeners = Vec::new();
-        let mut config_maps = BTreeMap::new();
-        for name in named.config_maps {
-            let informer = self.informer(&self.config_maps, &namespace, &name);
-            listeners.push(listen(&informer, link));
-            config_maps.insert(name, informer);
-        }
-        let mut secrets = BTreeMap::new();
-        for name in named.secrets {
-            let informer = self.informer(&self.secrets, &namespace, &name);
-            listeners.push(listen(&informer, link));
-            secrets.insert(name, informer);
-        }
-        let mut claims = BTreeMap::new();
-        for name in named.claims {
-            let informer = self.informer(&self.claims, &namespace, &name);
-            listeners.push(listen(&informer, link));
-            claims.insert(name, informer);
-        }
+        let config_maps = self.informers(&self.config_maps, &namespace, named.config_maps);
+        let secrets = self.informers(&self.secrets, &namespace, named.secrets);
+        let claims = self.informers(&self.claims, &namespace, named.claims);
+        let mut listeners = Vec::from_iter(config_maps.values().map(|informer| listen(informer, link)));
+        listeners.extend(secrets.values().map(|informer| listen(informer, link)));
+        listeners.extend(claims.values().map(|informer| listen(informer, link)));
         PodReferences { namespace, config_maps, secrets, claims, listeners }
-    }
-
-    fn informer<K: Object>(&self, watches: &Watches<K>, namespace: &str, name: &str) -> Arc<Informer<K>> {
-        let mut watches = watches.lock();
-        watches.retain(|_, informer| informer.strong_count() > 0);
-        let key = ObjectKey::new(namespace, name);
-        if let Some(informer) = watches.get(&key).and_then(Weak::upgrade) {
-            return informer;
-        }
-        let options = InformerOptions::default().namespace(namespace).fields(format!("metadata.name={name}"));
-        let informer = Arc::new(Informer::start(&self.client, options, &self.shutdown));
-        watches.insert(key, Arc::downgrade(&informer));
-        informer
     }
 }
 
@@ -103,7 +61,7 @@ fn listen<K: Object>(informer: &Arc<Informer<K>>, link: &Link) -> JoinHandle<()>
         changes.take_ready();
         keelson_process::supervised!("pod-references", async {
             while changes.batch().await.is_some() {
-                link.send(Mail::SourcesChanged).await;
+                link.send(Message::SourcesChanged).await;
             }
         })
         .await;

@@ -5,9 +5,9 @@
 
 use k8s_openapi::api::core::v1::{ContainerRestartRule, Pod};
 
-use super::backoff::Backoff;
 use super::memory::Memory;
 use super::observation::{Exit, Observation};
+use crate::retry::backoff::Backoff;
 use crate::spec;
 
 /// Of a container that waits for the new beginning, and of its last end.

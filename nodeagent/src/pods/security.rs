@@ -8,6 +8,9 @@ use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, SeccompProfile
 use crate::runtime::{AppArmor, Seccomp, Security};
 use crate::spec;
 
+#[doc(hidden)]
+pub use crate::released::merged;
+
 /// What holds where neither the pod nor the container says anything.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults<'a> {
@@ -15,11 +18,6 @@ pub struct Defaults<'a> {
     pub seccomp_profiles: &'a Path,
     /// Containers that ask for nothing are held to `RuntimeDefault`.
     pub seccomp: bool,
-}
-
-/// On a node with the kubelet's defaults.
-pub fn merged(pod: &Pod, container: &Container) -> Security {
-    merged_with(pod, container, Defaults { seccomp_profiles: Path::new("/var/lib/kubelet/seccomp"), seccomp: false })
 }
 
 pub fn merged_with(pod: &Pod, container: &Container, defaults: Defaults<'_>) -> Security {

@@ -1,7 +1,7 @@
 //! Pods that stand in files on the node (`--pod-manifest-path`).
 //!
 //! They run without the API server, so what it does for other pods is done here: the defaults that the agent relies on, and a
-//! look at the names that become paths. A pod's uid is the hash of what its file says: one that says otherwise is another pod.
+//! check of the names that become paths. A pod's uid is the hash of what its file says: one that says otherwise is another pod.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::watch_file::DirectoryWatch;
 
 const HASH: &str = "kubernetes.io/config.hash";
 const SOURCE: &str = "kubernetes.io/config.source";
-/// Upstream's agent looks as often, beside being told of changes.
+/// Upstream's agent polls as often, beside being told of changes.
 const PERIOD: Duration = Duration::from_secs(20);
 /// A file that is written in place is empty for a moment, which is no reason to end its pod.
 const SETTLE: Duration = Duration::from_millis(200);
@@ -30,15 +30,15 @@ pub struct Files {
     path: Option<PathBuf>,
     node: String,
     watch: Option<DirectoryWatch>,
-    /// What was wrong at the last look: it is said once.
+    /// What was wrong at the last poll: it is said once.
     complaints: HashSet<String>,
-    next_look: tokio::time::Instant,
+    next_poll: tokio::time::Instant,
 }
 
 impl Files {
     pub fn new(path: Option<PathBuf>, node: &str) -> Files {
-        let next_look = tokio::time::Instant::now();
-        Files { path, node: node.to_owned(), watch: None, complaints: HashSet::new(), next_look }
+        let next_poll = tokio::time::Instant::now();
+        Files { path, node: node.to_owned(), watch: None, complaints: HashSet::new(), next_poll }
     }
 
     /// Resolves when it is time to read again. May be given up and asked anew.
@@ -47,11 +47,11 @@ impl Files {
             return std::future::pending().await;
         }
         if let Some(watch) = &self.watch {
-            let _ = tokio::time::timeout_at(self.next_look, watch.changed()).await;
+            let _ = tokio::time::timeout_at(self.next_poll, watch.changed()).await;
             self.watch = None;
-            self.next_look = self.next_look.min(tokio::time::Instant::now() + SETTLE);
+            self.next_poll = self.next_poll.min(tokio::time::Instant::now() + SETTLE);
         }
-        tokio::time::sleep_until(self.next_look).await;
+        tokio::time::sleep_until(self.next_poll).await;
     }
 
     /// Of two files that name the same pod, the first counts.
@@ -59,7 +59,7 @@ impl Files {
         let Some(path) = &self.path else { return Vec::new() };
         // There may be no such directory yet.
         self.watch = DirectoryWatch::new(path).ok();
-        self.next_look = tokio::time::Instant::now() + PERIOD;
+        self.next_poll = tokio::time::Instant::now() + PERIOD;
         let (mut pods, mut complaints) = (BTreeMap::new(), HashSet::new());
         for file in manifests(path) {
             let text = keelson_formats::text::read(&file).map_err(|error| error.to_string());

@@ -1,4 +1,4 @@
-//! The gRPC health protocol (grpc.health.v1): `Check` must answer SERVING.
+//! The gRPC health protocol (grpc.health.v1): `Check` must respond with SERVING.
 
 use std::net::IpAddr;
 use std::time::Duration;

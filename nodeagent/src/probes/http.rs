@@ -2,7 +2,7 @@
 //! elsewhere is a success with a warning. Certificates are not verified. All as upstream has it.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,9 +11,9 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use keelson_formats::host::without_brackets;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use keelson_process::identity::verifier;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::execution::Outcome;
@@ -151,7 +151,7 @@ async fn talk(action: &HTTPGetAction, target: &Target, timeout: Duration, user_a
         .map_err(|error| error.to_string())?;
     if scheme == "https" {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-        let connector = tokio_rustls::TlsConnector::from(unverified());
+        let connector = tokio_rustls::TlsConnector::from(UNVERIFIED.clone());
         let stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
         exchange(stream, request).await
     } else {
@@ -180,55 +180,11 @@ where
     reply
 }
 
-fn unverified() -> Arc<ClientConfig> {
-    static CONFIG: std::sync::LazyLock<Arc<ClientConfig>> = std::sync::LazyLock::new(|| {
-        let config = ClientConfig::builder()
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyCertificate))
-            .with_no_client_auth();
-        Arc::new(config)
-    });
-    CONFIG.clone()
-}
-
 /// A probe asks whether the container responds, not who it is.
-#[derive(Debug)]
-struct AnyCertificate;
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.supported_schemes()
-    }
-}
+static UNVERIFIED: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| {
+    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier::any_certificate());
+    Arc::new(builder.with_no_client_auth())
+});
 
 // Its name in earlier releases.
 #[doc(hidden)]
@@ -236,29 +192,34 @@ pub use Reply as Answer;
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
-    async fn probe(response: &'static str) -> (Outcome, String) {
+    use super::*;
+
+    async fn listen() -> (TcpListener, u16) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let server = tokio::spawn(async move {
-            let (mut stream, _) = listener.accept().await.expect("a connection");
-            let mut request = vec![0; 4096];
-            let length = stream.read(&mut request).await.expect("a request");
-            stream.write_all(response.as_bytes()).await.expect("an answer");
-            String::from_utf8_lossy(&request[..length]).into_owned()
-        });
-        let action = HTTPGetAction {
-            path: Some("healthz?full".to_owned()),
-            port: IntOrString::Int(i32::from(port)),
-            ..HTTPGetAction::default()
-        };
-        let ip = Some("127.0.0.1".parse().expect("an address"));
-        let outcome = check(&action, ip, port, Duration::from_secs(5)).await;
-        (outcome, server.await.expect("the server ends"))
+        (listener, port)
+    }
+
+    async fn check_at(port: u16, path: Option<&str>) -> Outcome {
+        let action = HTTPGetAction { path: path.map(str::to_owned), ..HTTPGetAction::default() };
+        check(&action, Some([127, 0, 0, 1].into()), port, Duration::from_secs(5)).await
+    }
+
+    /// Returns the request.
+    async fn respond(listener: &TcpListener, response: &str) -> String {
+        let (mut stream, _) = listener.accept().await.expect("a connection");
+        let mut request = vec![0; 4096];
+        let length = stream.read(&mut request).await.expect("a request");
+        stream.write_all(response.as_bytes()).await.expect("a response");
+        String::from_utf8_lossy(&request[..length]).into_owned()
+    }
+
+    async fn probe(response: &str) -> (Outcome, String) {
+        let (listener, port) = listen().await;
+        tokio::join!(check_at(port, Some("healthz?full")), respond(&listener, response))
     }
 
     #[tokio::test]
@@ -276,34 +237,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_redirect_on_the_same_host_is_followed() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let port = listener.local_addr().expect("an address").port();
-        let server = tokio::spawn(async move {
-            let mut lines = Vec::new();
-            for response in ["HTTP/1.1 302 Found\r\nLocation: /b?c\r\n", "HTTP/1.1 503 Busy\r\n"] {
-                let (mut stream, _) = listener.accept().await.expect("a connection");
-                let mut request = vec![0; 4096];
-                let length = stream.read(&mut request).await.expect("a request");
-                stream.write_all(format!("{response}Content-Length: 0\r\n\r\n").as_bytes()).await.expect("an answer");
-                lines.push(String::from_utf8_lossy(&request[..length]).lines().next().unwrap_or_default().to_owned());
-            }
-            lines
-        });
-        let action = HTTPGetAction { path: Some("/a".to_owned()), ..HTTPGetAction::default() };
-        let ip = Some("127.0.0.1".parse().expect("an address"));
-        let outcome = check(&action, ip, port, Duration::from_secs(5)).await;
+        let (listener, port) = listen().await;
+        let server = async {
+            let first = respond(&listener, "HTTP/1.1 302 Found\r\nLocation: /b?c\r\nContent-Length: 0\r\n\r\n").await;
+            [first, respond(&listener, "HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n").await]
+        };
+        let (outcome, requests) = tokio::join!(check_at(port, Some("/a")), server);
         assert_eq!(outcome, Outcome::Failure("HTTP probe failed with statuscode: 503".to_owned()));
-        assert_eq!(server.await.expect("the server ends"), ["GET /a HTTP/1.1", "GET /b?c HTTP/1.1"]);
+        assert_eq!(
+            requests.each_ref().map(|it| it.lines().next()),
+            [Some("GET /a HTTP/1.1"), Some("GET /b?c HTTP/1.1")]
+        );
     }
 
     #[tokio::test]
     async fn a_closed_port_is_named() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let port = listener.local_addr().expect("an address").port();
+        let (listener, port) = listen().await;
         drop(listener);
-        let action = HTTPGetAction::default();
-        let ip = Some("127.0.0.1".parse().expect("an address"));
-        let outcome = check(&action, ip, port, Duration::from_secs(5)).await;
+        let outcome = check_at(port, None).await;
         let want = format!("Get \"http://127.0.0.1:{port}/\": dial tcp 127.0.0.1:{port}: connect: connection refused");
         assert_eq!(outcome, Outcome::Failure(want));
     }

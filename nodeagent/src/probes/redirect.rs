@@ -7,7 +7,7 @@ use url::Url;
 /// More redirects than this are an error.
 const MOST: usize = 10;
 
-/// A redirect that leads nowhere: the place that it named, and why not there.
+/// A redirect that leads nowhere: the URL that it named, and why not there.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DeadEnd {
     pub location: String,

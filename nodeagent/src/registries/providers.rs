@@ -1,4 +1,4 @@
-//! Credential plugins: programs that give the node short-lived passwords for a cloud's registry (KEP-2133).
+//! Credential plugins: binaries that give the node short-lived passwords for a cloud's registry (KEP-2133).
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Mutex;
 
-use super::RegistryAuth;
-use super::pull_secrets;
+use super::{RegistryAuth, pull_secrets};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LONGEST_RESPONSE: u64 = 1 << 20;
@@ -54,7 +53,7 @@ struct Reply {
 }
 
 impl Providers {
-    /// The programs that `file` names lie in `directory`.
+    /// The binaries that `file` names lie in `directory`.
     pub fn read(file: &Path, directory: &Path) -> Result<Providers, BoxError> {
         #[derive(Deserialize)]
         struct File {
@@ -93,7 +92,7 @@ impl Providers {
 
 impl Provider {
     async fn auth(&self, directory: &Path, repository: &str) -> Result<Value, BoxError> {
-        // Held while the program runs: pods that come together ask once.
+        // Held while the binary runs: pods that come together ask once.
         let mut responses = self.responses.lock().await;
         responses.retain(|_, response| response.since.elapsed() < response.life);
         let registry = repository.split('/').next().unwrap_or_default();

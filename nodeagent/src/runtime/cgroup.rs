@@ -2,11 +2,11 @@
 //!
 //! runc makes and removes those of containers. What is here is the pod's, and reading.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::{Error, Resources, Usage};
+use crate::untrusted::if_found;
 
 const DEFAULT_PERIOD: u64 = 100_000;
 
@@ -243,20 +243,14 @@ fn weight(shares: u64) -> u64 {
 }
 
 fn remove_tree(path: &Path) -> Result<(), Error> {
-    let entries = match fs::read_dir(path) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(Error::io("listing cgroup", path)(error)),
-    };
+    let listed = if_found(fs::read_dir(path)).map_err(Error::io("listing cgroup", path))?;
+    let Some(entries) = listed else { return Ok(()) };
     for entry in entries.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&entry.path())?;
         }
     }
-    match fs::remove_dir(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("removing cgroup", path)(error)),
-        _ => Ok(()),
-    }
+    if_found(fs::remove_dir(path)).map(drop).map_err(Error::io("removing cgroup", path))
 }
 
 #[cfg(test)]

@@ -43,11 +43,7 @@ struct Draft {
 }
 
 impl Runtime {
-    /// Its root file system and its place in containerd; nothing runs yet.
-    pub async fn create_container(&self, sandbox: &Sandbox, spec: &ContainerSpec) -> Result<Container, Error> {
-        self.create_container_with(sandbox, spec, Extras::default()).await
-    }
-
+    /// Its root file system and its record in containerd; nothing runs yet.
     pub(crate) async fn create_container_with(
         &self,
         sandbox: &Sandbox,
@@ -65,7 +61,6 @@ impl Runtime {
         extras: Extras,
     ) -> Result<Container, Error> {
         let inner = &self.inner;
-        let containerd = &inner.containerd;
         // The caller's copy may be of before a restart of the agent.
         let sandbox = &inner.table.require_sandbox(&sandbox.id)?;
         if !sandbox.ready {
@@ -138,7 +133,7 @@ impl Runtime {
                 .map_err(|error| Error::InvalidSpec(error.to_string()))?;
             logs::mark_unstarted(&inner.options, &id).map_err(Error::io("marking as not started", &id))?;
             let create = CreateContainerRequest { container: Some(stored) };
-            containerd.containers().create(containerd.request(create)).await.map_err(failed("creating container"))?;
+            inner.containerd.containers().create(create).await.map_err(failed("creating container"))?;
             Ok(record)
         }
         .await;
@@ -208,10 +203,6 @@ impl Runtime {
     }
 
     /// An error leaves the container Exited with reason `StartError` and exit code 128.
-    pub async fn start_container(&self, id: &str) -> Result<Container, Error> {
-        self.start_container_with(id, Redaction::default()).await
-    }
-
     /// `redaction` is applied to the error, which also becomes the message of the container's end.
     pub(crate) async fn start_container_with(&self, id: &str, redaction: Redaction) -> Result<Container, Error> {
         let (runtime, id) = (self.clone(), id.to_string());
@@ -267,7 +258,6 @@ impl Runtime {
 
     async fn run_task(&self, id: &str, record: &ContainerRecord) -> Result<u32, Error> {
         let inner = &self.inner;
-        let containerd = &inner.containerd;
         let mut rootfs = self.snapshot_mounts(id).await?;
         let sandbox = inner.table.require_sandbox(&record.sandbox_id)?;
         let mut shifted = None;
@@ -294,7 +284,7 @@ impl Runtime {
             options: Handler::of_record(&record.runtime).shim_options(inner.options.runc_root.as_deref()),
             ..CreateTaskRequest::default()
         };
-        let created = tokio::time::timeout(CREATE_TIMEOUT, containerd.tasks().create(containerd.request(task))).await;
+        let created = tokio::time::timeout(CREATE_TIMEOUT, inner.containerd.tasks().create(task)).await;
         let timed_out =
             |_| Error::Oci(format!("the OCI runtime did not create the container within {CREATE_TIMEOUT:?}"));
         let pid = match created.map_err(timed_out)? {
@@ -308,7 +298,7 @@ impl Runtime {
         }
         logs::mark_started(&inner.options, id).map_err(Error::io("marking as started", id))?;
         let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
-        let started = containerd.tasks().start(containerd.request(start)).await.map_err(oci_failure)?;
+        let started = inner.containerd.tasks().start(start).await.map_err(oci_failure)?;
         Ok(started.into_inner().pid.max(pid))
     }
 
@@ -318,10 +308,9 @@ impl Runtime {
         if row.container.is_running() {
             self.stop_container(id, Duration::ZERO).await?;
         }
-        let containerd = &self.inner.containerd;
         self.discard_files(id).await?;
         let delete = DeleteContainerRequest { id: id.to_string() };
-        missing_is_fine(containerd.containers().delete(containerd.request(delete)).await, "removing container")?;
+        missing_is_fine(self.inner.containerd.containers().delete(delete).await, "removing container")?;
         logs::remove_streams(&self.inner.options, id)?;
         logs::unlink(&self.inner.options, id, &row.record).map_err(Error::io("removing the log's link of", id))?;
         self.inner.table.remove(id);

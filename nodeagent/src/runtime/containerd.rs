@@ -20,6 +20,8 @@ use containerd_client::services::v1::{
     AbortRequest, CreateNamespaceRequest, CreateRequest, DeleteRequest, ListRequest, ListStatusesRequest, Namespace,
 };
 use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
@@ -33,13 +35,25 @@ const MESSAGE_LIMIT: usize = 16 << 20;
 #[derive(Clone)]
 pub struct Containerd {
     channel: Channel,
-    namespace: MetadataValue<Ascii>,
+    namespace: InNamespace,
+}
+
+/// Names our namespace in each request.
+#[derive(Clone)]
+pub struct InNamespace(MetadataValue<Ascii>);
+
+impl Interceptor for InNamespace {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert("containerd-namespace", self.0.clone());
+        Ok(request)
+    }
 }
 
 macro_rules! service {
     ($name:ident, $client:ident) => {
-        pub fn $name(&self) -> $client<Channel> {
-            $client::new(self.channel.clone()).max_decoding_message_size(MESSAGE_LIMIT)
+        pub fn $name(&self) -> $client<InterceptedService<Channel, InNamespace>> {
+            let client = $client::with_interceptor(self.channel.clone(), self.namespace.clone());
+            client.max_decoding_message_size(MESSAGE_LIMIT)
         }
     };
 }
@@ -53,7 +67,7 @@ impl Containerd {
         let channel = containerd_client::connect(socket).await.map_err(|error| unreachable(&error))?;
         let value =
             namespace.parse().map_err(|_| Error::InvalidSpec(format!("{namespace:?} is no containerd namespace")))?;
-        let containerd = Containerd { channel, namespace: value };
+        let containerd = Containerd { channel, namespace: InNamespace(value) };
         containerd.ensure_namespace(namespace).await?;
         Ok(containerd)
     }
@@ -73,20 +87,14 @@ impl Containerd {
     service!(events, EventsClient);
     service!(images, ImagesClient);
     service!(introspection, IntrospectionClient);
+    service!(leases, LeasesClient);
     service!(snapshots, SnapshotsClient);
     service!(tasks, TasksClient);
     service!(version, VersionClient);
 
-    /// In our namespace.
-    pub fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.metadata_mut().insert("containerd-namespace", self.namespace.clone());
-        request
-    }
-
-    /// In our namespace; what it makes is kept from containerd's garbage collector as long as the lease lives.
+    /// What the request makes is kept from containerd's garbage collector as long as the lease lives.
     pub fn leased<T>(&self, message: T, lease: &Lease) -> Request<T> {
-        let mut request = self.request(message);
+        let mut request = Request::new(message);
         request.metadata_mut().insert("containerd-lease", lease.value.clone());
         request
     }
@@ -99,29 +107,26 @@ impl Containerd {
             labels: [("containerd.io/gc.expire".to_string(), expiry.to_string())].into(),
         };
         let id = request.id.clone();
-        LeasesClient::new(self.channel.clone())
-            .create(self.request(request))
-            .await
-            .map_err(failed("creating lease"))?;
+        self.leases().create(request).await.map_err(failed("creating lease"))?;
         let value = id.parse().map_err(|_| Error::InvalidSpec(format!("lease id {id:?}")))?;
         Ok(Lease { id, value })
     }
 
     /// Those of an agent before this one, which nobody will release, and with them what was half pulled.
     pub async fn drop_leases(&self) -> Result<(), Error> {
-        let mut leases = LeasesClient::new(self.channel.clone());
-        let listed = leases.list(self.request(ListRequest { filters: Vec::new() })).await;
+        let mut leases = self.leases();
+        let listed = leases.list(ListRequest { filters: Vec::new() }).await;
         let listed = listed.map_err(failed("listing leases"))?.into_inner().leases;
         for lease in listed.into_iter().filter(|lease| lease.id.starts_with(OURS)) {
             let request = DeleteRequest { id: lease.id, sync: false };
-            missing_is_fine(leases.delete(self.request(request)).await, "removing lease")?;
+            missing_is_fine(leases.delete(request).await, "removing lease")?;
         }
         let mut content = self.content();
-        let listed = content.list_statuses(self.request(ListStatusesRequest { filters: Vec::new() })).await;
+        let listed = content.list_statuses(ListStatusesRequest { filters: Vec::new() }).await;
         let listed = listed.map_err(failed("listing unfinished content"))?.into_inner().statuses;
         for unfinished in listed.into_iter().filter(|status| status.r#ref.starts_with(OURS)) {
             let request = AbortRequest { r#ref: unfinished.r#ref };
-            missing_is_fine(content.abort(self.request(request)).await, "dropping unfinished content")?;
+            missing_is_fine(content.abort(request).await, "dropping unfinished content")?;
         }
         Ok(())
     }
@@ -130,13 +135,13 @@ impl Containerd {
     pub async fn collect_garbage(&self) -> Result<(), Error> {
         // No call asks for just that.
         let request = DeleteRequest { id: self.lease("collect").await?.id, sync: true };
-        let deleted = LeasesClient::new(self.channel.clone()).delete(self.request(request)).await;
+        let deleted = self.leases().delete(request).await;
         deleted.map(drop).map_err(failed("collecting garbage"))
     }
 
     pub async fn release(&self, lease: Lease) {
         let request = DeleteRequest { id: lease.id, sync: false };
-        if let Err(status) = LeasesClient::new(self.channel.clone()).delete(self.request(request)).await {
+        if let Err(status) = self.leases().delete(request).await {
             tracing::debug!(%status, "cannot delete a lease; it expires by itself");
         }
     }

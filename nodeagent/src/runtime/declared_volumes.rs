@@ -2,10 +2,9 @@
 //! it also where its root is read-only.
 
 use std::collections::HashMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
 
 use containerd_client::types::Mount as SnapshotMount;
 

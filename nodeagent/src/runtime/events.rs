@@ -76,13 +76,12 @@ pub type Subscription = tonic::Streaming<containerd_client::types::Envelope>;
 impl Runtime {
     /// When it responds, nothing that happens from then on is missed.
     ///
-    /// containerd answers a subscription with its first event and not before, so one is published until it comes.
+    /// containerd responds to a subscription with its first event and not before, so one is published until it comes.
     pub(super) async fn subscribe(&self) -> Result<Subscription, Error> {
-        let containerd = &self.inner.containerd;
         let namespace = &self.inner.options.namespace;
         let filters = [EXIT_TOPIC, HELLO_TOPIC].map(|topic| format!("topic==\"{topic}\",namespace==\"{namespace}\""));
-        let mut events = containerd.events();
-        let request = containerd.request(SubscribeRequest { filters: filters.to_vec() });
+        let mut events = self.inner.containerd.events();
+        let request = SubscribeRequest { filters: filters.to_vec() };
         let mut call = std::pin::pin!(events.subscribe(request));
         let refused = failed("subscribing to events");
         for _ in 0..HELLO_LIMIT {
@@ -91,7 +90,7 @@ impl Runtime {
             }
             let event = containerd_client::to_any(&TaskExit::default());
             let hello = PublishRequest { topic: HELLO_TOPIC.into(), event: Some(event) };
-            containerd.events().publish(containerd.request(hello)).await.map_err(failed("publishing an event"))?;
+            self.inner.containerd.events().publish(hello).await.map_err(failed("publishing an event"))?;
         }
         Err(refused(tonic::Status::deadline_exceeded("no event of our own came back")))
     }
@@ -212,8 +211,7 @@ impl Runtime {
         let paths = vec![format!("extensions.{EXIT}")];
         let request =
             UpdateContainerRequest { container: Some(stored), update_mask: Some(prost_types::FieldMask { paths }) };
-        let containerd = &self.inner.containerd;
-        containerd.containers().update(containerd.request(request)).await.map_err(failed("updating container"))?;
+        self.inner.containerd.containers().update(request).await.map_err(failed("updating container"))?;
         Ok(())
     }
 }
@@ -259,11 +257,7 @@ fn end_of_log(path: &Path) -> String {
             message.push('\n');
         }
     }
-    let mut cut = message.len().saturating_sub(FALLBACK_BYTES);
-    while !message.is_char_boundary(cut) {
-        cut += 1;
-    }
-    message.split_off(cut)
+    message.split_off(message.ceil_char_boundary(message.len().saturating_sub(FALLBACK_BYTES)))
 }
 
 #[cfg(test)]

@@ -2,6 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use containerd_client::services::v1::{
@@ -9,14 +12,16 @@ use containerd_client::services::v1::{
     StartRequest, WaitRequest,
 };
 use oci_spec::runtime::{Process, Spec};
+use parking_lot::Mutex;
 use prost_types::Any;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
-use super::{Error, Event, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, random_id};
+use super::{Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, random_id};
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
 const READ_SIZE: usize = 16 << 10;
@@ -67,8 +72,7 @@ impl Resizer {
             width: size.width.into(),
             height: size.height.into(),
         };
-        let containerd = &self.runtime.inner.containerd;
-        missing_is_fine(containerd.tasks().resize_pty(containerd.request(request)).await, "resizing terminal")
+        missing_is_fine(self.runtime.inner.containerd.tasks().resize_pty(request).await, "resizing terminal")
             .map(|_| ())
     }
 }
@@ -117,8 +121,7 @@ impl ExecGuard {
             return Ok(code);
         }
         let request = WaitRequest { container_id: self.container_id.clone(), exec_id: self.exec_id.clone() };
-        let containerd = &self.runtime.inner.containerd;
-        let response = containerd.tasks().wait(containerd.request(request)).await;
+        let response = self.runtime.inner.containerd.tasks().wait(request).await;
         let code = response.map_err(failed("waiting for command"))?.into_inner().exit_status as i32;
         self.exit = Some(code);
         Ok(code)
@@ -140,14 +143,14 @@ impl Drop for ExecGuard {
                     signal: nix::libc::SIGKILL as u32,
                     all: false,
                 };
-                let killed = containerd.tasks().kill(containerd.request(kill)).await;
+                let killed = containerd.tasks().kill(kill).await;
                 if killed.is_ok() {
                     let wait = WaitRequest { container_id: container_id.clone(), exec_id: exec_id.clone() };
-                    let _ = containerd.tasks().wait(containerd.request(wait)).await;
+                    let _ = containerd.tasks().wait(wait).await;
                 }
             }
             let delete = DeleteProcessRequest { container_id, exec_id };
-            let _ = containerd.tasks().delete_process(containerd.request(delete)).await;
+            let _ = containerd.tasks().delete_process(delete).await;
             let _ = fs::remove_dir_all(directory);
         });
     }
@@ -176,10 +179,7 @@ impl Runtime {
         if let Some(stderr) = pipes.stderr {
             tokio::spawn(forward(stderr, sender, Output::Stderr));
         }
-        let stdin = pipes.stdin.map(|pipe| {
-            let close = CloseStdin::of(&resizer);
-            Box::new(Stdin { pipe, close }) as Box<dyn AsyncWrite + Send + Unpin>
-        });
+        let stdin = pipes.stdin.map(|pipe| Box::new(Stdin { pipe, close: Some(resizer.clone()) }) as _);
         Ok(Session { stdin, output, ends_with_input: false, control: Control { resizer, end: End::Exec(guard) } })
     }
 
@@ -202,14 +202,10 @@ impl Runtime {
             let stdout = collect(pipes.stdout);
             let stderr = collect(pipes.stderr);
             let exit_code = guard.wait().await?;
-            let both = async { tokio::join!(stdout.finish(), stderr.finish()) };
-            let (stdout, stderr) = both.await;
+            let (stdout, stderr) = tokio::join!(stdout.finish(), stderr.finish());
             Ok(ExecResult { exit_code, stdout, stderr })
         };
-        match tokio::time::timeout(timeout, run).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(Error::ExecTimeout(timeout)),
-        }
+        tokio::time::timeout(timeout, run).await.unwrap_or(Err(Error::ExecTimeout(timeout)))
     }
 
     /// Goes on to its end if it is given up: the shim waits half a minute for the reader of a pipe that has gone, and nothing
@@ -267,20 +263,18 @@ impl Runtime {
         // Ours are open before the shim's, so that none of its opens waits.
         let read = |path: Option<PathBuf>| path.map(|path| open_reader(&path)).transpose();
         let (stdout, stderr) = (read(stdout)?, read(stderr)?);
-        let containerd = &self.inner.containerd;
-        containerd.tasks().exec(containerd.request(request)).await.map_err(exec_failure)?;
+        self.inner.containerd.tasks().exec(request).await.map_err(exec_failure)?;
         // Opened for both: the shim opens its reading end on start, in its own time.
         let stdin = stdin.map(|path| open_writer(&path)).transpose()?;
-        let mut start = containerd.request(StartRequest { container_id: spec.container_id.clone(), exec_id });
+        let mut start = tonic::Request::new(StartRequest { container_id: spec.container_id.clone(), exec_id });
         start.set_timeout(START_TIMEOUT);
-        containerd.tasks().start(start).await.map_err(exec_failure)?;
+        self.inner.containerd.tasks().start(start).await.map_err(exec_failure)?;
         Ok((guard, Pipes { stdin, stdout, stderr }))
     }
 
     async fn process_of(&self, id: &str) -> Result<Process, Error> {
-        let containerd = &self.inner.containerd;
         let request = GetContainerRequest { id: id.to_string() };
-        let response = containerd.containers().get(containerd.request(request)).await;
+        let response = self.inner.containerd.containers().get(request).await;
         let container = response.map_err(failed("reading container"))?.into_inner().container.unwrap_or_default();
         let spec = container.spec.unwrap_or_default();
         let spec: Spec = serde_json::from_slice(&spec.value)
@@ -305,7 +299,7 @@ impl Runtime {
             true => {
                 let path = logs::directory(&self.inner.options, container_id).join("stdin");
                 let pipe = open_writer(&path)?;
-                let close = if row.record.stdin_once { CloseStdin::of(&resizer) } else { CloseStdin(None) };
+                let close = row.record.stdin_once.then(|| resizer.clone());
                 Some(Box::new(Stdin { pipe, close }) as Box<dyn AsyncWrite + Send + Unpin>)
             }
             false => None,
@@ -322,10 +316,8 @@ impl Runtime {
         let (runtime, id) = (self.clone(), container_id.to_string());
         let ended = async move {
             while runtime.inner.table.row(&id).is_some_and(|row| row.container.is_running()) {
-                match events.recv().await {
-                    Some(Event::ContainerExited { .. } | Event::Resync) => {}
-                    Some(_) => {}
-                    None => return,
+                if events.recv().await.is_none() {
+                    return;
                 }
             }
         };
@@ -386,12 +378,12 @@ async fn forward(mut pipe: pipe::Receiver, sender: mpsc::Sender<Output>, kind: f
 
 /// What a stream says is taken, and what is past the limit dropped: the command never waits for us.
 struct Collected {
-    task: tokio::task::JoinHandle<()>,
-    text: std::sync::Arc<parking_lot::Mutex<Vec<u8>>>,
+    task: AbortOnDropHandle<()>,
+    text: Arc<Mutex<Vec<u8>>>,
 }
 
 fn collect(pipe: Option<impl AsyncRead + Send + Unpin + 'static>) -> Collected {
-    let text = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let text = Arc::new(Mutex::new(Vec::new()));
     let shared = text.clone();
     let task = tokio::spawn(async move {
         let Some(mut pipe) = pipe else { return };
@@ -402,70 +394,44 @@ fn collect(pipe: Option<impl AsyncRead + Send + Unpin + 'static>) -> Collected {
             text.extend_from_slice(&buffer[..count.min(room)]);
         }
     });
-    Collected { task, text }
+    Collected { task: AbortOnDropHandle::new(task), text }
 }
 
 impl Collected {
     async fn finish(mut self) -> Vec<u8> {
-        if tokio::time::timeout(DRAIN_LIMIT, &mut self.task).await.is_err() {
-            self.task.abort();
-        }
+        // If it still runs then, it is aborted with `self`.
+        let _ = tokio::time::timeout(DRAIN_LIMIT, &mut self.task).await;
         std::mem::take(&mut *self.text.lock())
-    }
-}
-
-impl Drop for Collected {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Tells the shim, which holds the pipe open too, that there is no more.
-struct CloseStdin(Option<(Runtime, String, String)>);
-
-impl CloseStdin {
-    fn of(resizer: &Resizer) -> Self {
-        CloseStdin(Some((resizer.runtime.clone(), resizer.container_id.clone(), resizer.exec_id.clone())))
     }
 }
 
 struct Stdin {
     pipe: pipe::Sender,
-    close: CloseStdin,
+    /// Whose input is closed at the shim, which holds the pipe open too, when this is dropped.
+    close: Option<Resizer>,
 }
 
 impl Drop for Stdin {
     fn drop(&mut self) {
-        let Some((runtime, container_id, exec_id)) = self.close.0.take() else { return };
+        let Some(Resizer { runtime, container_id, exec_id, .. }) = self.close.take() else { return };
         let Ok(handle) = tokio::runtime::Handle::try_current() else { return };
         handle.spawn(async move {
-            let containerd = &runtime.inner.containerd;
             let request = CloseIoRequest { container_id, exec_id, stdin: true };
-            let _ = containerd.tasks().close_io(containerd.request(request)).await;
+            let _ = runtime.inner.containerd.tasks().close_io(request).await;
         });
     }
 }
 
 impl AsyncWrite for Stdin {
-    fn poll_write(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-        bytes: &[u8],
-    ) -> std::task::Poll<std::io::Result<usize>> {
-        std::pin::Pin::new(&mut self.pipe).poll_write(context, bytes)
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<std::io::Result<usize>> {
+        Pin::new(&mut self.pipe).poll_write(context, bytes)
     }
 
-    fn poll_flush(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<std::io::Result<()>> {
-        std::pin::Pin::new(&mut self.pipe).poll_flush(context)
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.pipe).poll_flush(context)
     }
 
-    fn poll_shutdown(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<std::io::Result<()>> {
-        std::pin::Pin::new(&mut self.pipe).poll_shutdown(context)
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.pipe).poll_shutdown(context)
     }
 }

@@ -178,7 +178,7 @@ pub fn validate_flag(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Looks anew each time, so that a runtime needs no restart after it is installed.
+/// Searches anew each time, so that a runtime needs no restart after it is installed.
 pub struct Handlers<'a> {
     configured: &'a BTreeMap<String, String>,
     directories: Vec<PathBuf>,

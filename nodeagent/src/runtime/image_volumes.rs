@@ -35,7 +35,7 @@ impl Runtime {
         };
         // One from before a restart may show layers that have been replaced since.
         self.remove_snapshot(&key).await?;
-        let viewed = inner.containerd.snapshots().view(inner.containerd.request(request)).await;
+        let viewed = inner.containerd.snapshots().view(request).await;
         let mounts = viewed.map_err(failed("preparing snapshot"))?.into_inner().mounts;
         let target = target.to_owned();
         super::blocking(move || mounting::mount_snapshot(&mounts, &target).map_err(Error::io("mounting", &target)))

@@ -22,6 +22,8 @@ use sha2::Digest;
 
 use super::record::ContainerRecord;
 use super::{Error, Options};
+use crate::percent::escape;
+use crate::untrusted::if_found;
 
 const LOGGER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/logger"));
 
@@ -93,10 +95,7 @@ pub(super) fn discard(record: &ContainerRecord) -> io::Result<()> {
 }
 
 fn remove_if_there(file: &Path) -> io::Result<()> {
-    match fs::remove_file(file) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    if_found(fs::remove_file(file)).map(drop)
 }
 
 fn link_path(options: &Options, id: &str, record: &ContainerRecord) -> PathBuf {
@@ -110,10 +109,7 @@ fn link_path(options: &Options, id: &str, record: &ContainerRecord) -> PathBuf {
 
 pub fn remove_streams(options: &Options, id: &str) -> Result<(), Error> {
     let directory = directory(options, id);
-    match fs::remove_dir_all(&directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("removing", directory)(error)),
-        _ => Ok(()),
-    }
+    if_found(fs::remove_dir_all(&directory)).map(drop).map_err(Error::io("removing", directory))
 }
 
 pub fn directory(options: &Options, id: &str) -> PathBuf {
@@ -162,18 +158,6 @@ fn binary_uri(logger: &Path, arguments: &[(&str, String)]) -> String {
     format!("binary://{}?{}", escape(&logger.display().to_string()), query.join("&"))
 }
 
-/// What may stand in a path and in a query stays, the rest is %-escaped.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' | b'~' => escaped.push(byte as char),
-            _ => escaped.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    escaped
-}
-
 fn start_logger(logger: &Path, arguments: &[(&str, String)], stdout: &Path, stderr: &Path) -> Result<(), Error> {
     let open = |path: &Path| -> Result<File, Error> {
         OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open(path).map_err(Error::io("opening", path))
@@ -190,7 +174,7 @@ fn start_logger(logger: &Path, arguments: &[(&str, String)], stdout: &Path, stde
         command.pre_exec(move || {
             // Away from our terminal and our group: what ends us does not end it.
             nix::unistd::setsid()?;
-            // First out of the way of the places that they go to.
+            // First out of the way of the paths that they go to.
             let mut moved = [0; 2];
             for (slot, number) in moved.iter_mut().zip(numbers) {
                 *slot = nix::libc::fcntl(number, nix::libc::F_DUPFD, 10);

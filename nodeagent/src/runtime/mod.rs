@@ -82,7 +82,7 @@ struct Inner {
     cgroups: cgroup::Cgroups,
     counts_swap: bool,
     limits: oci::HostLimits,
-    /// The logger's program.
+    /// The logger's binary.
     logger: PathBuf,
     table: table::Table,
     /// Where the pods' addresses have to be; empty where the network's plugins alone know.
@@ -98,11 +98,7 @@ struct Inner {
 
 impl Runtime {
     /// Connects, takes up what runs, imports the pause image. Fails when containerd is not there.
-    pub async fn connect(options: Options) -> Result<Runtime, Error> {
-        Self::connect_on(options, std::net::Ipv4Addr::LOCALHOST.into()).await
-    }
-
-    /// The same on a node whose first address is `node_ip`.
+    /// `node_ip` is the node's first address.
     pub(crate) async fn connect_on(options: Options, node_ip: std::net::IpAddr) -> Result<Runtime, Error> {
         let containerd = containerd::Containerd::connect(&options.endpoint, &options.namespace).await?;
         let cgroups = cgroup::Cgroups::discover()?;
@@ -165,7 +161,7 @@ impl Runtime {
         self.inner.network.ready().await.map_err(|error| error.to_string())
     }
 
-    /// Has every pod's plugins look whether its network is as they made it. Ours puts back what the node's tables have lost.
+    /// Has every pod's plugins check whether its network is as they made it. Ours puts back what the node's tables have lost.
     pub async fn check_networks(&self) {
         let sandboxes = self.inner.table.sandboxes();
         for sandbox in sandboxes.iter().filter(|sandbox| sandbox.ready && !sandbox.host_network) {

@@ -17,7 +17,7 @@ pub struct Options {
     pub snapshotter: String,
     /// The OCI runtime's state directory; `None` leaves containerd's default.
     pub runc_root: Option<PathBuf>,
-    /// Kept over a reboot, on a file system that programs may run from: the logger. E.g. `/var/lib/keelson/node1`.
+    /// Kept over a reboot, on a file system that binaries may run from: the logger. E.g. `/var/lib/keelson/node1`.
     pub data_dir: PathBuf,
     /// Lost on reboot: network namespaces, shared memory, exec pipes. E.g. `/run/keelson/node1`.
     pub state_dir: PathBuf,

@@ -16,12 +16,11 @@ use super::{ContainerState, Error, Exit, Runtime, container, events, image_volum
 impl Runtime {
     /// Makes the table agree with containerd; ends that nobody saw are settled on the way.
     pub(super) async fn recover(&self) -> Result<(), Error> {
-        let containerd = &self.inner.containerd;
         let request = ListContainersRequest { filters: vec![format!("labels.\"{KIND}\"")] };
-        let listed = containerd.containers().list(containerd.request(request)).await;
+        let listed = self.inner.containerd.containers().list(request).await;
         let stored = listed.map_err(failed("listing containers"))?.into_inner().containers;
         let request = ListTasksRequest { filter: String::new() };
-        let listed = containerd.tasks().list(containerd.request(request)).await;
+        let listed = self.inner.containerd.tasks().list(request).await;
         let tasks = listed.map_err(failed("listing tasks"))?.into_inner().tasks;
         // Of a list, containerd gives a task's id in one field or in the other.
         let tasks: HashMap<String, Process> = tasks

@@ -18,13 +18,12 @@ impl Runtime {
     pub async fn limit_container(&self, id: &str, resources: &Resources) -> Result<(), Error> {
         let resources = serde_json::to_vec(&oci::updated_resources(resources, self.inner.counts_swap)?)
             .map_err(|error| Error::InvalidSpec(error.to_string()))?;
-        let containerd = &self.inner.containerd;
         let request = UpdateTaskRequest {
             container_id: id.to_string(),
             resources: Some(Any { type_url: RESOURCES_TYPE.into(), value: resources }),
             ..UpdateTaskRequest::default()
         };
-        containerd.tasks().update(containerd.request(request)).await.map_err(oci_failure)?;
+        self.inner.containerd.tasks().update(request).await.map_err(oci_failure)?;
         Ok(())
     }
 }

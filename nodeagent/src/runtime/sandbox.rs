@@ -11,6 +11,7 @@ use containerd_client::services::v1::{
     WaitRequest,
 };
 use containerd_client::types::Mount;
+use nix::libc::SIGKILL;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::json;
 use tonic::Code;
@@ -23,6 +24,7 @@ use super::{
     user_namespace,
 };
 use crate::network;
+use crate::untrusted::if_found;
 
 const DELETE_ATTEMPTS: u32 = 5;
 /// Of a pod's shared memory, as upstream has it.
@@ -42,10 +44,6 @@ impl Runtime {
     ///
     /// A caller that is no longer interested does not stop it half way: the sandbox is then among
     /// [`Runtime::sandboxes`].
-    pub async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<Sandbox, Error> {
-        self.create_sandbox_with(spec, PodDetails::default()).await
-    }
-
     pub(crate) async fn create_sandbox_with(&self, spec: &SandboxSpec, details: PodDetails) -> Result<Sandbox, Error> {
         let (runtime, spec) = (self.clone(), spec.clone());
         super::to_the_end(async move {
@@ -210,18 +208,16 @@ impl Runtime {
             .stored(id, &pause.reference, &inner.options.snapshotter, &oci, inner.options.runc_root.as_deref())
             .map_err(|error| Error::InvalidSpec(error.to_string()))?;
         let create = CreateContainerRequest { container: Some(stored) };
-        let containerd = &inner.containerd;
-        containerd.containers().create(containerd.request(create)).await.map_err(failed("creating container"))?;
+        inner.containerd.containers().create(create).await.map_err(failed("creating container"))?;
         Ok(rootfs)
     }
 
     async fn start_pause(&self, id: &str, handler: &Handler, rootfs: Vec<Mount>) -> Result<u32, Error> {
-        let containerd = &self.inner.containerd;
         let options = handler.shim_options(self.inner.options.runc_root.as_deref());
         let task = CreateTaskRequest { container_id: id.to_string(), rootfs, options, ..CreateTaskRequest::default() };
-        let created = containerd.tasks().create(containerd.request(task)).await.map_err(oci_failure)?;
+        let created = self.inner.containerd.tasks().create(task).await.map_err(oci_failure)?;
         let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
-        containerd.tasks().start(containerd.request(start)).await.map_err(oci_failure)?;
+        self.inner.containerd.tasks().start(start).await.map_err(oci_failure)?;
         Ok(created.into_inner().pid)
     }
 
@@ -282,11 +278,10 @@ impl Runtime {
 
     /// Every step is fine with what is gone already.
     pub(super) async fn tear_down_sandbox(&self, id: &str, host_network: bool) -> Result<(), Error> {
-        let containerd = &self.inner.containerd;
         let pause = async {
             self.stop_pause(id).await?;
             let delete = DeleteContainerRequest { id: id.to_string() };
-            missing_is_fine(containerd.containers().delete(containerd.request(delete)).await, "removing container")?;
+            missing_is_fine(self.inner.containerd.containers().delete(delete).await, "removing container")?;
             self.remove_snapshot(id).await
         };
         let (detached, removed) = tokio::join!(self.detach(id, host_network), pause);
@@ -306,33 +301,26 @@ impl Runtime {
 
     /// Nothing of the pod's runs any more: no reason to be gentle.
     async fn stop_pause(&self, id: &str) -> Result<(), Error> {
-        let containerd = &self.inner.containerd;
-        let kill = KillRequest {
-            container_id: id.to_string(),
-            signal: nix::libc::SIGKILL as u32,
-            all: false,
-            ..KillRequest::default()
-        };
-        if missing_is_fine(containerd.tasks().kill(containerd.request(kill)).await, "killing sandbox")?.is_some() {
+        let kill = KillRequest { container_id: id.to_string(), signal: SIGKILL as u32, ..KillRequest::default() };
+        if missing_is_fine(self.inner.containerd.tasks().kill(kill).await, "killing sandbox")?.is_some() {
             let wait = WaitRequest { container_id: id.to_string(), exec_id: String::new() };
-            missing_is_fine(containerd.tasks().wait(containerd.request(wait)).await, "waiting for sandbox")?;
+            missing_is_fine(self.inner.containerd.tasks().wait(wait).await, "waiting for sandbox")?;
         }
         self.delete_task(id).await
     }
 
     /// Waits until the task has ended where it still runs.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), Error> {
-        let containerd = &self.inner.containerd;
         for attempt in 1.. {
             let delete = DeleteTaskRequest { container_id: id.to_string() };
-            match containerd.tasks().delete(containerd.request(delete)).await {
+            match self.inner.containerd.tasks().delete(delete).await {
                 // A task on its way out is refused in one way or the other.
                 Err(status)
                     if attempt < DELETE_ATTEMPTS
                         && matches!(status.code(), Code::FailedPrecondition | Code::Unknown) =>
                 {
                     let wait = WaitRequest { container_id: id.to_string(), exec_id: String::new() };
-                    missing_is_fine(containerd.tasks().wait(containerd.request(wait)).await, "waiting for task")?;
+                    missing_is_fine(self.inner.containerd.tasks().wait(wait).await, "waiting for task")?;
                 }
                 outcome => return missing_is_fine(outcome, "removing task").map(|_| ()),
             }
@@ -355,10 +343,7 @@ impl Runtime {
     pub(super) fn unmount_shared_memory(&self, id: &str) -> Result<(), Error> {
         let path = self.shared_memory(id);
         while umount2(&path, MntFlags::MNT_DETACH).is_ok() {}
-        match fs::remove_dir(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("removing", &path)(error)),
-            _ => Ok(()),
-        }
+        if_found(fs::remove_dir(&path)).map(drop).map_err(Error::io("removing", &path))
     }
 }
 

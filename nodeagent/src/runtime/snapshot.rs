@@ -26,8 +26,7 @@ impl Runtime {
             parent: parent.to_string(),
             labels: HashMap::from(LABELS.map(|label| (label.to_string(), "agent".to_string()))),
         };
-        let containerd = &self.inner.containerd;
-        let response = containerd.snapshots().prepare(containerd.request(request)).await;
+        let response = self.inner.containerd.snapshots().prepare(request).await;
         // A layer's directory has gone since it was checked, and perhaps others with it.
         if response.as_ref().is_err_and(|status| status.message().contains("no such file or directory")) {
             self.inner.images.forget_checks();
@@ -37,8 +36,7 @@ impl Runtime {
 
     pub(super) async fn snapshot_mounts(&self, key: &str) -> Result<Vec<Mount>, Error> {
         let request = MountsRequest { snapshotter: self.inner.options.snapshotter.clone(), key: key.to_string() };
-        let containerd = &self.inner.containerd;
-        let response = containerd.snapshots().mounts(containerd.request(request)).await;
+        let response = self.inner.containerd.snapshots().mounts(request).await;
         Ok(response.map_err(failed("reading mounts"))?.into_inner().mounts)
     }
 
@@ -46,8 +44,7 @@ impl Runtime {
     pub(super) async fn remove_snapshot(&self, key: &str) -> Result<(), Error> {
         let request =
             RemoveSnapshotRequest { snapshotter: self.inner.options.snapshotter.clone(), key: key.to_string() };
-        let containerd = &self.inner.containerd;
-        let response = containerd.snapshots().remove(containerd.request(request)).await;
+        let response = self.inner.containerd.snapshots().remove(request).await;
         missing_is_fine(response, "removing snapshot").map(|_| ())
     }
 
@@ -57,8 +54,7 @@ impl Runtime {
             snapshotter: self.inner.options.snapshotter.clone(),
             filters: vec![format!("labels.\"{OWNER}\"")],
         };
-        let containerd = &self.inner.containerd;
-        let response = containerd.snapshots().list(containerd.request(request)).await;
+        let response = self.inner.containerd.snapshots().list(request).await;
         let mut stream = response.map_err(failed("listing snapshots"))?.into_inner();
         let mut orphans = Vec::new();
         while let Some(part) = stream.message().await.map_err(failed("listing snapshots"))? {

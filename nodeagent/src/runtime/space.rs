@@ -9,7 +9,7 @@ use containerd_client::services::v1::snapshots::UsageRequest;
 
 use super::containerd::missing_is_fine;
 use super::{Container, Error, Runtime};
-use crate::untrusted::{self, Handle, Mounts};
+use crate::untrusted::{self, Handle, Mounts, if_found};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
@@ -27,10 +27,7 @@ impl Space {
     /// Of everything below a directory that lies on its disk. What goes away meanwhile counts nothing.
     pub fn below(directory: &Path) -> io::Result<Space> {
         let mut space = Space::default();
-        let top = match Handle::open_unfollowed(directory) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(space),
-            top => top?,
-        };
+        let Some(top) = if_found(Handle::open_unfollowed(directory))? else { return Ok(space) };
         untrusted::walk(&top, Mounts::Skip, |file, _| {
             // In units of 512 bytes, whatever the file system's own are.
             space.bytes += file.metadata().blocks() * 512;
@@ -54,8 +51,7 @@ impl Runtime {
     pub async fn written(&self, container: &Container) -> Result<Space, Error> {
         let snapshotter = self.inner.options.snapshotter.clone();
         let request = UsageRequest { snapshotter, key: container.id.clone() };
-        let containerd = &self.inner.containerd;
-        let response = containerd.snapshots().usage(containerd.request(request)).await;
+        let response = self.inner.containerd.snapshots().usage(request).await;
         let written = missing_is_fine(response, "measuring snapshot")?.map(|response| response.into_inner());
         Ok(written.map_or_else(Space::default, |usage| Space {
             bytes: u64::try_from(usage.size).unwrap_or_default(),

@@ -131,7 +131,7 @@ pub enum Event {
         pod_uid: String,
         sandbox_id: String,
     },
-    /// Events may have been lost (containerd restarted, or this receiver was slow): look at everything again.
+    /// Events may have been lost (containerd restarted, or this receiver was slow): read everything again.
     Resync,
 }
 

@@ -28,10 +28,8 @@ impl Runtime {
             }
         }
         self.signal(id, Signal::SIGKILL as i32, true).await?;
-        match self.wait_for_exit(id, KILL_LIMIT).await? {
-            Some(container) => Ok(container),
-            None => Err(Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed"))),
-        }
+        let ended = self.wait_for_exit(id, KILL_LIMIT).await?;
+        ended.ok_or_else(|| Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))
     }
 
     /// `None` when it still runs at the end of `limit`.
@@ -48,10 +46,7 @@ impl Runtime {
                 }
             }
         };
-        match tokio::time::timeout(limit, wait).await {
-            Ok(outcome) => outcome.map(Some),
-            Err(_) => Ok(None),
-        }
+        tokio::time::timeout(limit, wait).await.ok().transpose()
     }
 
     pub async fn kill_container(&self, id: &str, signal: i32) -> Result<(), Error> {
@@ -62,8 +57,7 @@ impl Runtime {
     /// To a container that has ended is no error.
     async fn signal(&self, id: &str, signal: i32, all: bool) -> Result<(), Error> {
         let kill = KillRequest { container_id: id.to_string(), exec_id: String::new(), signal: signal as u32, all };
-        let containerd = &self.inner.containerd;
-        missing_is_fine(containerd.tasks().kill(containerd.request(kill)).await, "killing container").map(|_| ())
+        missing_is_fine(self.inner.containerd.tasks().kill(kill).await, "killing container").map(|_| ())
     }
 }
 

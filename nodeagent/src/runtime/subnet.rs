@@ -18,15 +18,11 @@ impl Runtime {
         ips
     }
 
-    /// Traffic for `subnet`, and for no other, comes to this node. Sandboxes with an address outside are no longer ready:
+    /// Traffic for `subnets`, and for no other, comes to this node. Sandboxes with an address outside are no longer ready:
     /// to their pods it is as if they had died.
-    pub fn keep_pods_in(&self, subnet: IpNet) {
-        self.keep_pods_in_all(&[subnet]);
-    }
-
-    /// The same with a subnet of each family. A sandbox from before the second one stays as it is.
+    /// There is a subnet of each family. A sandbox from before the second one stays as it is.
     pub(crate) fn keep_pods_in_all(&self, subnets: &[IpNet]) {
-        // Said before the sandboxes are looked at: one that is being made looks after it is ready.
+        // Said before the sandboxes are checked: one that is being made checks after it is ready.
         let before = std::mem::replace(&mut *self.inner.pod_subnets.lock(), subnets.to_vec());
         if before != subnets {
             self.retire_misplaced();

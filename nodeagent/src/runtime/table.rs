@@ -8,7 +8,7 @@ use tokio::sync::broadcast;
 use super::record::ContainerRecord;
 use super::{Container, ContainerFilter, Error, Event, Sandbox};
 
-/// A receiver that is further behind than this is told to look at everything again.
+/// A receiver that is further behind than this is told to read everything again.
 const EVENT_BACKLOG: usize = 1024;
 
 pub struct Table {

@@ -7,6 +7,7 @@ use futures::Stream;
 use keelson_wire::node::{ExecInput, ExecOutput, exec_input, exec_output};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 
 use crate::runtime::{Output, Resizer, Session, TerminalSize};
@@ -24,7 +25,7 @@ pub fn stream(
 ) -> impl Stream<Item = Result<ExecOutput, Status>> + Send {
     let stdin = session.stdin.take();
     let (closed, closing) = oneshot::channel();
-    let input = AbortOnDrop(tokio::spawn(feed(inputs, stdin, session.resizer(), closed)));
+    let input = AbortOnDropHandle::new(tokio::spawn(feed(inputs, stdin, session.resizer(), closed)));
     let ends_with_input = session.ends_with_input;
     let mut over = Box::pin(async move {
         if !ends_with_input || closing.await.is_err() {
@@ -92,13 +93,5 @@ async fn feed(
             }
             _ => {}
         }
-    }
-}
-
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }

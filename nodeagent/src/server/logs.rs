@@ -32,7 +32,7 @@ pub struct Reading {
 pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>) -> io::Result<()> {
     let Reading { container, mut renderer, tail, follow } = reading;
     let path = container.log_path.clone();
-    // Watches from before the first look, so that no change falls between.
+    // Watches from before the first read, so that no change falls between.
     let watch = match (follow, path.parent()) {
         (true, Some(directory)) => Some(DirectoryWatch::new(directory)?),
         _ => None,

@@ -26,6 +26,9 @@ use crate::context::Context;
 use crate::pods::dispatcher::Directory;
 use crate::usage::Meter;
 
+#[doc(hidden)]
+pub use crate::released::{open, open_with};
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot listen at {address}: {source}")]
@@ -34,28 +37,7 @@ pub enum Error {
     Identity(#[from] identity::Error),
 }
 
-/// Opens the port; the future serves until the process stops.
-pub async fn open(
-    context: Context,
-    directory: Directory,
-    address: SocketAddr,
-    files: &TlsFiles,
-) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
-    open_with(context, directory, Arc::default(), address, files).await
-}
-
-/// The same with a meter that runs: only that can tell rates.
-pub async fn open_with(
-    context: Context,
-    directory: Directory,
-    meter: Arc<Meter>,
-    address: SocketAddr,
-    files: &TlsFiles,
-) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
-    open_traced(context, directory, meter, address, files, None).await
-}
-
-/// The same with the directory of the agent's spans.
+/// Opens the port; the future serves until the process stops. `traces` is the directory of the agent's spans.
 pub(crate) async fn open_traced(
     context: Context,
     directory: Directory,

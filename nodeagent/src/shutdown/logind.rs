@@ -9,12 +9,12 @@ use tokio::process::{Child, Command};
 
 const MANAGER: [&str; 3] = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
 
-fn start(program: &str, arguments: &[&str]) -> Result<Child, BoxError> {
-    let mut command = Command::new(program);
+fn start(binary: &str, arguments: &[&str]) -> Result<Child, BoxError> {
+    let mut command = Command::new(binary);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // SAFETY: one system call, which allocates nothing. It keeps the program from outliving an agent that is killed.
+    // SAFETY: one system call, which allocates nothing. It keeps the process from outliving an agent that is killed.
     unsafe { command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(nix::sys::signal::SIGKILL)?)) };
-    command.spawn().map_err(|error| format!("cannot run {program}: {error}").into())
+    command.spawn().map_err(|error| format!("cannot run {binary}: {error}").into())
 }
 
 async fn property(name: &str) -> Result<String, BoxError> {

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 use crate::context::Context;
 use crate::pods::dispatcher::Directory;
-use crate::pods::mail::Mail;
 use crate::pods::memory::{PodVerdict, TERMINATED};
+use crate::pods::message::Message;
 use crate::{events, spec};
 
 const RETRY: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ impl Warden {
             refused: false,
         };
         for pod in left() {
-            self.directory.send(spec::uid(&pod), Mail::Condemned(verdict.clone())).await;
+            self.directory.send(spec::uid(&pod), Message::Condemned(verdict.clone())).await;
         }
         while begun.elapsed() < grace && !left().is_empty() {
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -8,6 +8,7 @@ mod handle;
 mod tree;
 
 use std::io;
+use std::path::PathBuf;
 
 pub use handle::Handle;
 pub use tree::{Mounts, is_too_deep, remove_tree, walk};
@@ -23,7 +24,30 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     result.await.map_err(|_| io::Error::other("the thread panicked"))
 }
 
+/// None where the file or directory does not exist.
+pub fn if_found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
 /// `/proc/self/mountinfo`. The source of a subPath stands in it under a name that a pod chose, which need not be UTF-8.
 pub fn mount_table() -> io::Result<String> {
     Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned())
+}
+
+/// The fifth field of a line of mountinfo, with its octal escapes resolved.
+pub fn mount_point(line: &str) -> Option<PathBuf> {
+    let field = line.split(' ').nth(4)?;
+    let mut path = String::with_capacity(field.len());
+    let mut rest = field;
+    while let Some(position) = rest.find('\\') {
+        path.push_str(&rest[..position]);
+        let code = rest.get(position + 1..position + 4)?;
+        path.push(char::from(u8::from_str_radix(code, 8).ok()?));
+        rest = &rest[position + 4..];
+    }
+    path.push_str(rest);
+    Some(PathBuf::from(path))
 }

@@ -11,6 +11,7 @@ use nix::fcntl::renameat;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::Handle;
+use crate::untrusted::if_found;
 
 /// Directories in directories that a walk enters. Each holds two descriptors meanwhile.
 const MAX_DEPTH: usize = 512;
@@ -43,10 +44,7 @@ pub fn walk(root: &Handle, mounts: Mounts, mut visit: impl FnMut(&Handle, &Path)
 
 /// Removes `path` and all below it, however deep. One that is not there is no error. A mount is never entered: it is an error.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
-    let root = match Handle::open_unfollowed(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        root => root?,
-    };
+    let Some(root) = if_found(Handle::open_unfollowed(path))? else { return Ok(()) };
     if !root.metadata().is_dir() {
         return std::fs::remove_file(path);
     }

@@ -13,7 +13,7 @@ use std::path::{Component, Path, PathBuf};
 
 use jiff::Timestamp;
 
-use crate::untrusted::{self, Handle, Mounts};
+use crate::untrusted::{self, Handle, Mounts, if_found};
 
 const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";
@@ -69,10 +69,7 @@ pub fn write(directory: &Path, payload: &Payload) -> Result<bool, Error> {
         return Err(error);
     }
     let new_data = directory.join(NEW_DATA);
-    match std::fs::remove_file(&new_data) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed("remove", &new_data)(error)),
-        _ => {}
-    }
+    if_found(std::fs::remove_file(&new_data)).map_err(failed("remove", &new_data))?;
     symlink(&set, &new_data).map_err(failed("link", &new_data))?;
     keelson_files::Volatile.rename(&new_data, &directory.join(DATA)).map_err(failed("rename", &new_data))?;
     link_visible(directory, payload)?;

@@ -4,7 +4,6 @@
 //! API server has of a volume decides: a directory goes only when its volume was deleted and says that it waits for that, so
 //! an agent that was killed, or that knows nothing, does it again or leaves it.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -13,6 +12,7 @@ use keelson_objects::storage::directories::{FINALIZER, NODE, PROVISIONER};
 use keelson_objects::storage::{PROVISIONED_BY, VOLUME_PROTECTION};
 
 use super::{CLAIMS, Failure};
+use crate::untrusted::if_found;
 
 /// Whoever a pod runs as may write.
 const MODE: u32 = 0o777;
@@ -105,10 +105,7 @@ pub(crate) fn links_of(pod_directory: &Path) -> Vec<PathBuf> {
 /// All that pods of the node have mounted by a link.
 pub(super) fn links(root_directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut targets = Vec::new();
-    let pods = match std::fs::read_dir(root_directory.join("pods")) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(targets),
-        pods => pods?,
-    };
+    let Some(pods) = if_found(std::fs::read_dir(root_directory.join("pods")))? else { return Ok(targets) };
     for pod in pods {
         targets.extend(links_of(&pod?.path()));
     }

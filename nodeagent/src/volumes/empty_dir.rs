@@ -1,6 +1,6 @@
 //! emptyDir: a directory that lives and dies with its pod, on the node's disk or in memory.
 //!
-//! It gets its mode and group before it shows under its name, and never again: what programs make of them stays.
+//! It gets its mode and group before it shows under its name, and never again: what processes make of them stays.
 
 use std::fs::{DirBuilder, Permissions};
 use std::io::ErrorKind;

@@ -10,8 +10,6 @@ pub mod directories;
 mod empty_dir;
 mod host_path;
 pub mod kernel;
-pub mod kubelet_directory;
-pub mod local_volumes;
 pub mod mounts;
 mod nfs;
 pub mod ownership;
@@ -28,6 +26,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod, Volume};
 use crate::environment::ConfigError;
 use crate::spec;
 use directories::Directories;
+
+pub use crate::machine::kubelet_directory;
 
 /// Below a pod's `volumes`: links to the volumes that claims and drivers give it.
 const CLAIMS: &str = "keelson.dev~claim";
@@ -215,4 +215,4 @@ impl From<Failure> for Problem {
 
 // Its name in earlier releases.
 #[doc(hidden)]
-pub use local_volumes as keeper;
+pub use crate::released::local_volumes as keeper;

@@ -7,8 +7,9 @@ use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
 
-use super::{claimed, kernel, kubelet_directory, sub_paths};
+use super::{claimed, kernel, sub_paths};
 use crate::environment::{Budget, ConfigError, expansion};
+use crate::machine::kubelet_directory;
 use crate::runtime::{Device, Mount, MountPropagation};
 use crate::spec;
 

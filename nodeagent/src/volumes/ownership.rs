@@ -94,7 +94,7 @@ mod tests {
         std::fs::create_dir(&inside).expect("made");
         let closed = |path: &Path| File::options().create_new(true).write(true).mode(0o600).open(path).expect("made");
         let group = closed(&outside).metadata().expect("there").gid();
-        // They make the time long between a look at the file and its change.
+        // They make the time long between a check of the file and its change.
         (0..500).for_each(|number| drop(closed(&inside.join(number.to_string()))));
         let (fresh, swapped) = (root.path().join("fresh"), inside.join("swapped"));
         std::thread::scope(|scope| {

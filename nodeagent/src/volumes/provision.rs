@@ -1,4 +1,4 @@
-//! Creates the directory of a volume once, and never an empty one in the place of one that is gone.
+//! Creates the directory of a volume once, and never an empty one instead of one that is gone.
 //!
 //! The node's disk cannot tell the two apart, since it may be new, or not mounted. So the PersistentVolume says it: the provisioner
 //! sets [`CREATE`] to `true`, and the agent sets it to `false` before any pod has the directory. To set it to `true` again is to

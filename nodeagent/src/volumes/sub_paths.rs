@@ -1,5 +1,5 @@
 //! A subPath is checked by its name, and another container of the pod may put a link in its place a moment later. So what was
-//! checked is opened without following links, and bound to a place that no pod can reach.
+//! checked is opened without following links, and bound to a path that no pod can reach.
 
 use std::fs::{self, File, Permissions};
 use std::io;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::Failure;
+use crate::untrusted::{mount_point, mount_table};
 
 /// What a tmpfs is like when it is new.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,7 +57,7 @@ pub fn unmount_below(directory: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         real => real?,
     };
-    let table = crate::untrusted::mount_table()?;
+    let table = mount_table()?;
     let mut points: Vec<PathBuf> =
         table.lines().filter_map(mount_point).filter(|point| point.starts_with(directory)).collect();
     points.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
@@ -70,21 +71,6 @@ pub fn unmount_below(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The fifth field of a line of mountinfo, with its octal escapes resolved.
-pub(super) fn mount_point(line: &str) -> Option<PathBuf> {
-    let field = line.split(' ').nth(4)?;
-    let mut path = String::with_capacity(field.len());
-    let mut rest = field;
-    while let Some(position) = rest.find('\\') {
-        path.push_str(&rest[..position]);
-        let code = rest.get(position + 1..position + 4)?;
-        path.push(char::from(u8::from_str_radix(code, 8).ok()?));
-        rest = &rest[position + 4..];
-    }
-    path.push_str(rest);
-    Some(PathBuf::from(path))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,12 +80,5 @@ mod tests {
         assert_eq!(Options::default().text(), "");
         let all = Options { size: Some(1024), mode: Some(0o2777), group: Some(7) };
         assert_eq!(all.text(), "size=1024,mode=2777,gid=7");
-    }
-
-    #[test]
-    fn mount_points_are_read_with_their_escapes() {
-        let line = r"36 35 98:0 / /mnt/with\040space rw,noatime - tmpfs tmpfs rw";
-        assert_eq!(mount_point(line), Some(PathBuf::from("/mnt/with space")));
-        assert_eq!(mount_point("36 35"), None);
     }
 }

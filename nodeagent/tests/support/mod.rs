@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nodeagent::runtime::{Container, ContainerSpec, DnsConfig, Options, PodIdentity, Runtime, Sandbox, SandboxSpec};
 use serde_json::json;
@@ -94,7 +94,7 @@ impl Node {
             .spawn()
             .expect("start containerd");
         self.containerd = Some(child);
-        until("containerd answers", || self.ctr(&["version"]).is_ok());
+        keelson_wait::blocking("containerd responds", || self.ctr(&["version"]).is_ok());
     }
 
     pub fn kill_containerd(&mut self) {
@@ -258,23 +258,6 @@ pub async fn exited(runtime: &Runtime, id: &str) -> Container {
     .expect("the container ends")
 }
 
-/// Looks again and again until it is so.
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "not so in time: {what}");
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
-}
-
-pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "not so in time: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// The text of a log, without times and tags.
 pub fn log_text(container: &Container) -> String {
     let text = fs::read_to_string(&container.log_path).unwrap_or_default();
@@ -292,16 +275,18 @@ pub fn digest(data: &[u8]) -> String {
     format!("sha256:{}", hex::encode(sha2::Sha256::digest(data)))
 }
 
+fn append(archive: &mut tar::Builder<Vec<u8>>, path: &str, data: &[u8], mode: u32) {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(data.len() as u64);
+    header.set_mode(mode);
+    archive.append_data(&mut header, path, data).expect("append");
+}
+
 pub fn busybox() -> TestImage {
-    let program = fs::read("/bin/busybox").expect("busybox-static is installed");
+    let binary = fs::read("/bin/busybox").expect("busybox-static is installed");
     let mut archive = tar::Builder::new(Vec::new());
-    let mut add = |path: &str, data: &[u8], mode: u32| {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(data.len() as u64);
-        header.set_mode(mode);
-        archive.append_data(&mut header, path, data).expect("append");
-    };
-    add("bin/busybox", &program, 0o755);
+    let mut add = |path: &str, data: &[u8], mode: u32| append(&mut archive, path, data, mode);
+    add("bin/busybox", &binary, 0o755);
     add("etc/passwd", b"root:x:0:0:root:/root:/bin/sh\nweb:x:101:102:web:/:/bin/sh\n", 0o644);
     add("etc/group", b"root:x:0:\nweb:x:102:\n", 0o644);
     let applets = [
@@ -353,12 +338,7 @@ impl TestImage {
         })
         .to_string();
         let mut archive = tar::Builder::new(Vec::new());
-        let mut add = |path: &str, data: &[u8]| {
-            let mut header = tar::Header::new_gnu();
-            header.set_size(data.len() as u64);
-            header.set_mode(0o644);
-            archive.append_data(&mut header, path, data).expect("append");
-        };
+        let mut add = |path: &str, data: &[u8]| append(&mut archive, path, data, 0o644);
         add("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#);
         add("index.json", index.as_bytes());
         for blob in [&self.layer, &self.config, &self.manifest] {
@@ -400,7 +380,7 @@ impl Registry {
             .stderr(Stdio::null())
             .spawn()
             .expect("start docker-registry");
-        until("the registry listens", || std::net::TcpStream::connect(&host).is_ok());
+        keelson_wait::blocking("the registry listens", || std::net::TcpStream::connect(&host).is_ok());
         Registry { child, host, _directory: directory }
     }
 

@@ -6,10 +6,11 @@ use keelson_routing::middleware::Variables;
 use keelson_routing::path::Path;
 use keelson_routing::rule::{Redirect, Rule};
 
-use super::body::Content;
+use super::download::Content;
+use super::failure::{BAD_PATH, Failure};
 use super::headers::Client;
 use super::peer::Peer;
-use super::replies::{BAD_PATH, Failure, redirect};
+use super::replies::redirect;
 
 /// A URL may name `$request_uri` any number of times.
 const LONGEST_LOCATION: usize = 128 << 10;

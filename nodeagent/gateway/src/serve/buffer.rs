@@ -16,8 +16,8 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncSeekExt, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
+use super::failure::{BAD_BODY, Failure, LATE_BODY, TOO_LARGE};
 use super::lingering::Lingering;
-use super::replies::{BAD_BODY, Failure, LATE_BODY, TOO_LARGE};
 
 /// A larger body goes to a file, in pieces of this size.
 const IN_MEMORY: usize = 64 << 10;

@@ -1,18 +1,14 @@
-//! Compresses responses with gzip while they stream.
+//! Decides which responses are compressed with gzip, and gives them the headers for that.
 
-use std::io::Write as _;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http::header::{self, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, Response};
-use http_body::{Body as _, Frame};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use http_body::Body as _;
+use tokio::sync::Semaphore;
 
-use super::body::{Content, Polled, Streamed};
+use super::download::{Compressed, Content};
 use super::headers::items;
 
 /// Each holds some 300 kB. Further responses are sent as they are.
@@ -47,16 +43,7 @@ pub fn apply(response: Response<Content>, is_accepted: bool, compressors: &Arc<S
             match is_worth_it.then(|| compressors.clone().try_acquire_owned().ok()).flatten() {
                 Some(permit) => {
                     describe(&mut parts.headers);
-                    let encoder = GzEncoder::new(Vec::new(), Compression::fast());
-                    let (is_flushed, is_finished) = (true, false);
-                    Content::Compressed(Box::new(Compressed {
-                        body,
-                        encoder,
-                        is_flushed,
-                        is_finished,
-                        trailers: None,
-                        _permit: permit,
-                    }))
+                    Content::Compressed(Box::new(Compressed::new(body, permit)))
                 }
                 None => Content::Streamed(body),
             }
@@ -74,44 +61,5 @@ fn describe(headers: &mut HeaderMap) {
     let strong = headers.get(header::ETAG).map(HeaderValue::as_bytes).filter(|tag| tag.starts_with(b"\""));
     if let Some(weak) = strong.and_then(|tag| HeaderValue::try_from([b"W/", tag].concat()).ok()) {
         headers.insert(header::ETAG, weak);
-    }
-}
-
-pub struct Compressed {
-    body: Streamed,
-    encoder: GzEncoder<Vec<u8>>,
-    is_flushed: bool,
-    is_finished: bool,
-    trailers: Option<HeaderMap>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl Compressed {
-    pub fn poll(&mut self, context: &mut Context<'_>) -> Polled {
-        while !self.is_finished {
-            match self.body.poll(context) {
-                Poll::Pending if self.is_flushed => return Poll::Pending,
-                // The client gets all that the backend has sent so far.
-                Poll::Pending => {
-                    self.encoder.flush()?;
-                    self.is_flushed = true;
-                }
-                Poll::Ready(frame) => match frame.transpose()?.map(Frame::into_data) {
-                    Some(Ok(data)) => {
-                        self.encoder.write_all(&data)?;
-                        self.is_flushed = false;
-                    }
-                    last => {
-                        self.trailers = last.and_then(|frame| frame.err()?.into_trailers().ok());
-                        self.encoder.try_finish()?;
-                        self.is_finished = true;
-                    }
-                },
-            }
-            if !self.encoder.get_ref().is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(self.encoder.get_mut()).into()))));
-            }
-        }
-        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 }

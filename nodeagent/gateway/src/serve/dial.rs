@@ -5,18 +5,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 
 use ipnet::IpNet;
+use keelson_process::identity::verifier;
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::ServerName;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 
-use super::listener::tune;
+use super::socket::tune;
 
 /// The node proxy applies NetworkPolicies to packets with this mark, although they are the node's own.
 const MARK: u32 = 0x1000;
@@ -73,7 +73,7 @@ pub async fn encrypt(
     http2: bool,
 ) -> io::Result<Box<dyn Stream>> {
     static CONNECTORS: LazyLock<[TlsConnector; 2]> =
-        LazyLock::new(|| connectors(&any_certificate(), &Resumption::default()));
+        LazyLock::new(|| connectors(&verifier::any_certificate(), &Resumption::default()));
     Ok(Box::new(CONNECTORS[usize::from(http2)].connect(name, stream).await?))
 }
 
@@ -85,48 +85,4 @@ pub fn connectors(verifier: &Arc<dyn ServerCertVerifier>, resumption: &Resumptio
         (configuration.alpn_protocols, configuration.resumption) = (vec![protocol.into()], resumption.clone());
         TlsConnector::from(Arc::new(configuration))
     })
-}
-
-pub fn any_certificate() -> Arc<dyn ServerCertVerifier> {
-    Arc::new(AnyCertificate(aws_lc_rs::default_provider().signature_verification_algorithms))
-}
-
-/// The signature of a key that nobody vouches for proves nothing, and to check it rustls would have to parse the certificate,
-/// which it cannot for version 1.
-#[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
 }

@@ -15,13 +15,14 @@ use keelson_routing::rule::{Protocol, Settings, Timeouts};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::backend::{Backend, Endpoint};
-use super::body::{Content, Progress, Stage, Streamed, Upload};
+use super::download::{Content, Streamed};
+use super::failure::{BAD_BODY, Failure, LATE_BODY, TOO_LARGE};
 use super::headers::{self, Client, REMEMBERED};
 use super::limiter::Admitted;
 use super::peer::{Peer, Record};
 use super::pool::Lease;
-use super::replies::{BAD_BODY, Failure, LATE_BODY, TOO_LARGE};
 use super::socket::Handle;
+use super::upload::{Progress, Stage, Upload};
 use super::verify::Untrusted;
 
 pub const ATTEMPTS: usize = 4;

@@ -6,10 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{StatusCode, Version};
+use keelson_formats::host::without_brackets;
 use keelson_routing::rule::{Cookie, Settings};
 
+use super::failure::Failure;
 use super::peer::Peer;
-use super::replies::Failure;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -89,7 +90,7 @@ pub fn client(headers: &HeaderMap, peer: &Peer) -> Client {
 /// Some proxies add the port, or brackets.
 fn address_of(hop: &str) -> Option<IpAddr> {
     let with_port = || hop.parse::<SocketAddr>().ok().map(|socket| socket.ip());
-    hop.trim_matches(['[', ']']).parse().ok().or_else(with_port)
+    without_brackets(hop).parse().ok().or_else(with_port)
 }
 
 pub fn is_allowed(settings: &Settings, client: IpAddr) -> bool {

@@ -10,7 +10,7 @@ use keelson_routing::middleware::Limits;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::replies::Failure;
+use super::failure::Failure;
 use super::slots::host_of;
 
 /// Of one namespace, so that a flood of addresses at one tenant makes no other forget its clients.

@@ -6,16 +6,15 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
+use super::socket::tune;
 use super::{Server, connection};
 
 const BACKLOG: i32 = 4096;
-/// After this long the kernel gives up a peer that acknowledges nothing or reads nothing.
-pub(super) const DEAD_PEER: Duration = Duration::from_secs(120);
 
 /// The port closes when this is dropped. Connections that it has accepted go on.
 pub struct Listener {
@@ -57,13 +56,6 @@ impl Drop for Listener {
     fn drop(&mut self) {
         self.accepting.abort();
     }
-}
-
-/// Accepted sockets inherit these options.
-pub(super) fn tune(socket: &Socket) -> io::Result<()> {
-    socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(DEAD_PEER / 2).with_interval(DEAD_PEER / 8))?;
-    socket.set_tcp_user_timeout(Some(DEAD_PEER))
 }
 
 pub(super) fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {

@@ -10,9 +10,9 @@ use keelson_routing::rule::{Rule, Timeouts};
 use tokio::time::timeout;
 
 use super::backend::Backend;
-use super::body::{Source, Upload};
 use super::lingering::{self, Lingering};
 use super::tee::{self, Branch};
+use super::upload::{Source, Upload};
 use super::{Purpose, Server, forward, headers};
 
 /// What a request takes of its namespace's allowance, so that 256 can be under way.

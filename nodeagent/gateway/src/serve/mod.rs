@@ -2,12 +2,14 @@
 
 mod asked;
 pub mod backend;
-mod body;
 mod buffer;
 mod client_auth;
+mod client_certificate;
 mod compress;
 mod connection;
 pub mod dial;
+mod download;
+mod failure;
 mod forward;
 mod headers;
 mod limiter;
@@ -34,6 +36,7 @@ mod tests;
 mod tls;
 pub mod turns;
 pub mod udp;
+mod upload;
 mod verify;
 
 use std::collections::{BTreeMap, HashMap};

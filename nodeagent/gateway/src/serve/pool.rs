@@ -16,10 +16,9 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 
-use super::body::Upload;
 use super::dial::{self, MOST_HEADER_BYTES, Stream};
-use super::listener::DEAD_PEER;
-use super::socket::{Handle, Socket};
+use super::socket::{DEAD_PEER, Handle, Socket};
+use super::upload::Upload;
 use super::{Server, verify};
 
 const MOST_IDLE: usize = 256;

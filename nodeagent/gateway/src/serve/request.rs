@@ -13,14 +13,16 @@ use keelson_routing::path::Path;
 use keelson_routing::rule::Settings;
 
 use super::asked::Asked;
-use super::body::{Content, Download, Source, Upload};
+use super::download::{Content, Download};
+use super::failure::{BAD_PATH, Failure, MISCONFIGURED, TOO_LARGE};
 use super::forward::{self, Outgoing};
 use super::lingering::Lingering;
 use super::peer::Record;
-use super::replies::{BAD_PATH, Failure, MISCONFIGURED, TOO_LARGE, empty, redirect, text};
+use super::replies::{empty, redirect, text};
 use super::routing::{self, Routed};
 use super::sign_on::{self, Verdict};
 use super::tee::Tee;
+use super::upload::{Source, Upload};
 use super::{client_auth, compress, headers, mirror};
 
 const CHALLENGES: &str = "/.well-known/acme-challenge/";

@@ -10,8 +10,8 @@ use keelson_routing::path::Path;
 use keelson_routing::rule::{Filters, Rule, Weighted};
 
 use super::backend::Backend;
+use super::failure::{Failure, MISDIRECTED};
 use super::peer::Peer;
-use super::replies::{Failure, MISDIRECTED};
 use super::tls::Greeting;
 use super::{Purpose, Routes, SignOnKey, choose, headers};
 

@@ -12,9 +12,11 @@ use tokio::time::timeout;
 
 use super::asked::Asked;
 use super::backend::Backend;
-use super::body::{Content, Upload};
+use super::download::Content;
+use super::failure::Failure;
 use super::peer::Record;
-use super::replies::{Failure, redirect, text};
+use super::replies::{redirect, text};
+use super::upload::Upload;
 use super::{forward, headers, lingering};
 
 /// Whatever goes wrong, the request does not pass, and gets what nginx gives it.
@@ -58,8 +60,8 @@ pub async fn ask(
     record: &mut Record,
 ) -> Result<Verdict, Failure> {
     server.open(timeouts.connect).await.map_err(|why| Failure(FAILED, why))?;
-    let question = subrequest(sign_on, &asked.variables(request))?;
-    let outcome = forward::call(question, server, &[], timeouts, asked.client, record).await;
+    let outgoing = subrequest(sign_on, &asked.variables(request))?;
+    let outcome = forward::call(outgoing, server, &[], timeouts, asked.client, record).await;
     let (response, lease, _) = outcome.map_err(|Failure(status, _)| match status {
         StatusCode::GATEWAY_TIMEOUT => Failure(FAILED, "the server of auth-url did not respond in time"),
         _ => Failure(FAILED, "the server of auth-url cannot be reached, or sent no valid response"),

@@ -10,11 +10,19 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::listener::DEAD_PEER;
+/// After this long the kernel gives up a peer that acknowledges nothing or reads nothing.
+pub const DEAD_PEER: Duration = Duration::from_secs(120);
+
+/// Accepted sockets inherit these options.
+pub fn tune(socket: &socket2::Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(DEAD_PEER / 2).with_interval(DEAD_PEER / 8))?;
+    socket.set_tcp_user_timeout(Some(DEAD_PEER))
+}
 
 pub struct Socket(Arc<Mutex<TcpStream>>);
 

@@ -74,13 +74,7 @@ impl Gateway {
             "metadata": { "namespace": "shop", "name": "web", "annotations": annotations.collect::<Value>() },
             "spec": { "ingressClassName": "ours", "rules": [{ "host": "shop.test", "http": { "paths": paths } }] },
         });
-        let class = json!({ "metadata": { "name": "ours" }, "spec": { "controller": keelson_routing::CONTROLLER } });
-        let objects = Objects {
-            ingress_classes: vec![serde_json::from_str(&class.to_string()).expect("a class")],
-            ingresses: vec![serde_json::from_value(ingress).expect("an Ingress")],
-            ..Objects::default()
-        };
-        let mut table = plan(&objects, &Default::default()).table;
+        let mut table = plan(&site::objects(&[ingress]), &Default::default()).table;
         let frontend = table.frontends.remove(&Site { address: None, port }).expect("a port of Ingresses");
         table.frontends.insert(Site { address: None, port: 0 }, frontend);
         let target = table.rules().find_map(|rule| rule.backends.first()?.target.clone()).expect("a backend");

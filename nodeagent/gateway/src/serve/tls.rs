@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::server::StartHandshake;
 
-use super::client_auth::{Asking, Presented};
+use super::client_certificate::{Asking, Presented};
 use super::dial::Stream;
 use super::{Secrets, Server};
 

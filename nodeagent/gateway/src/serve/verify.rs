@@ -8,14 +8,13 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use keelson_client::ObjectKey;
+use keelson_process::identity::verifier;
 use keelson_routing::backend_tls::{AltName, Validation};
 use keelson_routing::middleware::Authority;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::RootCertStore;
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio_rustls::TlsConnector;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -28,11 +27,9 @@ const NOT_SIGNED: Untrusted =
     Untrusted("the backend's certificate has expired, or is of no CA of its BackendTLSPolicy");
 const OTHER_NAME: Untrusted = Untrusted("the backend's certificate has no name that its BackendTLSPolicy asks for");
 
-static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
-/// Policies of different namespaces may have the same hostname, so no session is kept under it.
+/// They leave the chain to [`check`]. Policies of different namespaces may have the same hostname, so no session is kept under it.
 static CONNECTORS: LazyLock<[TlsConnector; 2]> =
-    LazyLock::new(|| dial::connectors(&(Arc::new(KeyHolder) as _), &Resumption::disabled()));
+    LazyLock::new(|| dial::connectors(&verifier::checking(|_| Ok(())), &Resumption::disabled()));
 static SYSTEM: LazyLock<RootCertStore> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -79,8 +76,14 @@ fn check(
     let is_pinned = fields.validity().is_valid() && authorities.iter().any(|authority| authority.has(leaf));
     let mut roots = authorities.iter().map(|it| it.roots()).chain(validation.trusts_system.then(|| &*SYSTEM));
     let signs = |roots| {
-        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, UnixTime::now(), ALGORITHMS.all)
-            .is_ok()
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            roots,
+            intermediates,
+            UnixTime::now(),
+            verifier::algorithms().all,
+        )
+        .is_ok()
     };
     if !is_pinned && !roots.any(signs) {
         return Err(NOT_SIGNED);
@@ -98,43 +101,4 @@ fn check(
         }),
     };
     if has_name { Ok(()) } else { Err(OTHER_NAME) }
-}
-
-/// Leaves the chain to [`check`].
-#[derive(Debug)]
-struct KeyHolder;
-
-impl ServerCertVerifier for KeyHolder {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &ALGORITHMS)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &ALGORITHMS)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ALGORITHMS.supported_schemes()
-    }
 }

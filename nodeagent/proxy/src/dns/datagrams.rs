@@ -1,6 +1,6 @@
-//! The server's listener for datagrams: a thread of its own, so that no other work of the process keeps a question waiting.
+//! The server's listener for datagrams: a thread of its own, so that no other work of the process keeps a query waiting.
 //!
-//! The last byte of a client's address chooses the socket that gets its questions, and the sockets are served in turn. So a
+//! The last byte of a client's address chooses the socket that gets its queries, and the sockets are served in turn. So a
 //! pod that asks without end fills its own queue, and the others find theirs empty.
 
 use std::io;
@@ -17,11 +17,11 @@ use super::server::{Server, Step, Transport};
 
 /// One for each value of a byte.
 const SOCKETS: usize = 256;
-/// Questions of one socket that are answered in a row.
+/// Queries of one socket that are served in a row.
 const IN_A_ROW: usize = 32;
-/// A longer question has no place in a datagram that is not fragmented.
+/// A longer query does not fit into a datagram that is not fragmented.
 const LONGEST: usize = 1500;
-/// Questions that wait at one socket: the kernel's default has room for some hundred.
+/// Queries that wait at one socket: the kernel's default has room for some hundred.
 const BUFFER: usize = 512 << 10;
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 
@@ -48,7 +48,7 @@ fn bind_one(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     Ok(socket.into())
 }
 
-/// The kernel numbers the sockets of an address as they are bound, and asks this program for a packet's number.
+/// The kernel numbers the sockets of an address as they are bound, and asks this BPF program for a packet's number.
 fn choose_by_client(socket: &std::net::UdpSocket) -> io::Result<()> {
     let last_byte = if socket.local_addr()?.is_ipv4() { 15 } else { 23 };
     let step = |code: u32, k: i32| sock_filter { code: code as u16, jt: 0, jf: 0, k: k as u32 };
@@ -99,7 +99,7 @@ fn serve_some(server: &Server, socket: &Arc<UdpSocket>) -> io::Result<()> {
     let mut out = Vec::with_capacity(LONGEST);
     for _ in 0..IN_A_ROW {
         let (length, client) = socket.try_recv_from(&mut packet)?;
-        match server.answer(&packet[..length], Transport::Datagram, &mut out) {
+        match server.respond(&packet[..length], Transport::Datagram, &mut out) {
             Step::Nothing => {}
             Step::Send => send(socket, &out, client),
             Step::Ask(open) => {

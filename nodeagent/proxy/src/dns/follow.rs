@@ -20,7 +20,7 @@ use crate::context::Context;
 const FILE: &str = "names.json";
 /// The copy on disk is so old at most, and is written no more often.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
-/// Changes that are made at once; in between, questions are answered.
+/// Changes that are made at once; in between, queries are served.
 const CHUNK: usize = 256;
 
 /// What changes in the index. All changes from nothing are a whole index.
@@ -165,7 +165,7 @@ fn rebuild(context: &Context, server: &Server) {
     })
     .expect("nothing fails in memory");
     index.is_complete = true;
-    // To take the old one apart takes its time, in which questions are answered.
+    // To take the old one apart takes its time, in which queries are served.
     let old = std::mem::replace(&mut *server.index.write(), index);
     drop(old);
 }

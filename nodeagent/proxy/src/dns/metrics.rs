@@ -6,7 +6,7 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use keelson_process::metrics::{Buckets, Counters, Gauges, Histograms};
 
-use super::question::Question;
+use super::request::Request;
 
 const SERVER: &str = "dns://:53";
 const ZONE: &str = ".";
@@ -45,9 +45,9 @@ pub struct Query {
 }
 
 impl Query {
-    pub fn begin(question: &Question, protocol: &'static str, bytes: usize) -> Query {
+    pub fn begin(request: &Request, protocol: &'static str, bytes: usize) -> Query {
         use RecordType::*;
-        let kind = match question.kind() {
+        let kind = match request.kind() {
             kind @ (A | AAAA | CNAME | MX | NS | PTR | SOA | SRV | TXT | ANY | HTTPS | DS | DNSKEY | AXFR | IXFR) => {
                 kind.into()
             }
@@ -55,7 +55,7 @@ impl Query {
         };
         REQUESTS.inc(&[SERVER, ZONE, protocol, kind]);
         REQUEST_SIZE.observe(&[SERVER, ZONE, protocol], bytes as f64);
-        if question.is_dnssec_ok() {
+        if request.is_dnssec_ok() {
             DNSSEC_REQUESTS.inc(&[SERVER, ZONE]);
         }
         Query { protocol, began: Instant::now() }

@@ -1,22 +1,21 @@
-//! The cluster's DNS server on this node: it answers pods of the node at the address that their resolv.conf names.
+//! The cluster's DNS server on this node: it serves pods of the node at the address that their resolv.conf names.
 //!
-//! What the cluster has is answered from an index that follows the cluster ([`cluster`]); everything else is asked of the
+//! What the cluster has is served from an index that follows the cluster ([`cluster`]); everything else is asked of the
 //! servers that the node itself has ([`others`]). Both work without an API server, with what was known last.
 //!
 //! It uses hickory's packets and not its server, so that a response is encoded once for all clients, and each pod has a queue of
 //! its own.
 
 mod address;
-mod answer;
 mod cluster;
 mod datagrams;
-mod domain;
 mod follow;
 mod listening;
 mod metrics;
 mod others;
-mod question;
 mod records;
+mod request;
+mod response;
 mod rules;
 mod server;
 mod shares;
@@ -31,14 +30,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use keelson_process::BoxError;
 use tokio::runtime::Handle;
 
-use crate::Options;
 use crate::context::Context;
-pub use address::remove as remove_address;
+use crate::options::Options;
 use cluster::zone::Zone;
-pub use others::StubDomain;
 use others::{Others, Servers};
-pub use rules::TABLE;
 use server::Server;
+
+pub use address::remove as remove_address;
+pub use rules::TABLE;
 
 pub const PORT: u16 = 53;
 

@@ -1,4 +1,4 @@
-//! From records to an answer that is encoded once.
+//! From records to a response that is encoded once.
 
 use std::net::IpAddr;
 
@@ -6,8 +6,8 @@ use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder, BinEncodable as _, BinEncoder};
 
-use super::answer::{Answer, HEADER, MAX_PACKET, Mark, OPT_LENGTH};
-use super::question::Question;
+use super::request::Request;
+use super::response::{HEADER, MAX_PACKET, Mark, OPT_LENGTH, Response};
 
 /// The library's encoder points to earlier names only for its first 120, after which a third as many addresses would fit
 /// into a packet. So each encoder writes this many records, of three names at most.
@@ -23,19 +23,19 @@ pub struct Records {
 
 impl Records {
     /// Records of the name that was asked for.
-    pub fn answering(question: &Question, ttl: u32, data: impl IntoIterator<Item = RData>) -> Records {
-        let name = question.name();
+    pub fn answers_to(request: &Request, ttl: u32, data: impl IntoIterator<Item = RData>) -> Records {
+        let name = request.name();
         let answers = data.into_iter().map(|data| Record::from_rdata(name.clone(), ttl, data)).collect();
         Records { answers, ..Records::default() }
     }
 
-    /// An authoritative answer without an error, of as many records as the longest packet has room for.
-    pub fn encode(&self, question: &Question) -> Answer {
+    /// An authoritative response without an error, of as many records as the longest packet has room for.
+    pub fn encode(&self, request: &Request) -> Response {
         let sections = [&self.answers, &self.authorities, &self.additionals];
         let all: Vec<&Record> = sections.into_iter().flatten().collect();
-        let name = question.name();
+        let name = request.name();
         // The root's label is the one byte that a name's text lacks.
-        let before = HEADER + question.wire(0, question.labels()).len() + 1 + TYPE_AND_CLASS;
+        let before = HEADER + request.wire(0, request.labels()).len() + 1 + TYPE_AND_CLASS;
         let mut packet = vec![0; before];
         let mut marks = Vec::with_capacity(all.len());
         for records in all.chunks(OF_ONE_ENCODER) {
@@ -44,12 +44,12 @@ impl Records {
             }
         }
         let end = marks.last().map_or(before, |last| usize::from(last.end));
-        Answer {
+        Response {
             is_authoritative: true,
             counts: sections.map(Vec::len),
             body: packet[before..end].into(),
             marks: marks.into(),
-            ..Answer::empty(ResponseCode::NoError)
+            ..Response::empty(ResponseCode::NoError)
         }
     }
 }
@@ -72,10 +72,10 @@ fn append(packet: &mut Vec<u8>, asked: &Name, records: &[&Record], marks: &mut V
 }
 
 /// Addresses of one family for the name that was asked for.
-pub fn of_addresses(question: &Question, addresses: &[IpAddr], ttl: u32) -> Answer {
-    let mut answer = Records::answering(question, ttl, addresses.iter().copied().map(RData::from)).encode(question);
-    if answer.marks.len() > 1 {
-        answer.turning = answer.body.len() / answer.marks.len();
+pub fn of_addresses(request: &Request, addresses: &[IpAddr], ttl: u32) -> Response {
+    let mut response = Records::answers_to(request, ttl, addresses.iter().copied().map(RData::from)).encode(request);
+    if response.marks.len() > 1 {
+        response.turning = response.body.len() / response.marks.len();
     }
-    answer
+    response
 }

@@ -11,13 +11,13 @@ use keelson_process::metrics::Metrics;
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 
-use super::answer::{self, Answer, MAX_PACKET};
 use super::cluster::alias::Alias;
 use super::cluster::index::Index;
 use super::cluster::zone::{Found, Zone};
 use super::metrics::{self, Query};
 use super::others::Others;
-use super::question::{Question, Unreadable};
+use super::request::{Request, Unreadable};
+use super::response::{self, MAX_PACKET, Response};
 
 pub struct Server {
     zone: Zone,
@@ -51,9 +51,9 @@ pub enum Step {
     Ask(Box<Open>),
 }
 
-/// A question that others have to answer.
+/// A query that is forwarded to other servers.
 pub struct Open {
-    question: Question,
+    request: Request,
     transport: Transport,
     alias: Option<Box<Alias>>,
     query: Query,
@@ -71,32 +71,32 @@ impl Server {
         Server { zone, index: RwLock::new(index), others, turn: AtomicUsize::new(0), counts }
     }
 
-    /// Answers a packet into `out` if that takes nobody else.
-    pub fn answer(&self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Step {
-        let question = match Question::read(packet) {
-            Ok(question) => question,
+    /// Responds to a packet into `out` if that takes nobody else.
+    pub fn respond(&self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Step {
+        let request = match Request::read(packet) {
+            Ok(request) => request,
             Err(rejection) => {
                 self.counts.refused.inc();
                 let Unreadable::Code(code) = rejection else { return Step::Nothing };
-                return Step::after(answer::refuse(packet, code, out));
+                return Step::after(response::refuse(packet, code, out));
             }
         };
-        let query = Query::begin(&question, if transport == Transport::Stream { "tcp" } else { "udp" }, packet.len());
-        let is_transfer = matches!(question.kind(), RecordType::AXFR | RecordType::IXFR);
-        if is_transfer || question.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
+        let query = Query::begin(&request, if transport == Transport::Stream { "tcp" } else { "udp" }, packet.len());
+        let is_transfer = matches!(request.kind(), RecordType::AXFR | RecordType::IXFR);
+        if is_transfer || request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
             self.counts.refused.inc();
             let code = if is_transfer { ResponseCode::Refused } else { ResponseCode::BADVERS };
-            let written = Answer::empty(code).write(&question, transport.limit(&question), 0, 0, out);
+            let written = Response::empty(code).write(&request, transport.limit(&request), 0, 0, out);
             query.end(code, out.len());
             return Step::after(written);
         }
-        let found = self.zone.answer(&self.index.read(), &question);
-        let (answer, age) = match found {
-            Found::Answer(answer) => {
+        let found = self.zone.respond(&self.index.read(), &request);
+        let (response, age) = match found {
+            Found::Response(response) => {
                 self.counts.cluster.inc();
-                (answer, Duration::ZERO)
+                (response, Duration::ZERO)
             }
-            Found::Outside => match self.others.known(&question) {
+            Found::Outside => match self.others.known(&request) {
                 Some(known) => {
                     self.counts.kept.inc();
                     metrics::cache_was_asked(Some(known.0.has_records()));
@@ -104,30 +104,30 @@ impl Server {
                 }
                 None => {
                     metrics::cache_was_asked(None);
-                    return Step::Ask(Box::new(Open { question, transport, alias: None, query }));
+                    return Step::Ask(Box::new(Open { request, transport, alias: None, query }));
                 }
             },
-            Found::Alias(alias) => return Step::Ask(Box::new(Open { question, transport, alias: Some(alias), query })),
+            Found::Alias(alias) => return Step::Ask(Box::new(Open { request, transport, alias: Some(alias), query })),
         };
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let written = answer.write(&question, transport.limit(&question), seconds(age), turn, out);
-        query.end(answer.code, out.len());
+        let written = response.write(&request, transport.limit(&request), seconds(age), turn, out);
+        query.end(response.code, out.len());
         Step::after(written)
     }
 
     /// Asks others for a client. `send` gets the packet of the reply, on some other thread or at once.
     pub fn ask(&self, open: Open, client: IpAddr, send: impl FnOnce(&[u8]) + Send + 'static) {
         self.counts.asked.inc();
-        let Open { question, transport, alias, query } = open;
-        let target = alias.as_ref().map_or(&question, |alias| &alias.target).clone();
-        let reply = move |answer: &Answer, age| {
-            let (limit, age) = (transport.limit(&question), seconds(age));
+        let Open { request, transport, alias, query } = open;
+        let target = alias.as_ref().map_or(&request, |alias| &alias.target).clone();
+        let reply = move |response: &Response, age| {
+            let (limit, age) = (transport.limit(&request), seconds(age));
             let mut out = Vec::new();
             let written = match alias {
-                Some(alias) => alias.join(&question, answer, age).write(&question, limit, 0, 0, &mut out),
-                None => answer.write(&question, limit, age, 0, &mut out),
+                Some(alias) => alias.join(&request, response, age).write(&request, limit, 0, 0, &mut out),
+                None => response.write(&request, limit, age, 0, &mut out),
             };
-            query.end(answer.code, out.len());
+            query.end(response.code, out.len());
             if let Step::Send = Step::after(written) {
                 send(&out);
             }
@@ -145,9 +145,9 @@ impl Step {
 }
 
 impl Transport {
-    fn limit(self, question: &Question) -> usize {
+    fn limit(self, request: &Request) -> usize {
         match self {
-            Transport::Datagram => question.datagram(),
+            Transport::Datagram => request.datagram(),
             Transport::Stream => MAX_PACKET,
         }
     }

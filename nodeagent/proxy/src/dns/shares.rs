@@ -20,7 +20,7 @@ struct Taken {
     all: usize,
 }
 
-/// Gives the place back when it is dropped.
+/// Gives the slot back when it is dropped.
 pub struct Share {
     taken: Arc<Mutex<Taken>>,
     client: IpAddr,
@@ -31,7 +31,7 @@ impl Shares {
         Shares { taken: Arc::default(), of_one, of_all }
     }
 
-    /// A place for a client; None if it, or all together, have as many as there may be.
+    /// A slot for a client; None if it, or all together, have as many as there may be.
     pub fn take(&self, client: IpAddr) -> Option<Share> {
         let mut taken = self.taken.lock();
         if taken.all >= self.of_all {

@@ -1,4 +1,4 @@
-//! The server's listener for TCP: for answers that do not fit into a datagram.
+//! The server's listener for TCP: for responses that do not fit into a datagram.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ const CONNECTIONS_OF_ONE: usize = 32;
 const CONNECTIONS: usize = 512;
 /// A client that says nothing for so long is sent away.
 const IDLE: Duration = Duration::from_secs(10);
-/// A question with all that may come with it is far shorter.
+/// A query with all that may come with it is far shorter.
 const LONGEST: usize = 4096;
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 
@@ -57,7 +57,7 @@ async fn converse(server: &Server, mut stream: TcpStream, client: IpAddr) -> io:
     let mut out = Vec::new();
     loop {
         let packet = timeout(IDLE, read(&mut stream)).await??;
-        match server.answer(&packet, Transport::Stream, &mut out) {
+        match server.respond(&packet, Transport::Stream, &mut out) {
             Step::Nothing => return Ok(()),
             Step::Send => {}
             Step::Ask(open) => {

@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::bridge_ports::{self, BridgePorts, Isolated, Ports};
-use super::gate::{Gate, Question};
+use super::gate::{Gate, Request};
 use super::gateways::Gateway;
 use super::kernel::Kernel;
 use super::planner::Planner;
@@ -23,7 +23,7 @@ use super::ruleset::Ruleset;
 use crate::context::Context;
 
 /// How often the kernel is asked whether it has what it should: others may clear all of nftables.
-const LOOK: Duration = Duration::from_secs(30);
+const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// How soon the kernel gets again what it refused.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -51,7 +51,7 @@ struct Enforcer {
     /// Other pods are isolated, or the bridge may have other ports, since they were closed.
     are_ports_stale: bool,
     /// Pods that start when their rules are in force.
-    waiting: Vec<Question>,
+    waiting: Vec<Request>,
 }
 
 /// What is followed while there are policies.
@@ -106,15 +106,15 @@ impl Enforcer {
         let mut changes = policies.subscribe();
         let mut is_clear = self.write(Default::default());
         self.close_ports().await;
-        for question in self.waiting.drain(..) {
+        for request in self.waiting.drain(..) {
             // Who no longer waits needs no response.
-            let _ = question.response.send(());
+            let _ = request.response.send(());
         }
         self.gate.pass_all()?;
         while policies.store().is_empty() {
             tokio::select! {
                 batch = changes.batch() => if batch.is_none() { return Ok(false) },
-                () = sleep(LOOK), if !is_clear => is_clear = self.write(Default::default()),
+                () = sleep(CHECK_EVERY), if !is_clear => is_clear = self.write(Default::default()),
             }
         }
         self.gate.ask_all()?;
@@ -126,7 +126,7 @@ impl Enforcer {
         // Its names of sets begin anew.
         self.kernels.iter_mut().for_each(Kernel::forget);
         let mut in_force = false;
-        let mut look = Instant::now() + LOOK;
+        let mut next_check = Instant::now() + CHECK_EVERY;
         if let Err(ending) = sources.take_ready(&mut planner) {
             return ending;
         }
@@ -139,18 +139,18 @@ impl Enforcer {
             self.are_ports_stale |= !known.is_empty();
             self.close_ports().await;
             if in_force {
-                for question in known {
-                    let _ = question.response.send(());
+                for request in known {
+                    let _ = request.response.send(());
                 }
             } else {
                 self.waiting.extend(known);
-                look = Instant::now() + RETRY;
+                next_check = Instant::now() + RETRY;
             }
             tokio::select! {
                 ending = sources.change(&mut planner) => if let Err(ending) = ending { return ending },
-                question = self.gate.next() => self.waiting.push(question),
-                () = sleep_until(look) => {
-                    look = Instant::now() + LOOK;
+                request = self.gate.next() => self.waiting.push(request),
+                () = sleep_until(next_check) => {
+                    next_check = Instant::now() + CHECK_EVERY;
                     self.are_ports_stale = true;
                     in_force = in_force && self.is_intact();
                 }
@@ -162,9 +162,9 @@ impl Enforcer {
     }
 
     /// Tells the planner of the addresses of waiting pods. Returns those that it knows.
-    fn announce(&mut self, planner: &mut Planner) -> Vec<Question> {
-        self.waiting.retain(|question| !question.response.is_closed());
-        let is_known = |question: &mut Question| planner.announce(&question.pod, &question.uid, &question.addresses);
+    fn announce(&mut self, planner: &mut Planner) -> Vec<Request> {
+        self.waiting.retain(|request| !request.response.is_closed());
+        let is_known = |request: &mut Request| planner.announce(&request.pod, &request.uid, &request.addresses);
         self.waiting.extract_if(.., is_known).collect()
     }
 

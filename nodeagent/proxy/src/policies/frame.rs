@@ -2,7 +2,7 @@
 //!
 //! Only the first packet of a connection is filtered. Egress and ingress are chains one after the other, since accepting
 //! ends a chain. What the node itself sends to its pods passes unless its gateway sent it. What pods send to their own node
-//! passes, as the API says, but for questions to the node's name server: upstream that is a pod, which policies must admit.
+//! passes, as the API says, but for queries to the node's name server: upstream that is a pod, which policies must admit.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use keelson_nftables::{
 use super::gateways;
 use super::policy::{Direction, Protocol};
 
-/// How long a response may keep a sender waiting on a bridge; conntrack's own time for a datagram that was answered.
+/// How long a response may keep a sender waiting on a bridge; conntrack's own time for a datagram that has had a reply.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Datagrams that wait for a response on a bridge, at most.
 const MOST_REPLIES: u32 = 65_536;
@@ -63,8 +63,8 @@ pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers:
         let servers = Set::new("name-servers", &[version.address_type()]);
         batch.add_set(table, &servers);
         batch.add_elements(table, &servers, name_servers.iter().map(|address| Element::new(*address)));
-        let question = evaluated(Rule::new().among(&[destination], &servers), Direction::Egress, source);
-        base_chain(batch, table, "input-egress", Hook::Input, 0, &known, &[question]);
+        let dns_query = evaluated(Rule::new().among(&[destination], &servers), Direction::Egress, source);
+        base_chain(batch, table, "input-egress", Hook::Input, 0, &known, &[dns_query]);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Where the node's agent asks before it starts a pod's containers: the response says that the pod's rules are in force.
 //!
-//! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, is answered by another, `ready`. The socket is
+//! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, gets another in response, `ready`. The socket is
 //! there while there are policies, and while it is not known whether there are any: who finds none need not ask.
 
 use std::fs::{self, Permissions};
@@ -20,13 +20,13 @@ use tokio::task::JoinHandle;
 pub const SOCKET: &str = "policies.sock";
 
 /// Pods that wait at once; more wait for their turn.
-const QUESTIONS: usize = 256;
+const REQUESTS: usize = 256;
 const LONGEST_LINE: u64 = 4096;
 /// Nobody waits as long as this.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pod that may not start before its rules are in force.
-pub struct Question {
+pub struct Request {
     pub pod: ObjectKey,
     pub uid: String,
     pub addresses: Vec<IpAddr>,
@@ -41,8 +41,8 @@ pub fn pass_all(directory: &Path) -> io::Result<()> {
 
 pub struct Gate {
     path: PathBuf,
-    sender: mpsc::Sender<Question>,
-    questions: mpsc::Receiver<Question>,
+    sender: mpsc::Sender<Request>,
+    requests: mpsc::Receiver<Request>,
     listener: Option<JoinHandle<()>>,
 }
 
@@ -57,8 +57,8 @@ impl Gate {
     /// Opens the gate in a directory of the process' own.
     pub fn open(directory: &Path) -> io::Result<Gate> {
         fs::create_dir_all(directory)?;
-        let (sender, questions) = mpsc::channel(QUESTIONS);
-        let mut gate = Gate { path: directory.join(SOCKET), sender, questions, listener: None };
+        let (sender, requests) = mpsc::channel(REQUESTS);
+        let mut gate = Gate { path: directory.join(SOCKET), sender, requests, listener: None };
         gate.ask_all()?;
         Ok(gate)
     }
@@ -74,9 +74,9 @@ impl Gate {
         let listener = UnixListener::bind(&new)?;
         fs::set_permissions(&new, Permissions::from_mode(0o600))?;
         keelson_files::Volatile.rename(&new, &self.path)?;
-        let questions = self.sender.clone();
+        let requests = self.sender.clone();
         self.listener = Some(tokio::spawn(async move {
-            keelson_process::supervised!("policy-listener", listen(&listener, &questions)).await
+            keelson_process::supervised!("policy-listener", listen(&listener, &requests)).await
         }));
         Ok(())
     }
@@ -85,9 +85,9 @@ impl Gate {
     pub fn pass_all(&mut self) -> io::Result<()> {
         remove(&self.path)?;
         self.shut();
-        while let Ok(question) = self.questions.try_recv() {
+        while let Ok(request) = self.requests.try_recv() {
             // Who no longer waits needs no response.
-            let _ = question.response.send(());
+            let _ = request.response.send(());
         }
         Ok(())
     }
@@ -98,9 +98,9 @@ impl Gate {
         }
     }
 
-    pub async fn next(&mut self) -> Question {
-        match self.questions.recv().await {
-            Some(question) => question,
+    pub async fn next(&mut self) -> Request {
+        match self.requests.recv().await {
+            Some(request) => request,
             // Never, since the gate has a sender of its own.
             None => std::future::pending().await,
         }
@@ -114,16 +114,16 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-async fn listen(listener: &UnixListener, questions: &mpsc::Sender<Question>) {
-    let permits = Arc::new(Semaphore::new(QUESTIONS));
+async fn listen(listener: &UnixListener, requests: &mpsc::Sender<Request>) {
+    let permits = Arc::new(Semaphore::new(REQUESTS));
     loop {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
-                let questions = questions.clone();
+                let requests = requests.clone();
                 tokio::spawn(async move {
                     // A caller that hears nothing asks again.
-                    let _ = tokio::time::timeout(TIMEOUT, serve(stream, questions)).await;
+                    let _ = tokio::time::timeout(TIMEOUT, serve(stream, requests)).await;
                     drop(permit);
                 });
             }
@@ -135,26 +135,26 @@ async fn listen(listener: &UnixListener, questions: &mpsc::Sender<Question>) {
     }
 }
 
-async fn serve(stream: UnixStream, questions: mpsc::Sender<Question>) -> io::Result<()> {
+async fn serve(stream: UnixStream, requests: mpsc::Sender<Request>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
     (&mut stream).take(LONGEST_LINE).read_line(&mut line).await?;
-    let (response, answered) = oneshot::channel();
-    let Some(question) = read(&line, response) else {
+    let (response, responded) = oneshot::channel();
+    let Some(request) = read(&line, response) else {
         return stream.write_all(b"not NAMESPACE/NAME UID ADDRESS\n").await;
     };
-    if questions.send(question).await.is_ok() && answered.await.is_ok() {
+    if requests.send(request).await.is_ok() && responded.await.is_ok() {
         stream.write_all(b"ready\n").await?;
     }
     Ok(())
 }
 
-fn read(line: &str, response: oneshot::Sender<()>) -> Option<Question> {
+fn read(line: &str, response: oneshot::Sender<()>) -> Option<Request> {
     let mut words = line.strip_suffix('\n')?.split(' ');
     let (namespace, name) = words.next()?.split_once('/')?;
     let uid = words.next()?.to_owned();
     let addresses = words.map(|word| word.parse().ok()).collect::<Option<Vec<IpAddr>>>()?;
-    Some(Question { pod: ObjectKey::new(namespace, name), uid, addresses, response })
+    Some(Request { pod: ObjectKey::new(namespace, name), uid, addresses, response })
 }
 
 #[cfg(test)]
@@ -174,19 +174,19 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let mut gate = Gate::open(directory.path()).expect("a gate");
         let response = ask(directory.path(), "x/a uid 10.0.0.1\n");
-        let answering = async {
-            let question = gate.next().await;
-            assert_eq!((question.pod.to_string().as_str(), question.uid.as_str()), ("x/a", "uid"));
-            assert_eq!(question.addresses, [IpAddr::from([10, 0, 0, 1])]);
-            question.response.send(()).expect("it waits");
+        let responding = async {
+            let request = gate.next().await;
+            assert_eq!((request.pod.to_string().as_str(), request.uid.as_str()), ("x/a", "uid"));
+            assert_eq!(request.addresses, [IpAddr::from([10, 0, 0, 1])]);
+            request.response.send(()).expect("it waits");
         };
-        assert_eq!(tokio::join!(response, answering).0.expect("an answer"), "ready\n");
+        assert_eq!(tokio::join!(response, responding).0.expect("a response"), "ready\n");
         for nonsense in ["", "x a\n", "x/a uid 1.2.3\n", "x/a uid 10.0.0.1"] {
             let mut stream = UnixStream::connect(directory.path().join(SOCKET)).await.expect("a socket");
             stream.write_all(nonsense.as_bytes()).await.expect("written");
             stream.shutdown().await.expect("shut");
             let mut response = String::new();
-            stream.read_to_string(&mut response).await.expect("an answer");
+            stream.read_to_string(&mut response).await.expect("a response");
             assert!(response.starts_with("not "), "{nonsense:?}: {response:?}");
         }
     }

@@ -9,10 +9,9 @@ use std::net::IpAddr;
 use imbl::ordmap::DiffItem;
 use keelson_nftables::{Batch, Element, Error, Family, IpVersion, Table, Verdict, dump};
 
-use super::frame;
 use super::policy::Direction;
 use super::ruleset::{Member, Members, Ruleset, Set, chain_of};
-use super::translate;
+use super::{frame, translate};
 
 pub const TABLE: &str = "keelson-policies";
 /// Both IP families have their tables for bridges in the same family of nftables.

@@ -1,6 +1,6 @@
 //! What the kernel is to hold for one IP family: the difference of two of these is what is written.
 //!
-//! [`Rule`] reads as `nft list` shows it, but for the family, which is how tests and people look at it.
+//! [`Rule`] reads as `nft list` shows it, but for the family, which is how tests and people read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -58,7 +58,7 @@ impl Set {
 }
 
 /// Each with the number of pods that it comes from. A copy shares all that is alike, so that a difference is found
-/// without a look at the rest.
+/// without reading the rest.
 pub type Members = OrdMap<Member, u32>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -24,7 +24,7 @@ pub fn rule(version: IpVersion, rule: &Rule) -> keelson_nftables::Rule {
 }
 
 fn matching(version: IpVersion, rule: keelson_nftables::Rule, one: &Match) -> keelson_nftables::Rule {
-    // Rules only look at a set's name.
+    // Rules only refer to a set's name.
     let named = |name: &str| keelson_nftables::Set::new(name.to_owned(), &[]);
     match one {
         Match::Address(side, address) => rule.is(field(version, *side), *address),

@@ -70,7 +70,7 @@ impl fmt::Display for Frontend {
 /// What becomes of new connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// To any of these: each once, and never none. In the kernel each has its place in this list as its number.
+    /// To any of these: each once, and never none. In the kernel each has its index in this list as its number.
     Endpoints(Vec<SocketAddr>),
     /// Nobody serves: clients learn it at once.
     Refuse,
@@ -112,7 +112,7 @@ impl Route {
     }
 
     /// Whether a client that has this endpoint may keep it. What a connection goes to has to be there for new ones too; a
-    /// client of UDP stays as long as it is answered.
+    /// client of UDP stays as long as it gets replies.
     pub fn keeps(&self, protocol: Protocol, endpoint: &SocketAddr) -> bool {
         match protocol {
             Protocol::Udp => self.serving.binary_search(endpoint).is_ok(),

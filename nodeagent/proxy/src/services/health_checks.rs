@@ -44,7 +44,7 @@ impl HealthChecks {
         HealthChecks { process, listeners: HashMap::new() }
     }
 
-    /// Answers for a Service as `wanted` says, or no longer.
+    /// Responds for a Service as `wanted` says, or no longer.
     pub fn set(&mut self, service: &ObjectKey, wanted: Option<HealthCheck>) {
         let Some(wanted) = wanted else {
             self.listeners.remove(service);

@@ -24,7 +24,7 @@ pub struct Node {
     pub locality: Locality,
     /// Where node ports are.
     pub addresses: Vec<IpAddr>,
-    /// Services at these addresses are answered by the proxy itself.
+    /// Services at these addresses are served by the proxy itself.
     pub dns: Vec<IpAddr>,
 }
 

@@ -13,8 +13,8 @@ use keelson_client::endpoints::{Acknowledger, revision_of};
 use keelson_client::informer::{Event, Informer, InformerOptions};
 use keelson_client::{ObjectKey, key_of};
 use keelson_nftables::{IpVersion, Monitor};
-use keelson_process::BoxError;
 use keelson_process::health::HealthCheck;
+use keelson_process::{Backoff, BoxError};
 use tokio::io::unix::AsyncFd;
 use tokio::time::Instant;
 
@@ -33,8 +33,7 @@ use crate::context::{API, Context, SERVICE, service_of};
 
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
 const BATCH: usize = 1000;
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LAST_RETRY: Duration = Duration::from_secs(30);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Runs until the process stops.
@@ -54,7 +53,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     if !synced {
         return Ok(());
     }
-    let tables = Tables::open(context.families.cluster_cidrs.clone())?;
+    let tables = Tables::open(context.options.cluster_cidr.clone())?;
     let (client, acknowledger) = (context.client.clone(), Acknowledger::default());
     let proxy = Proxy {
         port: tables.port()?,
@@ -67,12 +66,12 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
         health_checks: HealthChecks::new(context.process.clone()),
         node: planner::Node {
             locality: Locality { node: context.node.clone(), zone: String::new() },
-            addresses: context.families.node_ips.clone(),
+            addresses: context.options.node_ip.clone(),
             dns: context.options.cluster_dns.clone(),
         },
         waiting: BTreeSet::new(),
         retry: None,
-        latencies: Latencies::new(&context.families.cluster_cidrs),
+        latencies: Latencies::new(&context.options.cluster_cidr),
         written,
         acknowledger: acknowledger.clone(),
         slices_revision: 0,
@@ -106,10 +105,10 @@ struct Proxy {
     is_reserved_outdated: bool,
     health_checks: HealthChecks,
     node: planner::Node,
-    /// Services to look at.
+    /// Services to plan again.
     waiting: BTreeSet<ObjectKey>,
     /// When to try again after a failure, and how long that wait is.
-    retry: Option<(Instant, Duration)>,
+    retry: Option<(Instant, Backoff)>,
     written: HealthCheck,
     acknowledger: Acknowledger,
     /// The highest of the EndpointSlices whose Services are planned or waiting.
@@ -148,7 +147,7 @@ impl Proxy {
             if std::mem::take(&mut self.is_reserved_outdated) {
                 let reserved = self.reserved();
                 if reserved.own != *self.exposure.own_addresses() {
-                    self.look_at_all();
+                    self.queue_all();
                 }
                 self.exposure.reserve(reserved);
             }
@@ -211,7 +210,7 @@ impl Proxy {
                 Event::Applied { new: service, .. } | Event::Deleted(service) => {
                     self.waiting.insert(key_of(&service.metadata));
                 }
-                Event::Resync => self.look_at_all(),
+                Event::Resync => self.queue_all(),
             }
         }
     }
@@ -229,7 +228,7 @@ impl Proxy {
                     self.slices_revision =
                         present.values().map(|slice| revision_of(slice)).fold(self.slices_revision, i64::max);
                     self.is_reserved_outdated = true;
-                    self.look_at_all();
+                    self.queue_all();
                     continue;
                 }
             };
@@ -256,7 +255,7 @@ impl Proxy {
         let zone = labels.and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default();
         if zone != self.node.locality.zone {
             self.node.locality.zone = zone;
-            self.look_at_all();
+            self.queue_all();
         }
     }
 
@@ -273,7 +272,7 @@ impl Proxy {
             Ok(pools) if pools == self.pools => {}
             Ok(pools) => {
                 (self.pools, self.is_reserved_outdated) = (pools, true);
-                self.look_at_all();
+                self.queue_all();
             }
             Err(error) => tracing::warn!(%error, "the address pools are invalid, so they stay as they were"),
         }
@@ -282,8 +281,7 @@ impl Proxy {
     fn follow_ranges(&mut self) {
         self.is_reserved_outdated = true;
         let ranges = self.service_ranges();
-        let families = &self.context.families;
-        for range in ranges.iter().filter(|range| families.cluster_cidr(IpVersion::of(range.addr())).is_none()) {
+        for range in ranges.iter().filter(|range| self.context.options.pods_of(IpVersion::of(range.addr())).is_none()) {
             tracing::warn!(%range, "these Services are not served until --cluster-cidr has a range of their family");
         }
         if let Some(tables) = &mut self.tables {
@@ -301,7 +299,7 @@ impl Proxy {
         let mut reserved = Reserved::default();
         reserved.pools = self.pools.clone();
         reserved.ranges.extend(self.service_ranges());
-        reserved.ranges.extend(&self.context.families.cluster_cidrs);
+        reserved.ranges.extend(&self.context.options.cluster_cidr);
         reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
         reserved.host_ports.extend(self.pods.store().values().flat_map(|pod| pod.host_ports.iter().cloned()));
         for node in self.nodes.store().values() {
@@ -313,7 +311,7 @@ impl Proxy {
         reserved
     }
 
-    fn look_at_all(&mut self) {
+    fn queue_all(&mut self) {
         let present = self.context.services.store();
         self.waiting.extend(present.iter().map(|(key, _)| key.clone()));
         self.waiting.extend(self.claims.services().cloned());
@@ -386,17 +384,18 @@ impl Proxy {
                 self.latencies.written(began.elapsed());
             }
             Err(error) => {
-                let wait = self.retry.map_or(FIRST_RETRY, |(_, wait)| (wait * 2).min(LAST_RETRY));
+                let mut backoff = self.retry.map_or(RETRY, |(_, backoff)| backoff);
+                let wait = backoff.fail();
                 tracing::warn!(%error, retry_seconds = wait.as_secs_f32(), "cannot write the tables of Services");
                 self.written.set_failed(error.to_string());
-                self.retry = Some((Instant::now() + wait, wait));
+                self.retry = Some((Instant::now() + wait, backoff));
             }
         }
         Ok(())
     }
 }
 
-async fn until(retry: Option<(Instant, Duration)>) {
+async fn until(retry: Option<(Instant, Backoff)>) {
     match retry {
         Some((time, _)) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,

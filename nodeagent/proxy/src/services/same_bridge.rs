@@ -1,6 +1,6 @@
-//! Answers between two pods on one bridge.
+//! Replies between two pods on one bridge.
 //!
-//! A pod that connects to a Service whose endpoint is on the same bridge would be answered past the node, by an address that
+//! A pod that connects to a Service whose endpoint is on the same bridge would get its replies past the node, by an address that
 //! it never spoke to. Where the kernel shows bridged packets to the tables of IP (br_netfilter) they are translated there.
 //! Elsewhere a table for the bridge lifts what pods send each other up to the node, which routes it: so endpoints still see
 //! their clients' addresses.

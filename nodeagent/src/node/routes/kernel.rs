@@ -90,13 +90,8 @@ impl Kernel {
         Ok(shortest)
     }
 
-    /// Makes the kernel's table show exactly `wanted` among our routes. What fails is tried again at the next call. `own` is
-    /// the subnet of this node's pods.
-    pub async fn apply(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: Option<IpNet>) -> Result<(), Error> {
-        self.apply_for(wanted, uplink, own.as_slice()).await
-    }
-
-    /// The same for a node with a subnet of each family. `uplink` has the node's first address.
+    /// Makes the kernel's table show exactly `wanted` among our routes. What fails is tried again at the next call. `own` has the
+    /// subnet of this node's pods in each family, and `uplink` the node's first address.
     pub async fn apply_for(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: &[IpNet]) -> Result<(), Error> {
         let has_tunnel = wanted.values().any(|way| matches!(way, Way::Tunnel(_)));
         let device = match uplink {

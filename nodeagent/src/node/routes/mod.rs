@@ -8,7 +8,6 @@
 
 mod error;
 mod kernel;
-mod neighbours;
 mod notices;
 mod tunnel;
 
@@ -20,8 +19,10 @@ use k8s_openapi::api::core::v1::Node;
 
 pub use error::Error;
 pub use kernel::Kernel;
-pub use neighbours::{Cidr, Programmer, Routes, wanted};
 pub use notices::Notices;
+
+#[doc(hidden)]
+pub use crate::released::{Cidr, Programmer, Routes, wanted, ways};
 
 /// What a tunnel adds to each packet, at most: the figure that upstream's network plugins reckon with.
 const TUNNEL_OVERHEAD: u32 = 50;
@@ -60,17 +61,8 @@ pub enum Way {
 /// Subnets of pods, and how the node of each is reached.
 pub type Ways = BTreeMap<IpNet, Way>;
 
-/// The routes that this node needs: pure. Without an uplink every node counts as a neighbour.
-pub fn ways<'a>(
-    own_name: &str,
-    own_ips: &[IpAddr],
-    uplink: Option<&Uplink>,
-    nodes: impl Iterator<Item = &'a Node>,
-) -> Ways {
-    ways_by(own_name, own_ips, uplink.map(std::slice::from_ref).unwrap_or_default(), nodes)
-}
-
-/// The same with an uplink for each of the node's addresses, in their order.
+/// The routes that this node needs: pure. It has an uplink for each of its addresses, in their order. Without any, every node counts
+/// as a neighbour.
 pub fn ways_by<'a>(
     own_name: &str,
     own_ips: &[IpAddr],

@@ -34,11 +34,6 @@ impl Notices {
 
     /// Returns when the ways to other nodes may no longer be as they were made; false when nothing more will be heard. It can be
     /// given up and called again.
-    pub async fn disturbed(&mut self, uplink: Option<&Uplink>) -> bool {
-        self.disturbed_on(uplink.map(std::slice::from_ref).unwrap_or_default()).await
-    }
-
-    /// The same with an uplink for each of the node's addresses.
     pub(crate) async fn disturbed_on(&mut self, uplinks: &[Uplink]) -> bool {
         while let Some((message, _)) = self.messages.next().await {
             match message.payload {

@@ -3,18 +3,17 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 
-use super::super::backoff::{self, Backoff};
-use super::super::mail::{Done, Failure};
 use super::super::memory::{ImageState, Operation, PreviousInstance, Verdict};
+use super::super::message::{Done, Failure};
 use super::super::observation::{Container, Sandbox};
 use super::super::plan::Resized;
 use super::super::{admission, restart_all};
-use super::PodRole;
+use super::PodActor;
 use crate::events::Reason;
-use crate::runtime;
-use crate::spec;
+use crate::retry::backoff::{self, Backoff};
+use crate::{runtime, spec};
 
-impl PodRole {
+impl PodActor {
     pub(super) fn finish(&mut self, operation: Operation, number: u64, outcome: Result<Done, Failure>) {
         let current = self.tasks.get(&operation).is_some_and(|task| task.number == number);
         if !current {

@@ -3,17 +3,16 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Probe};
 
-use super::super::execute;
-use super::super::mail::Mail;
 use super::super::memory::Verdict;
-use super::super::plan;
-use super::PodRole;
+use super::super::message::Message;
+use super::super::{execute, plan};
+use super::PodActor;
 use crate::probes::tally::Probed;
 use crate::probes::worker::{self, Assignment, Target};
 use crate::probes::{Kind, Report};
 use crate::spec::{self, Role};
 
-impl PodRole {
+impl PodActor {
     /// Every running instance is probed as its spec says: the startup probe first, then the others. One that is being
     /// stopped is asked for its readiness until it ends, since who still talks to it wants to know.
     pub(super) fn sync_probes(&mut self) {
@@ -105,7 +104,7 @@ impl PodRole {
         let link = self.factory.link.clone();
         let report = move |report| {
             let link = link.clone();
-            async move { link.send(Mail::Probe(report)).await }
+            async move { link.send(Message::Probe(report)).await }
         };
         worker::start(&self.context().tasks, assignment, report)
     }

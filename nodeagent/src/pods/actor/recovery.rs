@@ -1,4 +1,4 @@
-//! What the runtime and the state file say: at the start of a role, and when something may have been missed.
+//! What the runtime and the state file say: at the start of an actor, and when something may have been missed.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ContainerStatus;
@@ -6,14 +6,13 @@ use keelson_process::BoxError;
 
 use super::super::memory::{ContainerMemory, Durable, PreviousInstance};
 use super::super::observation::{Container, Exit, Sandbox};
-use super::super::state_file;
 use super::super::status::RESIZE;
-use super::super::{admission, allocation};
-use super::PodRole;
+use super::super::{admission, allocation, state_file};
+use super::PodActor;
 use crate::runtime::ContainerFilter;
 use crate::spec;
 
-impl PodRole {
+impl PodActor {
     /// Reads everything again. What runs is left to run.
     pub(super) async fn recover(&mut self) -> Result<(), BoxError> {
         let uid = spec::uid(&self.pod).to_owned();
@@ -110,7 +109,7 @@ impl PodRole {
         }
     }
 
-    pub(super) async fn look_at_container(&mut self, id: &str) -> Result<(), BoxError> {
+    pub(super) async fn observe_container(&mut self, id: &str) -> Result<(), BoxError> {
         match self.factory.context.runtime.container(id).await? {
             Some(container) => {
                 let container = Container::from(&container);
@@ -134,7 +133,7 @@ impl PodRole {
         }
     }
 
-    pub(super) async fn look_at_sandbox(&mut self, id: &str) -> Result<(), BoxError> {
+    pub(super) async fn observe_sandbox(&mut self, id: &str) -> Result<(), BoxError> {
         match self.factory.context.runtime.sandbox(id).await? {
             Some(sandbox) => self.take_sandbox(sandbox),
             None => self.seen.remove_sandbox(id),

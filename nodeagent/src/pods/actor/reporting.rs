@@ -6,18 +6,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_client::Patch;
 
-use super::super::mail::{Done, Failure, Mail};
 use super::super::memory::{ImageState, Operation};
+use super::super::message::{Done, Failure, Message};
 use super::super::status::{self, Inputs};
 use super::super::status_patch;
-use super::{PodRole, Task};
+use super::{PodActor, Task};
 use crate::events::Reason;
 use crate::spec;
 
 /// How long a failed pull shows its error before it shows that it waits.
 const ERROR_SHOWN: Duration = Duration::from_secs(3);
 
-impl PodRole {
+impl PodActor {
     pub(super) fn is_reported(&self) -> bool {
         !self.memory.is_running(&Operation::ReportStatus) && self.wanted == self.reported
     }
@@ -112,7 +112,7 @@ impl PodRole {
         let key = Operation::EnsureImage(name.to_owned());
         let handle = self.context().tasks.spawn(async move {
             tokio::time::sleep(ERROR_SHOWN).await;
-            link.send(Mail::Wake).await;
+            link.send(Message::Wake).await;
         });
         // Not an operation of the planner's: it only holds the timer.
         self.tasks.insert(key, Task { number: 0, handle });

@@ -6,7 +6,7 @@ use keelson_client::placement::tolerates;
 use super::super::memory::EVICTED;
 use super::super::qos::{self, Class};
 use crate::events::Reason;
-use crate::node::pressure::Pressure;
+use crate::machine::pressure::Pressure;
 use crate::spec;
 
 /// Want of memory keeps out only pods that ask for nothing; they may bear it.

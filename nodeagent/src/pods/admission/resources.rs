@@ -60,7 +60,7 @@ pub(super) fn lacks(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Vec<Lack>
     FIRST.into_iter().chain(rest).filter_map(lack).collect()
 }
 
-/// Its requests, and its place.
+/// Its requests, and one of the node's pods.
 pub(super) fn taken_by(pod: &Pod) -> Amounts {
     let mut taken = requests(spec::spec(pod));
     taken.insert(PODS.to_owned(), 1);

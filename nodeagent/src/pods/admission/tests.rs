@@ -35,7 +35,7 @@ fn asking(requests: Value) -> Value {
 }
 
 /// `reason: message`, or nothing for a pod that may run.
-fn look(pod: &Pod, node: Option<&Node>, others: &[Pod]) -> String {
+fn admit(pod: &Pod, node: Option<&Node>, others: &[Pod]) -> String {
     let others: Vec<Arc<Pod>> = others.iter().cloned().map(Arc::new).collect();
     let host = Host { node, allocatable: &allocatable(), apparmor: false, sysctls: &[] };
     rejection(pod, host, &others)
@@ -44,7 +44,7 @@ fn look(pod: &Pod, node: Option<&Node>, others: &[Pod]) -> String {
 }
 
 fn evaluate(spec: Value, others: &[Pod]) -> String {
-    look(&pod(spec), Some(&node()), others)
+    admit(&pod(spec), Some(&node()), others)
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn the_node_must_be_one_that_the_pod_wants() {
     let want = "NodeAffinity: Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
     for (spec, fits) in table {
         assert_eq!(evaluate(spec.clone(), &[]), if fits { "" } else { want }, "{spec}");
-        assert_eq!(look(&pod(spec), None, &[]), "", "without a Node nothing is held against the pod");
+        assert_eq!(admit(&pod(spec), None, &[]), "", "without a Node nothing is held against the pod");
     }
 }
 
@@ -212,7 +212,7 @@ fn what_this_node_cannot_do_is_refused() {
     let mut labelled = pod(json!({}));
     labelled.metadata.labels = Some(BTreeMap::from([("kubernetes.io/os".to_owned(), "windows".to_owned())]));
     let want = "PodOSSelectorNodeLabelDoesNotMatch: Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
-    assert_eq!(look(&labelled, None, &[]), want);
+    assert_eq!(admit(&labelled, None, &[]), want);
 }
 
 #[test]

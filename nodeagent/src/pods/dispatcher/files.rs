@@ -5,8 +5,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_process::BoxError;
 
-use super::super::mail::Mail;
 use super::super::memory::TERMINATED;
+use super::super::message::Message;
 use super::super::{mirrors, state_file};
 use super::Dispatcher;
 use crate::spec;
@@ -29,7 +29,7 @@ impl Dispatcher {
         let running = self.static_pods();
         for uid in running.iter().map(|pod| spec::uid(pod)) {
             if !self.in_files.iter().any(|pod| spec::uid(pod) == uid) || self.was_shut_down(uid) {
-                self.send(uid, Mail::Gone).await;
+                self.send(uid, Message::Gone).await;
             }
         }
         let key = |pod: &Pod| (pod.metadata.namespace.clone(), pod.metadata.name.clone());
@@ -51,7 +51,7 @@ impl Dispatcher {
             let seen = Arc::new(mirrors::seen_through(&pod, mirror.as_deref()));
             if let Some(entry) = self.entries.get(spec::uid(&pod)).filter(|_| seen != pod) {
                 *entry.newest.lock() = seen.clone();
-                entry.link.send(Mail::Pod(seen)).await;
+                entry.link.send(Message::Pod(seen)).await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Resizes: what a pod asks for is given where the node has it, and looked at again where it may have it later.
+//! Resizes: what a pod asks for is given where the node has it, and tried again where it may have it later.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Dispatcher {
         }
     }
 
-    /// Pods that could not be resized for want of room are looked at again, the most important first.
+    /// Pods that could not be resized for want of room are tried again, the most important first.
     pub(super) async fn resize_waiting(&mut self) {
         let waits = |entry: &Entry| entry.pending.lock().as_ref().is_some_and(|reason| reason.reason == "Deferred");
         let waiting: Vec<&String> = self.entries.iter().filter(|(_, entry)| waits(entry)).map(|(uid, _)| uid).collect();

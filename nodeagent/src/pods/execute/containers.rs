@@ -9,17 +9,16 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, Lifecycle, Secret, Service};
 
-use super::super::mail::{Done, Failure};
+use super::super::message::{Done, Failure};
 use super::super::observation::spec_hash;
-use super::super::security;
-use super::super::{cgroups, dns, hooks};
+use super::super::{cgroups, dns, hooks, security};
 use super::{Job, blocking};
 use crate::devices::Given;
 use crate::environment::variables::{self, Sources};
 use crate::environment::{Budget, ConfigError, expansion, services};
 use crate::fairness::throttled;
-use crate::images::reference;
 use crate::redaction::Redaction;
+use crate::registries::reference;
 use crate::runtime::{self, ContainerFilter, ContainerSpec, Sandbox, TerminationMessagePolicy};
 use crate::spec;
 use crate::volumes::{self, mounts, sub_paths};
@@ -126,7 +125,7 @@ impl Job {
         Ok((ContainerSpec { devices, ..self.container_spec(container, attempt, environment, mounts)? }, redaction))
     }
 
-    /// With the program and the subPaths, which errors quote, if they are made of variables that may come from a Secret.
+    /// With the executable and the subPaths, which errors quote, if they are made of variables that may come from a Secret.
     fn redaction(&self, container: &Container, environment: &[(String, String)]) -> Result<Redaction, ConfigError> {
         let mut redaction = self.references.redaction();
         let mut sources = container.env.iter().flatten().filter_map(|variable| variable.value_from.as_ref());
@@ -135,10 +134,10 @@ impl Job {
         if !has_secrets {
             return Ok(redaction);
         }
-        let program = container.command.iter().chain(&container.args).flatten().take(1);
+        let executable = container.command.iter().chain(&container.args).flatten().take(1);
         let sub_paths = container.volume_mounts.iter().flatten().filter_map(|mount| mount.sub_path_expr.as_ref());
         let (values, mut budget) = (expansion::by_name(environment), Budget::for_process());
-        for word in program.chain(sub_paths) {
+        for word in executable.chain(sub_paths) {
             let expanded = budget.expand(word, |name| values.get(name).copied())?;
             if expanded != *word {
                 redaction.add_word(&expanded);

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Container;
 
 use super::super::admission;
-use super::super::mail::Failure;
+use super::super::message::Failure;
 use super::Job;
 use crate::devices::{AllocationError, Given};
 use crate::runtime::{Extras, HugePageLimit};

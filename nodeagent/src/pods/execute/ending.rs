@@ -3,12 +3,11 @@
 use k8s_openapi::api::core::v1::Pod;
 use keelson_client::DeleteOptions;
 
-use super::super::mail::{Done, Failure};
+use super::super::message::{Done, Failure};
 use super::Job;
 use crate::runtime::ContainerFilter;
-use crate::spec;
 use crate::untrusted::remove_tree;
-use crate::volumes;
+use crate::{spec, volumes};
 
 impl Job {
     /// Removes what a pod that has ended wrote, but for its logs: without that an eviction would relieve no disk.

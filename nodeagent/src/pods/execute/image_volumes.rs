@@ -1,20 +1,19 @@
-//! Volumes that are images: pulled as the volume's policy says, and mounted before the pod's other volumes are looked at.
+//! Volumes that are images: pulled as the volume's policy says, and mounted before the pod's other volumes are set up.
 
 use k8s_openapi::api::core::v1::{Container, Volume};
 
-use super::super::mail::Failure;
+use super::super::message::Failure;
 use super::{Job, blocking};
 use crate::images::ensure;
-use crate::spec;
-use crate::volumes;
+use crate::{spec, volumes};
 
 impl Job {
     pub(super) async fn mount_images(&self, declared: &[Volume]) -> Result<(), Failure> {
         for volume in declared {
             let Some(source) = &volume.image else { continue };
             let Some(target) = volumes::path(&self.directory, volume) else { continue };
-            let looked_at = target.clone();
-            let mounted = blocking(move || volumes::make_mount_point(&looked_at)).await?;
+            let mount_point = target.clone();
+            let mounted = blocking(move || volumes::make_mount_point(&mount_point)).await?;
             if mounted.map_err(|failure| Failure::new(failure.to_string()))? {
                 continue;
             }

@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use keelson_client::trace;
 use tracing::{Instrument as _, Span};
 
-use super::mail::{Done, Failure};
+use super::message::{Done, Failure};
 use super::plan::Action;
 use super::references::PodReferences;
 use super::state_file;

@@ -1,6 +1,6 @@
 //! Running containers get other resources.
 
-use super::super::mail::{Done, Failure};
+use super::super::message::{Done, Failure};
 use super::super::resizing::Resized;
 use super::super::{allocation, cgroups};
 use super::Job;

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use keelson_client::Error;
 
-use super::super::mail::{Done, Failure};
+use super::super::message::{Done, Failure};
 use super::super::{cgroups, dns, host_ports, security};
 use super::Job;
 use crate::fairness::throttled;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
-use super::super::mail::Failure;
+use super::super::message::Failure;
 use super::blocking;
 
-/// The turns of one pod, over all lives of its role. Cheap to clone.
+/// The turns of one pod, over all lives of its actor. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Turns {
     turn: Arc<Mutex<()>>,

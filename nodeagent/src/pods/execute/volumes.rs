@@ -9,18 +9,16 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_client::storage::claim_behind;
 
 use super::super::cgroups;
-use super::super::mail::{Done, Failure};
+use super::super::message::{Done, Failure};
 use super::Job;
 use crate::csi::Wanted;
 use crate::environment::Budget;
 use crate::environment::fields::Surroundings;
 use crate::resources::quantity_value;
-use crate::spec;
-use crate::volumes;
-use crate::volumes::claimed;
 use crate::volumes::directories::{self, Directories};
 use crate::volumes::payload::{self, Origin};
-use crate::volumes::provision;
+use crate::volumes::{claimed, provision};
+use crate::{spec, volumes};
 
 /// Where a volume's content comes from.
 enum Source {
@@ -97,7 +95,7 @@ impl Job {
             return csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await.map(Source::Ready);
         }
         let Some(name) = claim_behind(spec::name(&self.pod), volume) else { return Ok(Source::Pod) };
-        // Giving it to the pod's group again would undo the modes that its programs have set.
+        // Giving it to the pod's group again would undo the modes that its processes have set.
         let had_it = claimed::path(&self.directory, volume).is_some_and(|link| link.is_symlink());
         let persistent = self.persistent_volume(volume, &name, had_it).await.map_err(|reason| {
             let claim = format!("{}/{name}", spec::namespace(&self.pod));
@@ -187,7 +185,7 @@ impl Job {
     }
 }
 
-/// An emptyDir in memory is no larger than the memory that the pod may have: programs size their work by what they see free.
+/// An emptyDir in memory is no larger than the memory that the pod may have: processes size their work by what they see free.
 fn within(volume: &Volume, memory: Option<i64>) -> Volume {
     let mut volume = volume.clone();
     if let Some(source) = volume.empty_dir.as_mut().filter(|source| source.medium.as_deref() == Some("Memory")) {

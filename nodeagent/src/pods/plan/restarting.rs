@@ -3,11 +3,11 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::super::backoff::Backoff;
 use super::super::memory::{Memory, Operation};
 use super::super::observation::Observation;
 use super::super::restart_all;
 use super::{Plan, Planner};
+use crate::retry::backoff::Backoff;
 
 /// One step at a time, so that the status shows each.
 pub(in crate::pods) fn advance_restart_of_all(pod: &Pod, seen: &Observation, memory: &mut Memory, now: Timestamp) {

@@ -3,11 +3,11 @@
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Container;
 
-use super::super::backoff::Backoff;
 use super::super::memory::{ImageState, Operation};
 use super::super::observation::{self, ContainerState, spec_hash};
 use super::super::resizing;
 use super::{Action, Planner};
+use crate::retry::backoff::Backoff;
 use crate::spec::{self, Role};
 use crate::time::later;
 

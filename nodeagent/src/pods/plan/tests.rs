@@ -2,12 +2,12 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use super::super::backoff::{Backoff, SYNC};
 use super::super::fixtures::*;
 use super::super::memory::{ImageState, Memory, Operation, PodVerdict, PreviousInstance, Verdict};
 use super::super::observation::{Container, ContainerState, Observation};
 use super::{Action, advance_restart_of_all, plan};
 use crate::events::Reason;
+use crate::retry::backoff::{Backoff, SYNC};
 
 /// The actions at second 100, as short words.
 fn words(pod: &Pod, seen: &Observation, memory: &Memory) -> Vec<String> {
@@ -347,8 +347,8 @@ fn a_refused_pod_starts_nothing_and_can_be_deleted() {
 #[test]
 fn what_failed_is_tried_again_later() {
     let mut memory = Memory { prepared: true, volumes_ready: true, ..prepared(&["a"]) };
-    memory.retry_later(Operation::CreateSandbox, at(99), super::super::backoff::SYNC);
-    memory.retry_later(Operation::CreateSandbox, at(99), super::super::backoff::SYNC);
+    memory.retry_later(Operation::CreateSandbox, at(99), crate::retry::backoff::SYNC);
+    memory.retry_later(Operation::CreateSandbox, at(99), crate::retry::backoff::SYNC);
     let held = plan(&simple("Always"), &Observation::default(), &memory, at(100));
     assert!(held.actions.is_empty());
     assert_eq!(held.wake_at, Some(at(101)));

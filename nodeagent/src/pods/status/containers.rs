@@ -11,7 +11,7 @@ use super::super::observation::{self, ContainerState as Seen, Exit};
 use super::super::restart_all;
 use super::Inputs;
 use crate::events::Reason;
-use crate::images::reference;
+use crate::registries::reference;
 use crate::spec::{self, Role};
 use crate::volumes::{kernel, mounts};
 

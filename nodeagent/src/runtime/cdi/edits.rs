@@ -3,11 +3,12 @@
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use oci_spec::runtime::{self as oci, LinuxDeviceType, Spec};
+use oci_spec::runtime as oci;
+use oci_spec::runtime::{LinuxDeviceType, Spec};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::volumes::kubelet_directory;
+use crate::machine::kubelet_directory;
 
 /// An edit that is not known is an error: without it the device would not work.
 #[derive(Default, Deserialize)]

@@ -58,14 +58,14 @@ pub struct Blob<'a> {
 
 impl Containerd {
     pub async fn blob_info(&self, digest: &str) -> Result<Option<Info>, Error> {
-        let request = self.request(InfoRequest { digest: digest.to_string() });
+        let request = InfoRequest { digest: digest.to_string() };
         let response = missing_is_fine(self.content().info(request).await, "looking for content")?;
         Ok(response.and_then(|response| response.into_inner().info))
     }
 
     /// A manifest or a config; `None` where the store does not have it.
     pub async fn read_document(&self, digest: &str) -> Result<Option<Vec<u8>>, Error> {
-        let request = self.request(ReadContentRequest { digest: digest.to_string(), offset: 0, size: 0 });
+        let request = ReadContentRequest { digest: digest.to_string(), offset: 0, size: 0 };
         let Some(response) = missing_is_fine(self.content().read(request).await, "reading content")? else {
             return Ok(None);
         };
@@ -104,14 +104,14 @@ impl Containerd {
                 tracing::warn!(digest, why = status.message(), "removing a damaged blob");
             }
         }
-        let request = self.request(DeleteContentRequest { digest: digest.to_owned() });
+        let request = DeleteContentRequest { digest: digest.to_owned() };
         missing_is_fine(self.content().delete(request).await, "removing content")?;
         // Until its file is gone, a write of the same digest would take that file up unread.
         self.collect_garbage().await.map(|()| true)
     }
 
     async fn sha256_of(&self, digest: &str) -> Result<String, tonic::Status> {
-        let request = self.request(ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 });
+        let request = ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 };
         let (mut stream, mut hasher) = (self.content().read(request).await?.into_inner(), sha2::Sha256::new());
         while let Some(piece) = stream.message().await? {
             hasher.update(piece.data);
@@ -122,7 +122,7 @@ impl Containerd {
     /// containerd syncs a blob, but not the rename that puts it into the store (`content/local/writer.go`).
     pub async fn sync_blobs(&self) -> Result<(), Error> {
         let request = PluginsRequest { filters: vec!["type==io.containerd.content.v1".to_owned()] };
-        let plugins = self.introspection().plugins(self.request(request)).await.map_err(failed("listing plugins"))?;
+        let plugins = self.introspection().plugins(request).await.map_err(failed("listing plugins"))?;
         let Some(root) = plugins.into_inner().plugins.into_iter().find_map(|mut plugin| plugin.exports.remove("root"))
         else {
             return Ok(());
@@ -139,7 +139,7 @@ impl Containerd {
         let paths = labels.keys().map(|key| format!("labels.{key}")).collect();
         let info = Info { digest: digest.to_string(), labels, ..Info::default() };
         let request = UpdateRequest { info: Some(info), update_mask: Some(prost_types::FieldMask { paths }) };
-        self.content().update(self.request(request)).await.map_err(failed("labelling content"))?;
+        self.content().update(request).await.map_err(failed("labelling content"))?;
         Ok(())
     }
 
@@ -220,7 +220,7 @@ impl Containerd {
 
     async fn abort(&self, reference: &str) {
         let request = AbortRequest { r#ref: reference.to_string() };
-        if let Err(status) = self.content().abort(self.request(request)).await {
+        if let Err(status) = self.content().abort(request).await {
             tracing::debug!(%status, "cannot abort a write; containerd drops it in a day");
         }
     }

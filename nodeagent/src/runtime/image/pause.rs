@@ -13,7 +13,7 @@ use super::pull::references;
 use super::store::{Images, PAUSE, Unpacked};
 use crate::runtime::{Error, Image};
 
-const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
+const BINARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
 
 struct Document {
     digest: String,
@@ -93,12 +93,12 @@ impl Images {
     }
 }
 
-/// The same bytes each time, so that the digest says whether the program is the same.
+/// The same bytes each time, so that the digest says whether the binary is the same.
 fn layer() -> std::io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     let mut header = tar::Header::new_gnu();
-    header.set_size(PROGRAM.len() as u64);
+    header.set_size(BINARY.len() as u64);
     header.set_mode(0o755);
-    archive.append_data(&mut header, "pause", PROGRAM)?;
+    archive.append_data(&mut header, "pause", BINARY)?;
     archive.into_inner()
 }

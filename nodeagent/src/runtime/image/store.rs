@@ -117,7 +117,7 @@ impl Images {
     }
 
     pub(super) async fn record(&self, name: &str) -> Result<Option<Record>, Error> {
-        let request = self.containerd.request(GetImageRequest { name: name.to_string() });
+        let request = GetImageRequest { name: name.to_string() };
         let response = missing_is_fine(self.containerd.images().get(request).await, "looking for image")?;
         Ok(response.and_then(|response| response.into_inner().image))
     }
@@ -243,7 +243,7 @@ impl Images {
     ) -> Result<(), Error> {
         let record = Record { name: name.to_string(), target: Some(target.clone()), labels, ..Record::default() };
         let create = CreateImageRequest { image: Some(record.clone()), ..CreateImageRequest::default() };
-        match self.containerd.images().create(self.containerd.request(create)).await {
+        match self.containerd.images().create(create).await {
             Ok(_) => Ok(()),
             Err(status) if status.code() == Code::AlreadyExists => {
                 let mask = prost_types::FieldMask { paths: vec!["target".into(), "labels".into()] };
@@ -252,11 +252,7 @@ impl Images {
                     update_mask: Some(mask),
                     ..UpdateImageRequest::default()
                 };
-                self.containerd
-                    .images()
-                    .update(self.containerd.request(update))
-                    .await
-                    .map_err(failed("updating image"))?;
+                self.containerd.images().update(update).await.map_err(failed("updating image"))?;
                 Ok(())
             }
             Err(status) => Err(failed("creating image")(status)),
@@ -265,7 +261,7 @@ impl Images {
 
     /// One entry for each image, with all its names.
     pub async fn list(&self) -> Result<Vec<Image>, Error> {
-        let request = self.containerd.request(ListImagesRequest { filters: Vec::new() });
+        let request = ListImagesRequest { filters: Vec::new() };
         let response = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
         let mut images: BTreeMap<String, Image> = BTreeMap::new();
         for record in response.into_inner().images {
@@ -292,17 +288,14 @@ impl Images {
     /// By any of its names; all names of the same content go.
     pub async fn remove(&self, text: &str) -> Result<(), Error> {
         let Some(named) = self.record(&reference::name(&reference::parse(text)?)).await? else { return Ok(()) };
-        let request = self.containerd.request(ListImagesRequest { filters: Vec::new() });
+        let request = ListImagesRequest { filters: Vec::new() };
         let response = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
         for record in response.into_inner().images {
             if digest_of(&record) == digest_of(&named) {
                 self.damage.forget_image(&record.name);
                 // With its content gone from the disk when this returns.
                 let request = DeleteImageRequest { name: record.name, sync: true, ..DeleteImageRequest::default() };
-                missing_is_fine(
-                    self.containerd.images().delete(self.containerd.request(request)).await,
-                    "removing image",
-                )?;
+                missing_is_fine(self.containerd.images().delete(request).await, "removing image")?;
             }
         }
         Ok(())

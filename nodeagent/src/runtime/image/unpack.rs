@@ -31,7 +31,7 @@ use crate::runtime::{Error, blocking, random_id};
 const CHECKSUM: &str = "keelson.dev/checksum";
 const ATTRIBUTES: &str = "keelson.dev/attributes";
 const REPLACES: &str = "keelson.dev/replaces";
-/// In the place of a checksum.
+/// Instead of a checksum.
 const DAMAGED: &str = "damaged";
 const MAX_VERIFIED: usize = 8192;
 
@@ -250,14 +250,14 @@ impl Layers {
 
     async fn stat(&self, name: &str) -> Result<Option<Info>, Error> {
         let request = StatSnapshotRequest { snapshotter: self.snapshotter.clone(), key: name.to_owned() };
-        let response = self.containerd.snapshots().stat(self.containerd.request(request)).await;
+        let response = self.containerd.snapshots().stat(request).await;
         Ok(missing_is_fine(response, "looking for snapshot")?.and_then(|response| response.into_inner().info))
     }
 
     async fn replacements(&self, chain_id: &str) -> Result<Vec<Info>, Error> {
         let filters = vec![format!("labels.\"{REPLACES}\"=={chain_id:?}")];
         let request = ListSnapshotsRequest { snapshotter: self.snapshotter.clone(), filters };
-        let response = self.containerd.snapshots().list(self.containerd.request(request)).await;
+        let response = self.containerd.snapshots().list(request).await;
         let (mut stream, mut found) = (response.map_err(failed("listing snapshots"))?.into_inner(), Vec::new());
         while let Some(part) = stream.message().await.map_err(failed("listing snapshots"))? {
             found.extend(part.info);
@@ -272,14 +272,14 @@ impl Layers {
             info: Some(Info { name: name.to_owned(), labels, ..Info::default() }),
             update_mask: Some(prost_types::FieldMask { paths }),
         };
-        let updated = self.containerd.snapshots().update(self.containerd.request(request)).await;
+        let updated = self.containerd.snapshots().update(request).await;
         missing_is_fine(updated, "labelling snapshot").map(drop)
     }
 
     async fn remove(&self, key: String) {
         let request = RemoveSnapshotRequest { snapshotter: self.snapshotter.clone(), key };
         // What stays goes with the lease.
-        let _ = self.containerd.snapshots().remove(self.containerd.request(request)).await;
+        let _ = self.containerd.snapshots().remove(request).await;
     }
 }
 

@@ -33,7 +33,7 @@ fn is_loaded(profiles: &Path, name: &str) -> bool {
     text.lines().any(|line| line.rsplit_once(" (").is_some_and(|(known, _)| known == name))
 }
 
-/// By AppArmor's own program, which knows how the kernel wants it.
+/// By AppArmor's own parser, which knows how the kernel wants it.
 fn load(profile: &str) -> Result<(), String> {
     let mut parser = Command::new("apparmor_parser")
         .arg("-Kr")

@@ -7,7 +7,7 @@ use oci_spec::runtime::{Capability, LinuxCapabilities, LinuxCapabilitiesBuilder}
 use super::invalid;
 use crate::runtime::{Error, Security};
 
-/// In the kernel's order: the place is the bit.
+/// In the kernel's order: the index is the bit.
 const IN_ORDER: [Capability; 41] = [
     Capability::Chown,
     Capability::DacOverride,
@@ -127,7 +127,7 @@ fn build(set: HashSet<Capability>) -> Result<LinuxCapabilities, Error> {
         .bounding(set.clone())
         .effective(set.clone())
         .permitted(set)
-        // Not inheritable: a program that gives up its identity would keep them by executing another.
+        // Not inheritable: a process that gives up its identity would keep them by executing another.
         .inheritable(empty.clone())
         .ambient(empty)
         .build()

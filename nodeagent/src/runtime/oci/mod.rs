@@ -1,7 +1,7 @@
 //! The OCI runtime specification of a sandbox and of a container.
 //!
 //! Everything here is a function of what was asked, of the image, and of what this host allows ([`HostLimits`]);
-//! reading the root file system's users is the one look outside.
+//! reading the root file system's users is the one I/O.
 
 pub mod annotations;
 mod apparmor;

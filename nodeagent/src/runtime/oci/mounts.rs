@@ -58,7 +58,7 @@ fn mount(
         .map_err(invalid)
 }
 
-/// As little as runc can do with: the sandbox looks at none of it.
+/// As little as runc can do with: the sandbox reads none of it.
 pub fn sandbox() -> Result<Vec<Mount>, Error> {
     Ok(vec![
         mount("/proc", "proc", "proc", &["nosuid", "noexec", "nodev"])?,

@@ -1,7 +1,7 @@
 //! `/metrics/cadvisor`: containers and the networks of pods, under the names that dashboards look for.
 
 use super::family::{Family, Row, seconds};
-use super::look::{Counted, Look, Traffic};
+use super::sample::{Counted, Sample, Traffic};
 use crate::runtime::Count;
 
 const OF_CONTAINERS: [Row<Counted, Option<f64>>; 10] = [
@@ -56,41 +56,45 @@ const OF_TRAFFIC: [Row<Traffic, u64>; 4] = [
     ("packets_dropped", "Packets that were dropped.", |traffic| traffic.dropped),
 ];
 
-pub fn of(look: &Look) -> String {
+pub fn of(sample: &Sample) -> String {
     let mut text = String::new();
     for (name, help, read) in OF_CONTAINERS {
-        containers(&mut text, look, (name, help), &read);
+        containers(&mut text, sample, (name, help), &read);
     }
     for (name, help, count) in COUNTS {
-        containers(&mut text, look, (name, help), &|one| Some(one.counts.get(count)? as f64));
+        containers(&mut text, sample, (name, help), &|one| Some(one.counts.get(count)? as f64));
     }
     for (name, help, count) in OF_DISKS {
         let of_disks = |one: &Counted| {
-            one.counts.by_disk(count, &look.disk).into_iter().map(|(disk, value)| (Some(disk), value as f64)).collect()
+            one.counts
+                .by_disk(count, &sample.disk)
+                .into_iter()
+                .map(|(disk, value)| (Some(disk), value as f64))
+                .collect()
         };
-        by_device(&mut text, look, (name, help), &of_disks);
+        by_device(&mut text, sample, (name, help), &of_disks);
     }
-    containers(&mut text, look, ("container_last_seen", "Last time that the container was seen running."), &|_| {
-        Some(look.at.as_second() as f64)
+    containers(&mut text, sample, ("container_last_seen", "Last time that the container was seen running."), &|_| {
+        Some(sample.at.as_second() as f64)
     });
-    networks(&mut text, look);
+    networks(&mut text, sample);
     Family::begin(&mut text, "machine_cpu_cores", "Number of logical CPU cores.", None)
-        .line(&[], look.machine.cpus as f64);
+        .line(&[], sample.machine.cpus as f64);
     Family::begin(&mut text, "machine_memory_bytes", "Memory of the machine in bytes.", None)
-        .line(&[], look.machine.memory_bytes as f64);
+        .line(&[], sample.machine.memory_bytes as f64);
     text
 }
 
-fn containers(text: &mut String, look: &Look, family: (&str, &str), read: &dyn Fn(&Counted) -> Option<f64>) {
-    by_device(text, look, family, &|one| read(one).map(|value| (None, value)).into_iter().collect());
+fn containers(text: &mut String, sample: &Sample, family: (&str, &str), read: &dyn Fn(&Counted) -> Option<f64>) {
+    by_device(text, sample, family, &|one| read(one).map(|value| (None, value)).into_iter().collect());
 }
 
 /// The values of one container, each with its `device` if it has one.
 type Samples = Vec<(Option<String>, f64)>;
 
-fn by_device(text: &mut String, look: &Look, (name, help): (&str, &str), read: &dyn Fn(&Counted) -> Samples) {
-    let mut family = Family::begin(text, name, help, Some(look.at));
-    for running in &look.pods {
+fn by_device(text: &mut String, sample: &Sample, (name, help): (&str, &str), read: &dyn Fn(&Counted) -> Samples) {
+    let mut family = Family::begin(text, name, help, Some(sample.at));
+    for running in &sample.pods {
         for (container, samples) in running.containers.iter().map(|one| (&one.container, read(one))) {
             let group = format!("{}/{}", running.sandbox.cgroup_parent, container.id);
             let labels = [
@@ -111,12 +115,12 @@ fn by_device(text: &mut String, look: &Look, (name, help): (&str, &str), read: &
 }
 
 /// A network is the sandbox's, which has no container's name. Queries tell it from a mere cgroup by its having an image.
-fn networks(text: &mut String, look: &Look) {
+fn networks(text: &mut String, sample: &Sample) {
     for (direction, is_sent) in [("receive", false), ("transmit", true)] {
         for (what, help, read) in OF_TRAFFIC {
             let name = format!("container_network_{direction}_{what}_total");
-            let mut family = Family::begin(text, &name, help, Some(look.at));
-            for running in &look.pods {
+            let mut family = Family::begin(text, &name, help, Some(sample.at));
+            for running in &sample.pods {
                 let group = format!("{}/{}", running.sandbox.cgroup_parent, running.sandbox.id);
                 for interface in &running.interfaces {
                     let labels = [

@@ -10,6 +10,7 @@ use tokio_util::io::ReaderStream;
 use tonic::body::Body;
 
 use super::{PLAIN, text};
+use crate::percent::escape;
 use crate::untrusted::Handle;
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -27,7 +28,7 @@ pub async fn respond(root: &Path, path: &str) -> Response<Body> {
         Some(Found::Directory(names)) => {
             let line = |name: &String| {
                 let shown = name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-                format!("<a href=\"{}\">{shown}</a>\n", encode(name))
+                format!("<a href=\"{}\">{shown}</a>\n", escape(name))
             };
             let lines: String = names.iter().map(line).collect();
             text(StatusCode::OK, HTML, format!("<!doctype html>\n<pre>\n{lines}</pre>\n"))
@@ -84,17 +85,6 @@ fn decode(path: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-fn encode(name: &str) -> String {
-    let mut encoded = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' | b'~' => encoded.push(byte as char),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -118,6 +108,6 @@ mod tests {
             assert_eq!(names(wanted), "nothing", "{wanted}");
         }
         assert_eq!(decode("%2"), None);
-        assert_eq!(encode("a b/"), "a%20b/");
+        assert_eq!(escape("a b/"), "a%20b/");
     }
 }

@@ -7,8 +7,8 @@ mod cadvisor;
 mod disks;
 mod family;
 mod files;
-mod look;
 mod permission;
+mod sample;
 mod summary;
 mod texts;
 mod traces;
@@ -28,8 +28,8 @@ use crate::context::Context;
 use crate::pods::dispatcher::Directory;
 use crate::usage::Meter;
 use disks::Gauge;
-use look::Look;
 use permission::Authorizer;
+use sample::Sample;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -81,7 +81,7 @@ impl Pages {
     /// With its content type.
     async fn page(&self, path: &str) -> Result<Option<(&'static str, String)>, BoxError> {
         let context = &self.context;
-        let look = || Look::take(context, self.directory.all());
+        let sample = || Sample::take(context, self.directory.all());
         let disks = || self.gauge.read(context, self.directory.all());
         Ok(Some(match path {
             "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => (PLAIN, "ok".to_owned()),
@@ -89,15 +89,15 @@ impl Pages {
             "/configz" => (JSON, json!({"kubeletconfig": context.node.configuration}).to_string()),
             "/metrics" => {
                 let disks = disks().await;
-                (METRICS, texts::kubelet(&look().await?, &disks) + context.process.metrics.text().as_str())
+                (METRICS, texts::kubelet(&sample().await?, &disks) + context.process.metrics.text().as_str())
             }
             "/metrics/slis" => (METRICS, context.process.health.indicators()),
             "/metrics/probes" => (METRICS, texts::probes(&context.probes)),
-            "/metrics/resource" => (METRICS, texts::resource(&look().await?)),
-            "/metrics/cadvisor" => (METRICS, cadvisor::of(&look().await?)),
+            "/metrics/resource" => (METRICS, texts::resource(&sample().await?)),
+            "/metrics/cadvisor" => (METRICS, cadvisor::of(&sample().await?)),
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
-                (JSON, summary::of(&look().await?, &rates, &disks).to_string())
+                (JSON, summary::of(&sample().await?, &rates, &disks).to_string())
             }
             _ => match path.strip_prefix("/traces/") {
                 Some(trace) => (JSON, traces::page(self.traces.clone(), trace.to_owned()).await?),

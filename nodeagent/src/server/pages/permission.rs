@@ -25,7 +25,7 @@ pub struct Authorizer {
     verdicts: Mutex<HashMap<[u8; 32], (Instant, Verdict)>>,
 }
 
-/// `Err`: what to answer who may not.
+/// `Err`: the response to a client that may not.
 type Verdict = Result<(), (StatusCode, String)>;
 
 impl Authorizer {
@@ -112,19 +112,19 @@ impl Authorizer {
             ..SubjectAccessReviewSpec::default()
         };
         let review = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
-        let review = self.context.client.all::<SubjectAccessReview>().create(&review).await.map_err(unanswered)?;
+        let review = self.context.client.all::<SubjectAccessReview>().create(&review).await.map_err(review_failed)?;
         Ok(review.status.is_some_and(|status| status.allowed))
     }
 
     async fn user_of(&self, token: &str) -> Result<Option<UserInfo>, (StatusCode, String)> {
         let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
         let review = TokenReview { spec, ..TokenReview::default() };
-        let review = self.context.client.all::<TokenReview>().create(&review).await.map_err(unanswered)?;
+        let review = self.context.client.all::<TokenReview>().create(&review).await.map_err(review_failed)?;
         Ok(review.status.filter(|status| status.authenticated == Some(true)).and_then(|status| status.user))
     }
 }
 
-fn unanswered(error: keelson_client::Error) -> (StatusCode, String) {
+fn review_failed(error: keelson_client::Error) -> (StatusCode, String) {
     (StatusCode::INTERNAL_SERVER_ERROR, format!("Authorization error: {error}\n"))
 }
 

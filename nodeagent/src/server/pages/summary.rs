@@ -5,7 +5,7 @@ use keelson_wire::node::Measurement;
 use serde_json::{Value, json};
 
 use super::disks::{Disks, FileSystem, Volume};
-use super::look::{Counted, Interface, Look, Running};
+use super::sample::{Counted, Interface, Running, Sample};
 use crate::runtime::{Count, Space};
 
 struct Summary<'a> {
@@ -14,10 +14,10 @@ struct Summary<'a> {
     disks: &'a Disks,
 }
 
-pub fn of(look: &Look, rates: &Measurement, disks: &Disks) -> Value {
-    let summary = Summary { at: time(look.at), rates, disks };
-    let pods: Vec<Value> = look.pods.iter().map(|running| summary.pod(running)).collect();
-    json!({"node": summary.node(look), "pods": pods})
+pub fn of(sample: &Sample, rates: &Measurement, disks: &Disks) -> Value {
+    let summary = Summary { at: time(sample.at), rates, disks };
+    let pods: Vec<Value> = sample.pods.iter().map(|running| summary.pod(running)).collect();
+    json!({"node": summary.node(sample), "pods": pods})
 }
 
 fn time(time: Timestamp) -> String {
@@ -25,22 +25,22 @@ fn time(time: Timestamp) -> String {
 }
 
 impl Summary<'_> {
-    fn node(&self, look: &Look) -> Value {
-        let (at, memory, pids) = (&self.at, look.readings.memory, look.readings.pids);
-        let busy = u64::try_from(look.node_busy.as_nanos()).unwrap_or(u64::MAX);
+    fn node(&self, sample: &Sample) -> Value {
+        let (at, memory, pids) = (&self.at, sample.readings.memory, sample.readings.pids);
+        let busy = u64::try_from(sample.node_busy.as_nanos()).unwrap_or(u64::MAX);
         let images = self.on_the_node(Space { bytes: self.disks.images, inodes: 0 });
         let written = self.on_the_node(self.disks.containers.values().map(|(written, _)| *written).sum());
         json!({
-            "nodeName": look.node,
-            "startTime": look.booted.map(time),
+            "nodeName": sample.node,
+            "startTime": sample.booted.map(time),
             "cpu": self.cpu(busy, self.rates.node.as_ref().map(|usage| usage.cpu_nanocores)),
             "memory": {
                 "time": at,
                 "availableBytes": memory.free,
-                "usageBytes": look.node_memory,
-                "workingSetBytes": look.node_memory,
+                "usageBytes": sample.node_memory,
+                "workingSetBytes": sample.node_memory,
             },
-            "network": self.network(&look.node_interfaces),
+            "network": self.network(&sample.node_interfaces),
             "fs": self.file_system(&self.disks.node),
             "runtime": {"imageFs": images, "containerFs": written},
             "rlimit": {"time": at, "maxpid": pids.whole, "curproc": pids.whole - pids.free},

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use super::disks::{Disks, FileSystem};
 use super::family::{Family, Row, seconds};
-use super::look::{Counted, Look};
+use super::sample::{Counted, Sample};
 use crate::probes::tally::Tally;
 
 /// `/metrics/resource`: all that autoscaling takes.
-pub fn resource(look: &Look) -> String {
+pub fn resource(sample: &Sample) -> String {
     const OF_CONTAINERS: [Row<Counted, f64>; 3] = [
         (
             "container_cpu_usage_seconds_total",
@@ -31,22 +31,22 @@ pub fn resource(look: &Look) -> String {
             one.usage.memory_working_set_bytes as f64
         }),
     ];
-    let at = Some(look.at);
+    let at = Some(sample.at);
     let mut text = String::new();
     for (name, help, read) in OF_CONTAINERS {
         let mut family = Family::begin(&mut text, name, help, at);
-        for one in look.containers() {
+        for one in sample.containers() {
             let (name, pod) = (&one.container.name, &one.container.pod);
             family.line(&[("container", name), ("namespace", &pod.namespace), ("pod", &pod.name)], read(one));
         }
     }
     let help = "[STABLE] Cumulative cpu time consumed by the node in core-seconds";
-    Family::begin(&mut text, "node_cpu_usage_seconds_total", help, at).line(&[], look.node_busy.as_secs_f64());
+    Family::begin(&mut text, "node_cpu_usage_seconds_total", help, at).line(&[], sample.node_busy.as_secs_f64());
     let help = "[STABLE] Current working set of the node in bytes";
-    Family::begin(&mut text, "node_memory_working_set_bytes", help, at).line(&[], look.node_memory as f64);
+    Family::begin(&mut text, "node_memory_working_set_bytes", help, at).line(&[], sample.node_memory as f64);
     for (name, help, read) in OF_PODS {
         let mut family = Family::begin(&mut text, name, help, at);
-        for running in &look.pods {
+        for running in &sample.pods {
             let labels = [("namespace", running.pod.namespace.as_str()), ("pod", &running.pod.name)];
             family.line(&labels, running.containers.iter().map(read).sum());
         }
@@ -57,7 +57,7 @@ pub fn resource(look: &Look) -> String {
 }
 
 /// Of `/metrics`: what dashboards and alerts about nodes and full volumes ask for.
-pub fn kubelet(look: &Look, disks: &Disks) -> String {
+pub fn kubelet(sample: &Sample, disks: &Disks) -> String {
     const OF_CLAIMS: [Row<FileSystem, u64>; 6] = [
         ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes.", |disk| disk.capacity.bytes),
         ("kubelet_volume_stats_available_bytes", "Available bytes in the volume.", |disk| disk.available.bytes),
@@ -67,10 +67,11 @@ pub fn kubelet(look: &Look, disks: &Disks) -> String {
         ("kubelet_volume_stats_inodes_used", "Used inodes in the volume.", |disk| disk.used.inodes),
     ];
     let mut text = String::new();
-    Family::begin(&mut text, "kubelet_node_name", "The node's name.", None).line(&[("node", &look.node)], 1.0);
-    Family::begin(&mut text, "kubelet_running_pods", "Number of running pods.", None).line(&[], look.pods.len() as f64);
+    Family::begin(&mut text, "kubelet_node_name", "The node's name.", None).line(&[("node", &sample.node)], 1.0);
+    Family::begin(&mut text, "kubelet_running_pods", "Number of running pods.", None)
+        .line(&[], sample.pods.len() as f64);
     let mut family = Family::begin(&mut text, "kubelet_running_containers", "Number of running containers.", None);
-    family.line(&[("container_state", "running")], look.containers().count() as f64);
+    family.line(&[("container_state", "running")], sample.containers().count() as f64);
     // Several pods may have one claim.
     let claims: BTreeMap<_, _> = disks
         .volumes

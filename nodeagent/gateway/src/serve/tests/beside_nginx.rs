@@ -208,10 +208,11 @@ async fn seeded_requests_get_what_nginx_gives_them() {
     let mut command = Command::new("nginx");
     let mut nginx =
         Nginx(command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(directory.path()).spawn().expect("nginx"));
-    while TcpStream::connect(address).await.is_err() {
+    keelson_wait::eventually("nginx listens", async || {
         assert!(nginx.0.try_wait().is_ok_and(|status| status.is_none()), "nginx has ended");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        TcpStream::connect(address).await.is_ok()
+    })
+    .await;
 
     let (mut statuses, mut differences) = (BTreeMap::<u16, usize>::new(), Vec::new());
     for ((host, _), server) in hosts.iter().zip(&servers) {

@@ -59,7 +59,7 @@ impl Certificates {
 pub async fn present(site: &Site, pair: CertifiedKey, name: &'static str, is_old: bool) -> Box<dyn dial::Stream> {
     let builder =
         rustls::ClientConfig::builder_with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }]).dangerous();
-    let builder = builder.with_custom_certificate_verifier(dial::any_certificate());
+    let builder = builder.with_custom_certificate_verifier(keelson_process::identity::verifier::any_certificate());
     let connector = tokio_rustls::TlsConnector::from(Arc::new(
         builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
     ));

@@ -1,6 +1,7 @@
 //! The filters for CORS and mirrors, and forwarded TCP and UDP ports.
 
 use keelson_routing::plan::plan_forwards;
+use keelson_wait::eventually;
 use tokio::net::UdpSocket;
 
 use super::site::{Site, exchange, object, request, with_route};
@@ -12,12 +13,6 @@ fn rule(filters: &Value) -> Value {
 
 fn mirror(name: &str, percent: u8) -> Value {
     json!({ "type": "RequestMirror", "requestMirror": { "backendRef": { "name": name, "port": 80 }, "percent": percent } })
-}
-
-async fn until(holds: impl Fn() -> bool) {
-    while !holds() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 #[tokio::test]
@@ -63,7 +58,7 @@ async fn a_mirror_gets_the_whole_request_and_one_that_hangs_holds_up_nothing() {
         assert_eq!((&got.seen()["service"], &got.seen()["mark"]), (&json!("web"), &json!(bytes - 1)));
     };
     upload(1 << 20).await;
-    until(|| site.backends.last.lock().contains_key("copy")).await;
+    eventually("the copy arrives", async || site.backends.last.lock().contains_key("copy")).await;
     let mut last = site.backends.last.lock().clone();
     last.get_mut("copy").expect("a request")["service"] = "web".into();
     assert_eq!((last.len(), &last["copy"], &last["copy"]["headers"]["a"]), (2, &last["web"], &json!("1")));
@@ -147,7 +142,5 @@ async fn a_udp_client_stays_with_its_endpoint_while_that_is_one_and_hears_from_t
     let first = ask(1).await;
     assert_eq!([ask(65_507).await, ask(512).await], [first; 2]);
     backend.set(Default::default(), [endpoints[1 - first]], "");
-    while ask(1).await == first {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the flow moves to the other endpoint", async || ask(1).await != first).await;
 }

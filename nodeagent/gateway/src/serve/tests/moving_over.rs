@@ -126,7 +126,7 @@ async fn the_kernel_gives_a_backend_that_reads_late_as_long_as_its_ingress_does(
             None => tokio::task::yield_now().await,
         }
     };
-    assert_eq!(lease.socket.timeout(), Some(listener::DEAD_PEER), "a pooled connection has the usual timeout");
+    assert_eq!(lease.socket.timeout(), Some(socket::DEAD_PEER), "a pooled connection has the usual timeout");
     lease.allow_pause(Duration::from_secs(600));
     assert!(lease.socket.timeout() > Some(Duration::from_secs(600)));
 }

@@ -20,14 +20,9 @@ fn with(annotation: &str, value: &str) -> Value {
 /// `shop.test` with an endpoint, beside the Ingress of another namespace, which has none.
 async fn beside(port: u16, other: Value) -> Gateway {
     let gateway = Gateway::new(&[], &[echo().await]);
-    let class = json!({ "metadata": { "name": "ours" }, "spec": { "controller": keelson_routing::CONTROLLER } });
     let mut own = ingress("shop", "shop.test", &["/".to_owned()], &Value::Null);
     own["spec"]["tls"].take();
-    let objects = Objects {
-        ingress_classes: vec![serde_json::from_str(&class.to_string()).expect("a class")],
-        ingresses: [other, own].map(|it| serde_json::from_value(it).expect("an Ingress")).into(),
-        ..Objects::default()
-    };
+    let objects = super::site::objects(&[other, own]);
     let mut table = plan(&objects, &Default::default()).table;
     let frontend = table.frontends.remove(&Site { address: None, port }).expect("a port of Ingresses");
     table.frontends.insert(Site { address: None, port: 0 }, frontend);

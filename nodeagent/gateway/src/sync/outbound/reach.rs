@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 
 use ipnet::IpNet;
 use keelson_client::ObjectKey;
+use keelson_formats::host::without_brackets;
 use keelson_objects::network_policy::{Admission, Block, Direction, Namespaces, Peer, Port, Protocol, Rules};
 use keelson_routing::{published, rule};
 
@@ -103,7 +104,7 @@ impl<C: Cluster> Search<'_, C> {
     pub fn reach(&self, host: &str, port: u16) -> Result<Reached, Rejection> {
         let mut host = host;
         for _ in 0..LONGEST_CHAIN {
-            if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            if let Ok(address) = without_brackets(host).parse() {
                 return self.at(&[address], port);
             }
             let Some(key) = self.service_named(host) else {

@@ -1,10 +1,10 @@
-//! Where names are looked up: changed piece by piece as the cluster changes, so that a question costs one look.
+//! Where names are looked up: changed piece by piece as the cluster changes, so that a query costs one lookup.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use super::super::answer::Answer;
+use super::super::response::Response;
 use super::facts::{Endpoint, Port, ServiceFacts, SliceFacts, Target};
 
 /// The labels of a Service's name in the form of a packet: `\x03web\x04shop`.
@@ -26,9 +26,9 @@ pub struct Service {
     /// None for slices whose Service is not known yet.
     facts: Option<ServiceFacts>,
     slices: BTreeMap<Arc<str>, SliceFacts>,
-    /// The answers to who asks for its addresses, made when the first one does.
-    pub ipv4: OnceLock<Arc<Answer>>,
-    pub ipv6: OnceLock<Arc<Answer>>,
+    /// The responses to who asks for its addresses, made when the first one does.
+    pub ipv4: OnceLock<Arc<Response>>,
+    pub ipv6: OnceLock<Arc<Response>>,
 }
 
 /// Where a part of a Service is reached.
@@ -73,7 +73,7 @@ impl Index {
         let Some(key) = key(&[name, namespace]) else { return };
         let (key, service) = self.entry(key);
         let old = std::mem::replace(&mut service.facts, facts);
-        service.forget_answers();
+        service.forget_responses();
         let new = service.facts.as_ref().map(|facts| facts.cluster_ips().to_vec());
         for address in old.iter().flat_map(ServiceFacts::cluster_ips) {
             if self.cluster_ips.get(address) == Some(&key) {
@@ -96,7 +96,7 @@ impl Index {
             Some(facts) => service.slices.insert(name.clone(), facts),
             None => service.slices.remove(slice),
         };
-        service.forget_answers();
+        service.forget_responses();
         for endpoint in old.into_iter().flat_map(|old| old.endpoints) {
             self.endpoint_ips.remove(&(endpoint.address, key.clone(), name.clone()));
         }
@@ -151,7 +151,7 @@ impl Index {
 }
 
 impl Service {
-    fn forget_answers(&mut self) {
+    fn forget_responses(&mut self) {
         (self.ipv4, self.ipv6) = Default::default();
     }
 
@@ -163,7 +163,7 @@ impl Service {
         }
     }
 
-    /// Every place that is meant. Its own address, or its endpoints if it is headless or one of them is asked for.
+    /// Every target that is meant. Its own address, or its endpoints if it is headless or one of them is asked for.
     pub fn instances(&self, part: Part<'_>) -> Vec<Instance<'_>> {
         let mut instances = Vec::new();
         let Some(facts) = &self.facts else { return instances };

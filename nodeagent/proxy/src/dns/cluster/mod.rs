@@ -8,5 +8,5 @@ mod meaning;
 mod tests;
 pub mod zone;
 
-/// Seconds for which an answer may be kept.
+/// Seconds for which a response may be kept.
 const TTL: u32 = 5;

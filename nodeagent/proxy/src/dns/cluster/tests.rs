@@ -1,4 +1,4 @@
-//! The Kubernetes DNS specification 1.1 as tables: questions, and what is answered.
+//! The Kubernetes DNS specification 1.1 as tables: queries and their responses.
 
 use std::net::IpAddr;
 
@@ -8,8 +8,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
 use simple_dns::{Packet, RCODE, ResourceRecord};
 
-use super::super::answer::MAX_PACKET;
-use super::super::question::Question;
+use super::super::request::Request;
+use super::super::response::MAX_PACKET;
 use super::super::tests::{data, packet};
 use super::facts::{ServiceFacts, SliceFacts};
 use super::index::Index;
@@ -61,24 +61,24 @@ fn index() -> Index {
 
 /// `code: answers; authorities; additionals;`
 fn ask(index: &Index, name: &str, kind: RecordType) -> String {
-    let question = Question::read(&packet(name, kind, None)).expect("a question");
-    let answer = match zone().answer(index, &question) {
-        Found::Answer(answer) => answer,
+    let request = Request::read(&packet(name, kind, None)).expect("a question");
+    let response = match zone().respond(index, &request) {
+        Found::Response(response) => response,
         Found::Outside => return "outside".to_owned(),
         Found::Alias(alias) => return format!("alias of {}", String::from_utf8_lossy(alias.target.label(1))),
     };
     let mut packet = Vec::new();
-    answer.write(&question, MAX_PACKET, 0, 0, &mut packet).expect("written");
-    let answer = Packet::parse(&packet).expect("a readable answer");
-    let asked = &answer.questions[0].qname;
+    response.write(&request, MAX_PACKET, 0, 0, &mut packet).expect("written");
+    let response = Packet::parse(&packet).expect("a readable answer");
+    let asked = &response.questions[0].qname;
     assert_eq!(format!("{asked}."), name, "the name comes back as it was written");
     let text = |record: &ResourceRecord<'_>| match record.name == *asked {
         true => data(record),
         false => format!("{}. {}", record.name, data(record)),
     };
-    let parts = [&answer.answers, &answer.name_servers, &answer.additional_records];
+    let parts = [&response.answers, &response.name_servers, &response.additional_records];
     let parts = parts.map(|records| records.iter().map(text).collect::<Vec<_>>().join(", ") + ";");
-    let code = match answer.rcode() {
+    let code = match response.rcode() {
         RCODE::NoError => "",
         RCODE::NameError => "no such name: ",
         _ => "failure: ",

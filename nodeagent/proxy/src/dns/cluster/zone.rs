@@ -1,6 +1,6 @@
-//! Answers about the cluster's own names: a pure function of the index and the question.
+//! Responses about the cluster's own names: a pure function of the index and the query.
 //!
-//! Where the Kubernetes DNS specification is silent, answers are as CoreDNS gives them.
+//! Where the Kubernetes DNS specification is silent, responses are as CoreDNS gives them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,18 +11,18 @@ use hickory_proto::rr::rdata::{CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::BinDecodable as _;
 
-use super::super::answer::Answer;
-use super::super::domain;
-use super::super::question::Question;
 use super::super::records::{Records, of_addresses};
+use super::super::request::Request;
+use super::super::response::Response;
 use super::TTL;
 use super::alias::Alias;
 use super::index::{Index, Instance, Part as Wanted, Service};
 use super::meaning::{Meaning, meaning, reversed};
+use crate::domain;
 
 const VERSION_TTL: u32 = 28800;
 const VERSION: &str = "1.1.0";
-/// Seconds after which others who copied the domain would look again, try again and give up. Nobody copies it.
+/// Seconds after which others who copied the domain would refresh it, try again and give up. Nobody copies it.
 const REFRESH: i32 = 7200;
 const RETRY: i32 = 1800;
 const EXPIRE: i32 = 86400;
@@ -41,7 +41,7 @@ pub struct Zone {
 }
 
 pub enum Found {
-    Answer(Arc<Answer>),
+    Response(Arc<Response>),
     /// The name is not the cluster's.
     Outside,
     /// The name stands for one that is not the cluster's.
@@ -59,80 +59,80 @@ impl Zone {
         Some(Zone { domain, server, servers, authority })
     }
 
-    pub fn answer(&self, index: &Index, question: &Question) -> Found {
-        let Some(labels) = question.labels_before(&self.domain) else {
-            return self.reverse(index, question).map_or(Found::Outside, |answer| Found::Answer(answer.into()));
+    pub fn respond(&self, index: &Index, request: &Request) -> Found {
+        let Some(labels) = request.labels_before(&self.domain) else {
+            return self.reverse(index, request).map_or(Found::Outside, |response| Found::Response(response.into()));
         };
-        let meaning = meaning(question, labels);
+        let meaning = meaning(request, labels);
         let service = match meaning {
             Meaning::Service(key) => index.service(key),
             _ => None,
         };
         let Some(service) = service else {
-            return Found::Answer(self.of_meaning(index, question, meaning).into());
+            return Found::Response(self.of_meaning(index, request, meaning).into());
         };
         if let Some(name) = service.external() {
-            return self.external(index, question, name);
+            return self.external(index, request, name);
         }
-        let kept = match question.kind() {
+        let kept = match request.kind() {
             RecordType::A => Some(&service.ipv4),
             RecordType::AAAA => Some(&service.ipv6),
             _ => None,
         };
         if let Some(kept) = kept.and_then(|kept| kept.get()) {
-            return Found::Answer(kept.clone());
+            return Found::Response(kept.clone());
         }
-        let answer = Arc::new(self.of_service(index, question, service, Wanted::default()));
+        let response = Arc::new(self.of_service(index, request, service, Wanted::default()));
         if let Some(kept) = kept.filter(|_| index.is_complete) {
-            let _ = kept.set(answer.clone());
+            let _ = kept.set(response.clone());
         }
-        Found::Answer(answer)
+        Found::Response(response)
     }
 
-    fn of_meaning(&self, index: &Index, question: &Question, meaning: Meaning<'_>) -> Answer {
-        let nothing = || self.negative(question, ResponseCode::NoError);
+    fn of_meaning(&self, index: &Index, request: &Request, meaning: Meaning<'_>) -> Response {
+        let nothing = || self.negative(request, ResponseCode::NoError);
         let part = |service: &[u8], wanted| match index.service(service) {
-            Some(service) => self.of_service(index, question, service, wanted),
-            None => self.unknown(index, question),
+            Some(service) => self.of_service(index, request, service, wanted),
+            None => self.unknown(index, request),
         };
         match meaning {
-            Meaning::Domain => self.apex(question).unwrap_or_else(nothing),
+            Meaning::Domain => self.apex(request).unwrap_or_else(nothing),
             Meaning::Branch => nothing(),
-            Meaning::Version if question.kind() == RecordType::TXT => {
-                Records::answering(question, VERSION_TTL, TXT::try_from(VERSION.to_owned()).map(RData::TXT))
-                    .encode(question)
+            Meaning::Version if request.kind() == RecordType::TXT => {
+                Records::answers_to(request, VERSION_TTL, TXT::try_from(VERSION.to_owned()).map(RData::TXT))
+                    .encode(request)
             }
             Meaning::Version => nothing(),
-            Meaning::Server => self.addresses(question, &self.servers),
+            Meaning::Server => self.addresses(request, &self.servers),
             Meaning::Namespace(name) if index.has_namespace(name) => nothing(),
             Meaning::Pod { address: Some(address), namespace } if index.has_namespace(namespace) => {
-                self.addresses(question, &[address])
+                self.addresses(request, &[address])
             }
             Meaning::Service(service) => part(service, Wanted::default()),
             Meaning::Endpoint { label, service } => part(service, Wanted { label: Some(label), port: None }),
             Meaning::Port { name, protocol, service } => {
                 part(service, Wanted { label: None, port: Some((name, protocol)) })
             }
-            Meaning::Namespace(_) | Meaning::Pod { .. } | Meaning::Nothing => self.unknown(index, question),
+            Meaning::Namespace(_) | Meaning::Pod { .. } | Meaning::Nothing => self.unknown(index, request),
         }
     }
 
-    fn of_service(&self, index: &Index, question: &Question, service: &Service, wanted: Wanted<'_>) -> Answer {
+    fn of_service(&self, index: &Index, request: &Request, service: &Service, wanted: Wanted<'_>) -> Response {
         let instances = service.instances(wanted);
         if instances.is_empty() {
-            return self.unknown(index, question);
+            return self.unknown(index, request);
         }
-        if question.kind() == RecordType::SRV {
-            return self.ports(question, &instances);
+        if request.kind() == RecordType::SRV {
+            return self.ports(request, &instances);
         }
         let addresses: BTreeSet<IpAddr> = instances.iter().map(|instance| instance.address).collect();
-        self.addresses(question, &addresses.into_iter().collect::<Vec<_>>())
+        self.addresses(request, &addresses.into_iter().collect::<Vec<_>>())
     }
 
-    fn ports(&self, question: &Question, instances: &[Instance<'_>]) -> Answer {
+    fn ports(&self, request: &Request, instances: &[Instance<'_>]) -> Response {
         // Name, namespace and `svc`: before them may stand an endpoint, or port and protocol.
         const SERVICE: usize = 3;
-        let service = question.name().trim_to(self.domain.iter().len() + SERVICE);
+        let service = request.name().trim_to(self.domain.iter().len() + SERVICE);
         let weight = u16::try_from(100 / instances.len()).unwrap_or_default().max(1);
         let mut ports = Vec::new();
         let (mut known_ports, mut known_addresses) = (BTreeSet::new(), BTreeSet::new());
@@ -144,62 +144,62 @@ impl Zone {
             known_addresses.insert((instance.label, instance.address));
         }
         if ports.is_empty() {
-            return self.negative(question, ResponseCode::NoError);
+            return self.negative(request, ResponseCode::NoError);
         }
-        let mut records = Records::answering(question, TTL, ports);
+        let mut records = Records::answers_to(request, TTL, ports);
         for (label, address) in known_addresses {
             records
                 .additionals
                 .extend(name_of(label, &service).map(|name| Record::from_rdata(name, TTL, address.into())));
         }
-        records.encode(question)
+        records.encode(request)
     }
 
     /// Those of the family that is asked for.
-    fn addresses(&self, question: &Question, all: &[IpAddr]) -> Answer {
-        let wanted: Vec<IpAddr> = match question.kind() {
+    fn addresses(&self, request: &Request, all: &[IpAddr]) -> Response {
+        let wanted: Vec<IpAddr> = match request.kind() {
             RecordType::A => all.iter().filter(|address| address.is_ipv4()).copied().collect(),
             RecordType::AAAA => all.iter().filter(|address| address.is_ipv6()).copied().collect(),
             _ => Vec::new(),
         };
         match wanted.is_empty() {
-            true => self.negative(question, ResponseCode::NoError),
-            false => of_addresses(question, &wanted, TTL),
+            true => self.negative(request, ResponseCode::NoError),
+            false => of_addresses(request, &wanted, TTL),
         }
     }
 
-    fn apex(&self, question: &Question) -> Option<Answer> {
+    fn apex(&self, request: &Request) -> Option<Response> {
         let address = |address: &IpAddr| Record::from_rdata(self.server.clone(), TTL, (*address).into());
-        let records = match question.kind() {
-            RecordType::SOA => Records::answering(question, TTL, [self.authority.data.clone()]),
+        let records = match request.kind() {
+            RecordType::SOA => Records::answers_to(request, TTL, [self.authority.data.clone()]),
             RecordType::NS => Records {
                 additionals: self.servers.iter().map(address).collect(),
-                ..Records::answering(question, TTL, [RData::NS(NS(self.server.clone()))])
+                ..Records::answers_to(request, TTL, [RData::NS(NS(self.server.clone()))])
             },
             _ => return None,
         };
-        Some(records.encode(question))
+        Some(records.encode(request))
     }
 
     /// There is no such name; or nobody can tell yet.
-    fn unknown(&self, index: &Index, question: &Question) -> Answer {
+    fn unknown(&self, index: &Index, request: &Request) -> Response {
         match index.is_complete {
-            true => self.negative(question, ResponseCode::NXDomain),
-            false => Answer::empty(ResponseCode::ServFail),
+            true => self.negative(request, ResponseCode::NXDomain),
+            false => Response::empty(ResponseCode::ServFail),
         }
     }
 
-    fn negative(&self, question: &Question, code: ResponseCode) -> Answer {
+    fn negative(&self, request: &Request, code: ResponseCode) -> Response {
         let records = Records { authorities: vec![self.authority.clone()], ..Records::default() };
-        Answer { code, ..records.encode(question) }
+        Response { code, ..records.encode(request) }
     }
 
     /// The names of an address; None if it is not the cluster's.
-    fn reverse(&self, index: &Index, question: &Question) -> Option<Answer> {
-        if question.kind() != RecordType::PTR {
+    fn reverse(&self, index: &Index, request: &Request) -> Option<Response> {
+        if request.kind() != RecordType::PTR {
             return None;
         }
-        let address = reversed(question)?;
+        let address = reversed(request)?;
         let name = |label: Option<&str>, service: &[u8]| {
             let service = Name::from_bytes(&[service, b"\x03svc\0"].concat()).ok()?;
             name_of(label, &service.append_domain(&self.domain).ok()?)
@@ -212,25 +212,25 @@ impl Zone {
                 .filter_map(|(label, service)| name(Some(label), service))
                 .collect(),
         };
-        let records = Records::answering(question, TTL, names.into_iter().map(|name| RData::PTR(PTR(name))));
-        (!records.answers.is_empty()).then(|| records.encode(question))
+        let records = Records::answers_to(request, TTL, names.into_iter().map(|name| RData::PTR(PTR(name))));
+        (!records.answers.is_empty()).then(|| records.encode(request))
     }
 
     /// A Service that is another name for `external`: follows it as far as the cluster knows.
-    fn external(&self, index: &Index, question: &Question, external: &str) -> Found {
-        let failure = || Found::Answer(Answer::empty(ResponseCode::ServFail).into());
+    fn external(&self, index: &Index, request: &Request, external: &str) -> Found {
+        let failure = || Found::Response(Response::empty(ResponseCode::ServFail).into());
         if external.parse::<IpAddr>().is_ok() {
             // It looks like an address and is meant as a name, which nobody has.
-            return Found::Answer(self.negative(question, ResponseCode::NXDomain).into());
+            return Found::Response(self.negative(request, ResponseCode::NXDomain).into());
         }
-        let mut alias = Alias { steps: Vec::new(), target: question.clone() };
+        let mut alias = Alias { steps: Vec::new(), target: request.clone() };
         let mut external = external;
         while alias.steps.len() < MAX_ALIASES {
             let Some(name) = domain::parse(external) else { return failure() };
             alias.steps.push(Record::from_rdata(alias.target.name(), TTL, RData::CNAME(CNAME(name.clone()))));
-            alias.target = question.about(name);
-            if question.kind() == RecordType::CNAME {
-                return Found::Answer(alias.alone(question).into());
+            alias.target = request.about(name);
+            if request.kind() == RecordType::CNAME {
+                return Found::Response(alias.alone(request).into());
             }
             let Some(labels) = alias.target.labels_before(&self.domain) else { return Found::Alias(Box::new(alias)) };
             let next = match meaning(&alias.target, labels) {
@@ -240,8 +240,8 @@ impl Zone {
             match next {
                 Some(next) => external = next,
                 None => {
-                    let Found::Answer(answer) = self.answer(index, &alias.target) else { return failure() };
-                    return Found::Answer(alias.join(question, &answer, 0).into());
+                    let Found::Response(response) = self.respond(index, &alias.target) else { return failure() };
+                    return Found::Response(alias.join(request, &response, 0).into());
                 }
             }
         }

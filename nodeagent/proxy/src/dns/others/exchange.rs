@@ -1,4 +1,4 @@
-//! One question to servers that others run: by datagram, and over TCP when the answer does not fit into one.
+//! One query to servers that others run: by datagram, and over TCP when the response does not fit into one.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use super::super::answer::Answer;
-use super::super::question::Question;
 use super::super::records::Records;
-use super::servers::Group;
+use super::super::request::Request;
+use super::super::response::Response;
+use crate::domain::Group;
 
 /// What servers send that do not care.
 const LONGEST_DATAGRAM: usize = 4096;
@@ -27,9 +27,9 @@ const MAX_TTL: u32 = 30;
 /// A failure is kept for a moment, so that who asks again at once costs nothing.
 const FAILURE: Duration = Duration::from_secs(1);
 
-/// Asks the servers in their order, beginning with the one that answered last. Gives the answer, and for how long it holds.
-pub async fn ask(question: &Question, servers: &Group) -> (Answer, Duration) {
-    let query = query(question);
+/// Asks the servers in their order, beginning with the one that responded last. Gives the response, and for how long it holds.
+pub async fn ask(request: &Request, servers: &Group) -> (Response, Duration) {
+    let query = query(request);
     let first = servers.good.load(Ordering::Relaxed);
     let count = servers.addresses.len();
     let mut last = None;
@@ -37,29 +37,29 @@ pub async fn ask(question: &Question, servers: &Group) -> (Answer, Duration) {
         let index = (first + turn) % count;
         let began = std::time::Instant::now();
         let Some(reply) = ask_one(&query, servers.addresses[index]).await else { continue };
-        let Some((answer, holds)) = read(&reply, question) else { continue };
-        super::super::metrics::forwarded(servers.addresses[index], answer.code, began);
-        if matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain) {
+        let Some((response, holds)) = read(&reply, request) else { continue };
+        super::super::metrics::forwarded(servers.addresses[index], response.code, began);
+        if matches!(response.code, ResponseCode::NoError | ResponseCode::NXDomain) {
             servers.good.store(index, Ordering::Relaxed);
-            return (answer, holds);
+            return (response, holds);
         }
-        // Another server may know more; if none does, this is the answer.
-        last = Some(answer.code);
+        // Another server may know more; if none does, this is the response.
+        last = Some(response.code);
         if turn + 1 >= count {
             break;
         }
     }
     let code = last.filter(|code| code.high() == 0).unwrap_or(ResponseCode::ServFail);
-    (Answer::empty(code), FAILURE)
+    (Response::empty(code), FAILURE)
 }
 
-fn query(question: &Question) -> Message {
+fn query(request: &Request) -> Message {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
-    query.metadata.authentic_data = question.header.authentic_data;
-    query.metadata.checking_disabled = question.header.checking_disabled;
-    query.queries.push(Query::query(question.name(), question.kind()));
-    query.edns = question.own_edns();
+    query.metadata.authentic_data = request.header.authentic_data;
+    query.metadata.checking_disabled = request.header.checking_disabled;
+    query.queries.push(Query::query(request.name(), request.kind()));
+    query.edns = request.own_edns();
     query
 }
 
@@ -75,14 +75,14 @@ async fn ask_one(query: &Message, server: SocketAddr) -> Option<Vec<u8>> {
     if !Header::from_bytes(&reply).ok()?.metadata.truncation {
         return Some(reply);
     }
-    // What there is of a cut answer is better than nothing.
+    // What there is of a cut response is better than nothing.
     match timeout(TIMEOUT, by_stream(query, server)).await {
         Ok(Ok(whole)) if is_reply(query, &whole) => Some(whole),
         _ => Some(reply),
     }
 }
 
-/// From a port that the kernel draws for this question alone: who wants to forge an answer has to guess it too.
+/// From a port that the kernel draws for this query alone: who wants to forge a response has to guess it too.
 async fn by_datagram(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
     let any = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(any).await?;
@@ -108,13 +108,13 @@ async fn by_stream(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
     Ok(packet)
 }
 
-/// Whether a packet answers this very query. Its records are not looked at: a datagram may end in the middle of one.
+/// Whether a packet is the response to this very query. Its records are not read: a datagram may end in the middle of one.
 fn is_reply(query: &Message, packet: &[u8]) -> bool {
     let mut decoder = BinDecoder::new(packet);
     let Ok(Header { metadata, counts }) = Header::read(&mut decoder) else { return false };
     let is_about = match counts.queries {
         1 => Query::read(&mut decoder).is_ok_and(|asked| query.queries.contains(&asked)),
-        // Some servers leave the question out when they refuse it.
+        // Some servers leave the question section out when they refuse it.
         0 => metadata.response_code != ResponseCode::NoError,
         _ => false,
     };
@@ -122,7 +122,7 @@ fn is_reply(query: &Message, packet: &[u8]) -> bool {
 }
 
 /// What of a reply clients get, and for how long it holds. None if it cannot be read.
-fn read(packet: &[u8], question: &Question) -> Option<(Answer, Duration)> {
+fn read(packet: &[u8], request: &Request) -> Option<(Response, Duration)> {
     let Message { metadata, mut answers, mut authorities, mut additionals, .. } = Message::from_vec(packet).ok()?;
     for record in answers.iter_mut().chain(&mut authorities).chain(&mut additionals) {
         record.ttl = record.ttl.min(MAX_TTL);
@@ -133,12 +133,12 @@ fn read(packet: &[u8], question: &Question) -> Option<(Answer, Duration)> {
         _ => None,
     });
     let holds = answers.iter().map(|record| record.ttl).min().or(denial_holds).filter(|_| !metadata.truncation);
-    let answer = Answer {
+    let response = Response {
         code: metadata.response_code,
         is_authoritative: false,
-        is_authentic: metadata.authentic_data && (question.header.authentic_data || question.is_dnssec_ok()),
+        is_authentic: metadata.authentic_data && (request.header.authentic_data || request.is_dnssec_ok()),
         is_truncated: metadata.truncation,
-        ..Records { answers, authorities, additionals }.encode(question)
+        ..Records { answers, authorities, additionals }.encode(request)
     };
-    Some((answer, Duration::from_secs(holds.unwrap_or_default().into())))
+    Some((response, Duration::from_secs(holds.unwrap_or_default().into())))
 }

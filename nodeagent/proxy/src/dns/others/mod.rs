@@ -15,20 +15,20 @@ use hickory_proto::op::ResponseCode;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::answer::Answer;
-use super::question::Question;
+use super::request::Request;
+use super::response::Response;
 use super::shares::{Share, Shares};
 use cache::Cache;
-pub use servers::{Servers, StubDomain};
+pub use servers::Servers;
 
-/// Questions that wait for an answer: of one client, and of all.
+/// Queries that wait for a response: of one client, and of all.
 const WAITING_OF_ONE: usize = 200;
 const WAITING: usize = 5000;
 /// Different ones among them.
 const UNDER_WAY: usize = 1000;
 
-/// Gets the answer and its age.
-pub type Reply = Box<dyn FnOnce(&Answer, Duration) + Send>;
+/// Gets the response and its age.
+pub type Reply = Box<dyn FnOnce(&Response, Duration) + Send>;
 /// Those who asked the same.
 type Askers = Vec<(Reply, Share)>;
 
@@ -41,7 +41,7 @@ pub struct Others {
 }
 
 impl Others {
-    /// Questions are asked on `runtime`.
+    /// Queries are sent on `runtime`.
     pub fn new(servers: Servers, runtime: Handle) -> Others {
         Others {
             servers,
@@ -54,24 +54,24 @@ impl Others {
 
     pub fn measure_cache(&self) {
         let cache = self.cache.lock();
-        let with_records = cache.answers().filter(|answer| answer.has_records()).count();
-        super::metrics::cache_holds(with_records, cache.answers().count() - with_records);
+        let with_records = cache.responses().filter(|response| response.has_records()).count();
+        super::metrics::cache_holds(with_records, cache.responses().count() - with_records);
     }
 
     /// What is known already, and its age.
-    pub fn known(&self, question: &Question) -> Option<(Arc<Answer>, Duration)> {
-        self.cache.lock().get(question.key(), Instant::now())
+    pub fn known(&self, request: &Request) -> Option<(Arc<Response>, Duration)> {
+        self.cache.lock().get(request.key(), Instant::now())
     }
 
-    /// Asks for a client and calls `reply` with the answer, on some other thread or at once.
-    pub fn ask(self: &Arc<Self>, question: &Question, client: IpAddr, reply: Reply) {
-        if let Some((answer, age)) = self.known(question) {
-            return reply(&answer, age);
+    /// Asks for a client and calls `reply` with the response, on some other thread or at once.
+    pub fn ask(self: &Arc<Self>, request: &Request, client: IpAddr, reply: Reply) {
+        if let Some((response, age)) = self.known(request) {
+            return reply(&response, age);
         }
-        let refuse = |reply: Reply| reply(&Answer::empty(ResponseCode::Refused), Duration::ZERO);
+        let refuse = |reply: Reply| reply(&Response::empty(ResponseCode::Refused), Duration::ZERO);
         let Some(share) = self.shares.take(client) else { return refuse(reply) };
         let mut waiting = self.waiting.lock();
-        if let Some(others) = waiting.get_mut(question.key()) {
+        if let Some(others) = waiting.get_mut(request.key()) {
             others.push((reply, share));
             return;
         }
@@ -79,24 +79,25 @@ impl Others {
             drop(waiting);
             return refuse(reply);
         }
-        waiting.insert(question.key().into(), vec![(reply, share)]);
+        waiting.insert(request.key().into(), vec![(reply, share)]);
         drop(waiting);
-        let (this, question) = (self.clone(), question.clone());
-        self.runtime.spawn(async move { this.find_out(question).await });
+        let (this, request) = (self.clone(), request.clone());
+        self.runtime.spawn(async move { this.find_out(request).await });
     }
 
-    async fn find_out(self: Arc<Self>, question: Question) {
+    async fn find_out(self: Arc<Self>, request: Request) {
         let asking = {
-            let (this, question) = (self.clone(), question.clone());
-            // On a task of its own: whatever a server sends, those who wait are answered.
-            tokio::spawn(async move { exchange::ask(&question, &this.servers.of(&question)).await })
+            let (this, request) = (self.clone(), request.clone());
+            // On a task of its own: whatever a server sends, those who wait get a response.
+            tokio::spawn(async move { exchange::ask(&request, &this.servers.of(&request)).await })
         };
-        let (answer, holds) = asking.await.unwrap_or_else(|_| (Answer::empty(ResponseCode::ServFail), Duration::ZERO));
-        let answer = Arc::new(answer);
-        self.cache.lock().insert(question.key(), answer.clone(), holds, Instant::now());
-        let waiting = self.waiting.lock().remove(question.key());
+        let (response, holds) =
+            asking.await.unwrap_or_else(|_| (Response::empty(ResponseCode::ServFail), Duration::ZERO));
+        let response = Arc::new(response);
+        self.cache.lock().insert(request.key(), response.clone(), holds, Instant::now());
+        let waiting = self.waiting.lock().remove(request.key());
         for (reply, _share) in waiting.into_iter().flatten() {
-            reply(&answer, Duration::ZERO);
+            reply(&response, Duration::ZERO);
         }
     }
 }

@@ -2,60 +2,20 @@
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, Instant};
 
-use hickory_proto::rr::Name;
 use parking_lot::Mutex;
 
-use super::super::domain;
-use super::super::question::Question;
+use super::super::request::Request;
+use crate::domain::{Group, PORT, StubDomain};
 
-const PORT: u16 = 53;
 /// Where systemd-resolved names the servers that it asks itself.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
-/// Where it answers: only on the machine, and not in the namespaces of pods and nodes.
+/// Where it listens: only on the machine, and not in the namespaces of pods and nodes.
 const RESOLVED_STUBS: [IpAddr; 2] =
     [IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 53)), IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 54))];
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-
-/// Servers that know the same names.
-#[derive(Debug)]
-pub struct Group {
-    pub addresses: Box<[SocketAddr]>,
-    /// The one that answered last: one that is dead is not waited for each time.
-    pub good: AtomicUsize,
-}
-
-impl Group {
-    pub fn new(addresses: Box<[SocketAddr]>) -> Arc<Group> {
-        Arc::new(Group { addresses, good: AtomicUsize::new(0) })
-    }
-}
-
-/// A domain that has servers of its own: `corp.example=10.0.0.53,10.0.0.54:5353`.
-#[derive(Clone, Debug)]
-pub struct StubDomain {
-    domain: Name,
-    servers: Arc<Group>,
-}
-
-impl FromStr for StubDomain {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<StubDomain, String> {
-        let (domain, servers) = text.split_once('=').ok_or("write DOMAIN=ADDRESS,…")?;
-        let domain = domain::parse(domain).filter(|domain| !domain.is_root()).ok_or("write a domain before the =")?;
-        let server = |text: &str| {
-            let plain = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
-            plain.or_else(|_| text.parse()).map_err(|_| format!("{text:?} is no address of a server"))
-        };
-        let servers = servers.split(',').map(server).collect::<Result<_, _>>()?;
-        Ok(StubDomain { domain, servers: Group::new(servers) })
-    }
-}
+const REREAD_AFTER: Duration = Duration::from_secs(5);
 
 pub struct Servers {
     resolv_conf: PathBuf,
@@ -72,13 +32,13 @@ impl Servers {
         Servers { resolv_conf, own, stubs, of_node: Mutex::new(None) }
     }
 
-    pub fn of(&self, question: &Question) -> Arc<Group> {
-        if let Some(stub) = self.stubs.iter().find(|stub| question.labels_before(&stub.domain).is_some()) {
+    pub fn of(&self, request: &Request) -> Arc<Group> {
+        if let Some(stub) = self.stubs.iter().find(|stub| request.labels_before(&stub.domain).is_some()) {
             return stub.servers.clone();
         }
         let mut known = self.of_node.lock();
         let servers = match &*known {
-            Some((read, servers)) if read.elapsed() < LOOK_EVERY => return servers.clone(),
+            Some((read, servers)) if read.elapsed() < REREAD_AFTER => return servers.clone(),
             known => {
                 let addresses = self.read();
                 let same = known.as_ref().filter(|(_, servers)| servers.addresses == addresses);

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::oneshot;
 
-use super::super::answer::MAX_PACKET;
+use super::super::response::MAX_PACKET;
 use super::super::tests::{data, packet};
 use super::*;
 
@@ -34,12 +34,12 @@ struct Got {
 }
 
 async fn ask(others: &Arc<Others>, client: u8, name: &str) -> Got {
-    let question = Question::read(&packet(name, RecordType::A, None)).expect("a question");
+    let request = Request::read(&packet(name, RecordType::A, None)).expect("a question");
     let (sender, receiver) = oneshot::channel();
-    let asked = question.clone();
-    let reply = move |answer: &Answer, age: Duration| {
+    let asked = request.clone();
+    let reply = move |response: &Response, age: Duration| {
         let mut out = Vec::new();
-        answer.write(&asked, MAX_PACKET, age.as_secs() as u32, 0, &mut out).expect("written");
+        response.write(&asked, MAX_PACKET, age.as_secs() as u32, 0, &mut out).expect("written");
         let packet = Packet::parse(&out).expect("readable");
         let _ = sender.send(Got {
             code: packet.rcode(),
@@ -48,7 +48,7 @@ async fn ask(others: &Arc<Others>, client: u8, name: &str) -> Got {
             is_cut: packet.has_flags(PacketFlag::TRUNCATION),
         });
     };
-    others.ask(&question, IpAddr::from([127, 0, 0, client]), Box::new(reply));
+    others.ask(&request, IpAddr::from([127, 0, 0, client]), Box::new(reply));
     receiver.await.expect("everybody is answered")
 }
 
@@ -57,15 +57,15 @@ fn address(name: Name<'_>, last: u8, ttl: u32) -> ResourceRecord<'_> {
     ResourceRecord::new(name, CLASS::IN, ttl, RData::A(data))
 }
 
-/// The answer to a packet, as `answer` completes it.
-fn respond(packet: &[u8], answer: fn(&mut Packet<'_>)) -> Vec<u8> {
-    let mut response = Packet::parse(packet).expect("a readable question").into_reply();
-    answer(&mut response);
+/// The response to a packet, as `complete` completes it.
+fn respond(packet: &[u8], complete: fn(&mut Packet<'_>)) -> Vec<u8> {
+    let mut response = Packet::parse(packet).expect("a readable query").into_reply();
+    complete(&mut response);
     response.build_bytes_vec_compressed().expect("a packet")
 }
 
-/// Counts questions, and answers them as `answer` says.
-async fn serve(answer: fn(&mut Packet<'_>)) -> (SocketAddr, Arc<AtomicUsize>) {
+/// Counts queries, and responds to them as `complete` says.
+async fn serve(complete: fn(&mut Packet<'_>)) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind(LOOPBACK).await.expect("bound");
     let server = socket.local_addr().expect("an address");
     let count = Arc::new(AtomicUsize::new(0));
@@ -75,14 +75,14 @@ async fn serve(answer: fn(&mut Packet<'_>)) -> (SocketAddr, Arc<AtomicUsize>) {
         loop {
             let (length, client) = socket.recv_from(&mut packet).await.expect("received");
             counted.fetch_add(1, Ordering::Relaxed);
-            socket.send_to(&respond(&packet[..length], answer), client).await.expect("sent");
+            socket.send_to(&respond(&packet[..length], complete), client).await.expect("sent");
         }
     });
     (server, count)
 }
 
 #[tokio::test]
-async fn who_asks_the_same_gets_one_answer_that_is_kept() {
+async fn equal_queries_get_one_response_that_is_kept() {
     let (server, count) = serve(|response| {
         response.answers.push(address(response.questions[0].qname.clone(), 1, 3600));
     })
@@ -90,8 +90,8 @@ async fn who_asks_the_same_gets_one_answer_that_is_kept() {
     let others = asking(&[server]);
     let (one, two) = tokio::join!(ask(&others, 2, "www.example."), ask(&others, 3, "WWW.example."));
     let three = ask(&others, 4, "www.example.").await;
-    for answer in [&one, &two, &three] {
-        assert_eq!(answer.answers, [("192.0.2.1".to_owned(), 30)]);
+    for response in [&one, &two, &three] {
+        assert_eq!(response.answers, [("192.0.2.1".to_owned(), 30)]);
     }
     assert_eq!(count.load(Ordering::Relaxed), 1);
     assert_eq!(ask(&others, 2, "www.elsewhere.").await.code, RCODE::ServerFailure);
@@ -109,12 +109,12 @@ async fn a_no_is_kept_as_long_as_its_domain_says() {
     })
     .await;
     let others = asking(&[server]);
-    for (name, questions) in [("long.example.", 1), ("short.example.", 3)] {
+    for (name, queries) in [("long.example.", 1), ("short.example.", 3)] {
         for _ in 0..2 {
-            let answer = ask(&others, 2, name).await;
-            assert_eq!((answer.code, answer.authorities), (RCODE::NameError, 1));
+            let response = ask(&others, 2, name).await;
+            assert_eq!((response.code, response.authorities), (RCODE::NameError, 1));
         }
-        assert_eq!(count.load(Ordering::Relaxed), questions, "{name}");
+        assert_eq!(count.load(Ordering::Relaxed), queries, "{name}");
     }
 }
 
@@ -131,8 +131,8 @@ async fn a_dead_server_is_passed_over() {
         assert_eq!(ask(&others, 2, "www.example.").await.answers.len(), 1);
     }
     assert_eq!(refused.load(Ordering::Relaxed), 1, "the one that answered is asked first");
-    let answer = ask(&asking(&[refusing]), 2, "www.example.").await;
-    assert_eq!(answer.code, RCODE::Refused);
+    let response = ask(&asking(&[refusing]), 2, "www.example.").await;
+    assert_eq!(response.code, RCODE::Refused);
 }
 
 #[tokio::test]
@@ -150,6 +150,6 @@ async fn what_does_not_fit_into_a_datagram_is_asked_again_over_tcp() {
         stream.write_u16(packet.len() as u16).await.expect("sent");
         stream.write_all(&packet).await.expect("sent");
     });
-    let answer = ask(&asking(&[server]), 2, "many.example.").await;
-    assert_eq!((answer.answers.len(), answer.is_cut), (100, false));
+    let response = ask(&asking(&[server]), 2, "many.example.").await;
+    assert_eq!((response.answers.len(), response.is_cut), (100, false));
 }

@@ -177,7 +177,7 @@ fn connects(to: SocketAddr, expected: bool) -> bool {
     TcpStream::connect_timeout(&to, timeout(expected)).is_ok()
 }
 
-/// A question and its answer by UDP.
+/// A request and its response by UDP.
 fn responds(from: &Namespace, server: &UdpSocket, address: SocketAddr, expected: bool) -> bool {
     server.set_read_timeout(Some(timeout(expected))).expect("a timeout");
     let client = from.run(|| UdpSocket::bind(IpVersion::of(address.ip()).socket("0.0.0.0:0")).expect("bind"));
@@ -235,9 +235,9 @@ fn policies_hold(version: IpVersion, bridges_ask_ip: bool) {
     node.apply("ingress", pod("0"));
     node.expect(["...", "X..", "X.."]);
     let kernel = &node.kernels[usize::from(version == IpVersion::V6)];
-    assert!(node.host.run(|| kernel.is_intact().expect("a look")));
+    assert!(node.host.run(|| kernel.is_intact().expect("a check")));
     node.host.run(|| Command::new("nft").args(["flush", "ruleset"]).status().expect("nft"));
-    assert!(!node.host.run(|| kernel.is_intact().expect("a look")));
+    assert!(!node.host.run(|| kernel.is_intact().expect("a check")));
     // A difference is no use any more.
     node.apply("ingress", json!({"policyTypes": ["Ingress"]}));
     node.expect([".XX", "X.X", "XX."]);

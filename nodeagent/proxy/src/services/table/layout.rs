@@ -12,7 +12,7 @@
 //! - `guarded` and `allowed`: frontends that not everybody may use, and who may;
 //! - `cluster-ips`: addresses where a port without a Service is refused (at an address without a Service, all is dropped);
 //! - `hairpins`: endpoints of this node, each beside itself. One that is sent to itself sees the node's address instead, or it
-//!   would answer itself.
+//!   would reply to itself.
 
 use std::time::Duration;
 

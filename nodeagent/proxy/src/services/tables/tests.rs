@@ -131,7 +131,7 @@ fn clients_stay_with_their_endpoint_while_it_is_there(ip: IpVersion) {
     let network = Network::new(true);
     let sticky = |numbers: &[u8]| Route { affinity: Some(600), ..route(pods(ip, numbers)) };
     let mut tables = serve(ip, &network, &[(WEB, sticky(&[5, 6]))]);
-    let ask = || network.outside.run(move || connect(ip, WEB)).expect("an answer");
+    let ask = || network.outside.run(move || connect(ip, WEB)).expect("a response");
     let first = ask();
     for _ in 0..20 {
         assert_eq!(ask(), first);
@@ -180,7 +180,7 @@ fn a_client_of_udp_leaves_an_endpoint_that_is_gone(ip: IpVersion) {
     let ask = || {
         socket.send_to(b"who?", dns.socket()).expect("sent");
         let mut response = [0; 100];
-        let length = socket.recv(&mut response).expect("an answer");
+        let length = socket.recv(&mut response).expect("a response");
         String::from_utf8_lossy(&response[..length]).into_owned()
     };
     assert!(ask().starts_with("a answers"));
@@ -194,11 +194,11 @@ fn who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere(ip: IpVersion) 
     let client = network.outside.run(move || std::thread::spawn(move || connect(ip, WEB)));
     let is_trying = move || {
         let mut found = false;
-        let look = |flow: &conntrack::Flow| {
+        let inspect = |flow: &conntrack::Flow| {
             found |= flow.destination == ip.socket(WEB);
             false
         };
-        conntrack::forget(ip.family(), Which::Unanswered, look).expect("read");
+        conntrack::forget(ip.family(), Which::Unanswered, inspect).expect("read");
         found
     };
     let client = network.node.run(move || {
@@ -208,7 +208,7 @@ fn who_tries_to_reach_an_endpoint_that_is_gone_is_sent_elsewhere(ip: IpVersion) 
         tables.apply(Work::Some(vec![(frontend(ip, WEB), Some(route(pods(ip, &[5]))))])).expect("written");
         client
     });
-    assert_eq!(client.join().expect("no panic").expect("an answer"), "a answers 10.244.0.1");
+    assert_eq!(client.join().expect("no panic").expect("a response"), "a answers 10.244.0.1");
 }
 
 fn a_restart_loses_no_connection_and_a_flush_is_repaired(ip: IpVersion) {
@@ -225,7 +225,7 @@ fn a_restart_loses_no_connection_and_a_flush_is_repaired(ip: IpVersion) {
     network.node.run(|| Command::new("nft").args(["flush", "ruleset"]).status()).expect("nft runs");
     assert!(were_changed(&monitor, port).expect("read"));
     drop(serve(ip, &network, &routes));
-    assert_eq!(network.b.run(move || connect(ip, WEB)).expect("an answer"), "a answers 10.244.0.6");
+    assert_eq!(network.b.run(move || connect(ip, WEB)).expect("a response"), "a answers 10.244.0.6");
 }
 
 /// That had the priority of host ports, and of two such chains the later one goes first.
@@ -257,8 +257,8 @@ fn a_second_family_is_added_under_a_connection_of_the_first() {
     });
     assert_eq!(ask(stream).expect("the connection is still there"), "a answers 10.244.0.6");
     for ip in IpVersion::BOTH {
-        assert_eq!(network.b.run(move || connect(ip, WEB)).expect("an answer"), "a answers 10.244.0.6");
-        assert_eq!(network.a.run(move || connect(ip, NODE_PORT)).expect("an answer"), "b answers 10.244.0.5");
+        assert_eq!(network.b.run(move || connect(ip, WEB)).expect("a response"), "a answers 10.244.0.6");
+        assert_eq!(network.a.run(move || connect(ip, NODE_PORT)).expect("a response"), "b answers 10.244.0.5");
     }
 }
 

@@ -7,7 +7,7 @@ use http::{HeaderName, HeaderValue};
 use keelson_objects::durations;
 use toml::{Table, Value};
 
-use super::hosts::{ClientCertificate, Host};
+use super::host::{ClientCertificate, Host};
 
 /// The mirrors in the file's order, and last the registry itself. That one has no address unless the file names a `server`.
 /// `directory` is where relative paths begin.

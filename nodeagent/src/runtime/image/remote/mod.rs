@@ -5,6 +5,7 @@
 
 mod authorization;
 mod error;
+mod host;
 mod hosts;
 mod hosts_toml;
 mod retry;
@@ -141,7 +142,7 @@ impl Remote {
 
     async fn first<T, Asking: Future<Output = Result<T, RegistryError>>>(
         &self,
-        is_fit: impl Fn(&hosts::Host) -> bool,
+        is_fit: impl Fn(&host::Host) -> bool,
         ask: impl Fn(Arc<Session>) -> Asking,
     ) -> Result<T, Failure> {
         let mut failure = Failure { error: RegistryError::NotFound, notes: self.problems.clone() };

@@ -5,13 +5,13 @@ use std::io;
 use std::time::Duration;
 
 use http::header::RETRY_AFTER;
+use keelson_process::Backoff;
 use reqwest::{RequestBuilder, Response};
 
 /// As containerd.
 pub const ATTEMPTS: u32 = 5;
-const FIRST_WAIT: Duration = Duration::from_millis(200);
-/// A registry that asks for more is left to the pod's back-off.
-const LONGEST_WAIT: Duration = Duration::from_secs(10);
+/// A registry that asks for more than its limit is left to the pod's back-off.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
 /// The last response, whatever its status.
 pub async fn send(request: RequestBuilder, attempts: u32) -> reqwest::Result<Response> {
@@ -24,8 +24,8 @@ pub async fn send(request: RequestBuilder, attempts: u32) -> reqwest::Result<Res
             Err(error) if is_refused(error) => None,
             _ => return result,
         };
-        let wait = asked.unwrap_or(FIRST_WAIT * 2_u32.pow(attempt - 1));
-        if wait > LONGEST_WAIT {
+        let wait = asked.unwrap_or(BACKOFF.after(attempt));
+        if wait > BACKOFF.limit {
             return result;
         }
         drop(result);

@@ -9,7 +9,7 @@ use reqwest::Response;
 use url::Url;
 
 use super::error::RegistryError;
-use super::hosts::Host;
+use super::host::Host;
 use super::{authorization, retry, tls};
 use crate::runtime::RegistryAuth;
 use crate::runtime::image::documents::{INDEX_TYPES, MANIFEST_TYPES};

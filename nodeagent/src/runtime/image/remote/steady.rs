@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _, TryStreamExt as _};
@@ -13,7 +12,6 @@ use super::session::Session;
 
 /// Breaks after each other without a single byte between them.
 const MAX_BREAKS: u32 = 5;
-const FIRST_WAIT: Duration = Duration::from_millis(200);
 
 pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
 
@@ -33,7 +31,7 @@ async fn open(session: &Session, path: &str, from: u64) -> Result<Pieces, Regist
     Ok(skip(response.bytes_stream().map_err(|error| io::Error::other(RegistryError::from(error))).boxed(), unwanted))
 }
 
-/// `reopen` answers what follows so many bytes.
+/// `reopen` returns what follows so many bytes.
 fn resuming<Opening>(
     size: u64,
     first: Pieces,
@@ -76,7 +74,7 @@ where
                     yield Err(broken);
                     return;
                 }
-                tokio::time::sleep(FIRST_WAIT * 2_u32.pow(failures - 1)).await;
+                tokio::time::sleep(super::retry::BACKOFF.after(failures)).await;
                 match reopen(got).await {
                     Ok(rest) => {
                         tracing::info!(from = got, of = size, "a broken download goes on");

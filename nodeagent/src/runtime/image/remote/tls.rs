@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_formats::text;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use keelson_process::identity::verifier::{self, Presented};
 use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, RootCertStore, SignatureScheme};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::hosts::Host;
+use super::host::Host;
 
 /// Reads the host's files. Blocks.
 pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
@@ -34,13 +34,13 @@ pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
         let identity = CertifiedKey::from_der(certificates(&client.certificate)?, key, &provider);
         identities.push(Arc::new(identity.map_err(|error| unreadable(&error))?));
     }
-    let algorithms = provider.signature_verification_algorithms;
-    let verifier = Verifier { skip_verify: host.skip_verify, configured, algorithms };
+    let verifier = match host.skip_verify {
+        true => verifier::any_certificate(),
+        false => verifier::checking(move |presented| verify(presented, &configured)),
+    };
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?.dangerous();
-    Ok(builder
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_cert_resolver(Arc::new(Identities(identities))))
+    Ok(builder.with_custom_certificate_verifier(verifier).with_client_cert_resolver(Arc::new(Identities(identities))))
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -69,74 +69,26 @@ impl ResolvesClientCert for Identities {
     }
 }
 
-#[derive(Debug)]
-struct Verifier {
-    skip_verify: bool,
-    /// Trusted beside the system's CAs.
-    configured: Vec<CertificateDer<'static>>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if self.skip_verify {
-            return Ok(ServerCertVerified::assertion());
-        }
-        // Read only now: plain HTTP needs none, and they take no memory between pulls.
-        let mut trusted = rustls_native_certs::load_native_certs().certs;
-        trusted.extend(self.configured.iter().cloned());
-        if trusted.is_empty() {
-            let advice = "this machine has no CA certificates: install the package ca-certificates";
-            return Err(rustls::Error::General(advice.to_owned()));
-        }
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        if trusted.contains(leaf) {
-            // `openssl req -x509` marks its certificate as a CA. Go takes that as a server's own, and webpki does not.
-            check_validity(leaf, now)?;
-        } else {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(trusted.into_iter().filter(|ca| may_sign(ca, now)));
-            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
-        }
-        verify_server_name(&parsed, name)?;
-        Ok(ServerCertVerified::assertion())
+/// `configured` are trusted beside the system's CAs.
+fn verify(presented: &Presented<'_>, configured: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
+    let &Presented { leaf, intermediates, name, now } = presented;
+    // Read only now: plain HTTP needs none, and they take no memory between pulls.
+    let mut trusted = rustls_native_certs::load_native_certs().certs;
+    trusted.extend(configured.iter().cloned());
+    if trusted.is_empty() {
+        let advice = "this machine has no CA certificates: install the package ca-certificates";
+        return Err(rustls::Error::General(advice.to_owned()));
     }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        if self.skip_verify {
-            // Its certificate may be one that webpki cannot even read, of version 1 say.
-            return Ok(HandshakeSignatureValid::assertion());
-        }
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    let parsed = ParsedCertificate::try_from(leaf)?;
+    if trusted.contains(leaf) {
+        // `openssl req -x509` marks its certificate as a CA. Go takes that as a server's own, and webpki does not.
+        check_validity(leaf, now)?;
+    } else {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.into_iter().filter(|ca| may_sign(ca, now)));
+        verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, verifier::algorithms().all)?;
     }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        if self.skip_verify {
-            return Ok(HandshakeSignatureValid::assertion());
-        }
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    verify_server_name(&parsed, name)
 }
 
 /// webpki takes any certificate for a trust anchor, and does not read its dates. One of version 1 cannot say that it is a CA, and
@@ -189,10 +141,9 @@ mod tests {
             let configured = vec![signer.self_signed(&key)?.der().clone()];
             let leaf = CertificateParams::new(["registry.test".to_owned()])?;
             let leaf = leaf.signed_by(&KeyPair::generate()?, &Issuer::new(signer, key))?;
-            let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
             let name = "registry.test".try_into().expect("a name");
-            let verifier = Verifier { skip_verify: false, configured, algorithms };
-            assert_eq!(verifier.verify_server_cert(leaf.der(), &[], &name, &[], UnixTime::now()).is_ok(), is_accepted);
+            let presented = Presented { leaf: leaf.der(), intermediates: &[], name: &name, now: UnixTime::now() };
+            assert_eq!(verify(&presented, &configured).is_ok(), is_accepted);
         }
         Ok(())
     }

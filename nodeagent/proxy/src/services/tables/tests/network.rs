@@ -63,7 +63,7 @@ impl Host {
         }
     }
 
-    /// Tells everybody who asks at port 8080 who answers whom.
+    /// Tells everybody who asks at port 8080 who responds to whom.
     pub fn serve(&self) {
         let name = self.name;
         let (listener, socket) = self
@@ -74,8 +74,8 @@ impl Host {
             }
         });
         thread::spawn(move || {
-            let mut question = [0; 100];
-            while let Ok((_, client)) = socket.recv_from(&mut question) {
+            let mut request = [0; 100];
+            while let Ok((_, client)) = socket.recv_from(&mut request) {
                 let response = format!("{name} answers {}", twins::written(client.ip()));
                 let _ = socket.send_to(response.as_bytes(), client);
             }
@@ -83,7 +83,7 @@ impl Host {
     }
 }
 
-/// Answers when the client has said all that it wants.
+/// Responds when the client has said all that it wants.
 fn converse(mut stream: TcpStream, name: &str) -> io::Result<()> {
     stream.read_to_end(&mut Vec::new())?;
     let client = twins::written(stream.peer_addr()?.ip());
@@ -130,7 +130,7 @@ impl Network {
     }
 }
 
-/// What is answered at an address.
+/// The response at an address.
 pub fn connect(version: IpVersion, to: &str) -> io::Result<String> {
     within(version.socket(to), Duration::from_secs(5))
 }
@@ -140,7 +140,7 @@ pub fn quick(version: IpVersion, to: &str) -> io::Result<String> {
     within(version.socket(to), Duration::from_millis(500))
 }
 
-/// What is answered on a connection.
+/// The response on a connection.
 pub fn ask(mut stream: TcpStream) -> io::Result<String> {
     stream.shutdown(Shutdown::Write)?;
     let mut response = String::new();

@@ -1,4 +1,4 @@
-//! SCTP without a kernel that speaks it: packets of which only what the tables look at is real.
+//! SCTP without a kernel that speaks it: packets of which only what the tables read is real.
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,22 +1,17 @@
-//! Bodies, which are streamed in both directions.
+//! The bodies of requests, which are streamed to backends.
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use keelson_process::BoxError;
 use parking_lot::Mutex;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::buffer::Buffered;
-use super::compress::Compressed;
 use super::lingering::Lingering;
-use super::peer::Record;
-use super::pool::Lease;
 use super::tee::{Copied, Tee};
 
 pub type Polled = Poll<Option<Result<Frame<Bytes>, BoxError>>>;
@@ -128,95 +123,5 @@ impl Body for Upload {
 
     fn size_hint(&self) -> SizeHint {
         self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.body.size_hint())
-    }
-}
-
-/// A response's body.
-pub enum Content {
-    /// Of the gateway's own. Empty once it is sent.
-    Text(Bytes),
-    Streamed(Streamed),
-    Compressed(Box<Compressed>),
-}
-
-pub struct Streamed {
-    pub body: Incoming,
-    idle: Duration,
-    deadline: Option<Instant>,
-    /// Made when the backend first keeps it waiting.
-    timer: Option<Pin<Box<Sleep>>>,
-    is_waiting: bool,
-    _lease: Lease,
-}
-
-impl Streamed {
-    pub fn new(body: Incoming, lease: Lease, idle: Duration, deadline: Option<Instant>) -> Streamed {
-        Streamed { body, idle, deadline, timer: None, is_waiting: false, _lease: lease }
-    }
-
-    pub fn poll(&mut self, context: &mut Context<'_>) -> Polled {
-        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
-            self.is_waiting = false;
-            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
-        }
-        let silence = Instant::now() + self.idle;
-        let due = self.deadline.map_or(silence, |deadline| deadline.min(silence));
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
-        if !std::mem::replace(&mut self.is_waiting, true) {
-            timer.as_mut().reset(due);
-        }
-        ready!(timer.as_mut().poll(context));
-        Poll::Ready(Some(Err("the backend did not go on with its response in time".into())))
-    }
-}
-
-/// A response's body on its way to the client. The request ends with it.
-pub struct Download {
-    content: Content,
-    record: Record,
-}
-
-impl Download {
-    pub fn new(content: Content, mut record: Record) -> Download {
-        record.set_blocked(true);
-        Download { content, record }
-    }
-}
-
-impl Body for Download {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
-        let Download { content, record } = self.get_mut();
-        record.set_blocked(false);
-        let frame = match content {
-            Content::Text(text) => (!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))),
-            Content::Streamed(streamed) => ready!(streamed.poll(context)),
-            Content::Compressed(compressed) => ready!(compressed.poll(context)),
-        };
-        match &frame {
-            Some(Ok(frame)) => record.exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
-            Some(Err(_)) => record.exchange.error = Some("the backend's response broke off or timed out"),
-            None => {}
-        }
-        record.set_blocked(true);
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match &self.content {
-            Content::Text(text) => text.is_empty(),
-            Content::Streamed(streamed) => streamed.body.is_end_stream(),
-            Content::Compressed(_) => false,
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.content {
-            Content::Text(text) => SizeHint::with_exact(text.len() as u64),
-            Content::Streamed(streamed) => streamed.body.size_hint(),
-            Content::Compressed(_) => SizeHint::default(),
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! What a client asks: the one question of its packet, in a form in which parts of its name are looked up without a copy.
+//! What a client asks: the one query of its packet, in a form in which parts of its name are looked up without a copy.
 
 use hickory_proto::op::{Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RecordType};
@@ -6,17 +6,17 @@ use hickory_proto::serialize::binary::BinDecodable as _;
 
 /// The labels of the longest name, each of one letter.
 const MAX_LABELS: usize = 127;
-/// Records in a section of a question's packet: EDNS and a signature are all that clients send.
+/// Records in a section of a query's packet: EDNS and a signature are all that clients send.
 const MAX_RECORDS: u16 = 2;
-/// What follows the name in a key: the type, and the flags that change an answer.
+/// What follows the name in a key: the type, and the flags that change a response.
 const KEY_END: usize = 3;
 /// What a datagram may carry without being cut into fragments on its way.
 const DATAGRAM: u16 = 1232;
 
-/// Why there is no question in a packet.
+/// Why there is no query in a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreadable {
-    /// Nobody waits for an answer to this, or nobody could tell to whom it belongs.
+    /// Nobody waits for a response to this, or nobody could tell to whom it belongs.
     Silence,
     Code(ResponseCode),
 }
@@ -24,7 +24,7 @@ pub enum Unreadable {
 const MALFORMED: Unreadable = Unreadable::Code(ResponseCode::FormErr);
 
 #[derive(Clone)]
-pub struct Question {
+pub struct Request {
     pub header: Metadata,
     /// As the client wrote it.
     pub query: Query,
@@ -37,8 +37,8 @@ pub struct Question {
     labels: usize,
 }
 
-impl Question {
-    pub fn read(packet: &[u8]) -> Result<Question, Unreadable> {
+impl Request {
+    pub fn read(packet: &[u8]) -> Result<Request, Unreadable> {
         let Header { metadata, counts } = Header::from_bytes(packet).map_err(|_| Unreadable::Silence)?;
         if metadata.message_type == MessageType::Response {
             return Err(Unreadable::Silence);
@@ -54,10 +54,10 @@ impl Question {
         if query.query_class != DNSClass::IN && message.version() == 0 {
             return Err(Unreadable::Code(ResponseCode::Refused));
         }
-        Ok(Question::new(metadata, query, message.edns))
+        Ok(Request::new(metadata, query, message.edns))
     }
 
-    fn new(header: Metadata, query: Query, edns: Option<Edns>) -> Question {
+    fn new(header: Metadata, query: Query, edns: Option<Edns>) -> Request {
         let mut key = Vec::with_capacity(query.name.len() + KEY_END);
         let mut starts = [0; MAX_LABELS + 1];
         let mut labels = 0;
@@ -68,15 +68,15 @@ impl Question {
             labels += 1;
         }
         key.extend(u16::from(query.query_type).to_be_bytes());
-        let mut question = Question { header, query, edns, key, starts, labels };
-        let flags = [header.authentic_data, header.checking_disabled, question.is_dnssec_ok()];
-        question.key.push(flags.into_iter().fold(0, |all, flag| all << 1 | u8::from(flag)));
-        question
+        let mut request = Request { header, query, edns, key, starts, labels };
+        let flags = [header.authentic_data, header.checking_disabled, request.is_dnssec_ok()];
+        request.key.push(flags.into_iter().fold(0, |all, flag| all << 1 | u8::from(flag)));
+        request
     }
 
-    /// The same question about another name.
-    pub fn about(&self, name: Name) -> Question {
-        Question::new(self.header, Query::query(name, self.kind()), self.edns.clone())
+    /// The same query about another name.
+    pub fn about(&self, name: Name) -> Request {
+        Request::new(self.header, Query::query(name, self.kind()), self.edns.clone())
     }
 
     /// Which records are wanted.
@@ -98,7 +98,7 @@ impl Question {
         })
     }
 
-    /// The same for all who get the same answer.
+    /// The same for all who get the same response.
     pub fn key(&self) -> &[u8] {
         &self.key
     }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
 
-use super::tmpfs::mount_point;
+use crate::untrusted::{mount_point, mount_table};
 
 pub const NAME: &str = "/var/lib/kubelet";
 
@@ -32,8 +32,7 @@ pub fn share(root: &Path) -> io::Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let root = &root.canonicalize()?;
-    let table = crate::untrusted::mount_table;
-    let (holder, is_shared) = holder(&table()?, root).unwrap_or_default();
+    let (holder, is_shared) = holder(&mount_table()?, root).unwrap_or_default();
     if is_shared {
         return Ok(());
     }
@@ -42,7 +41,7 @@ pub fn share(root: &Path) -> io::Result<()> {
         mount(Some(root), root, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
         // Volumes are mounted twice now, and the covered mounts would keep their pods' directories for ever.
         let covered_path = PathBuf::from(format!("/proc/self/fd/{}", covered.as_raw_fd()));
-        for point in table()?.lines().filter_map(mount_point).filter(|point| point != root) {
+        for point in mount_table()?.lines().filter_map(mount_point).filter(|point| point != root) {
             if let Ok(rest) = point.strip_prefix(root) {
                 // Each is listed twice, and gone the second time.
                 let _ = umount2(&covered_path.join(rest), MntFlags::MNT_DETACH);
@@ -72,6 +71,13 @@ mod tests {
         ] {
             assert_eq!(resolve(Path::new(root), Path::new(path)), Path::new(meant));
         }
+    }
+
+    #[test]
+    fn mount_points_are_read_with_their_escapes() {
+        let line = r"36 35 98:0 / /mnt/with\040space rw,noatime - tmpfs tmpfs rw";
+        assert_eq!(mount_point(line), Some(PathBuf::from("/mnt/with space")));
+        assert_eq!(mount_point("36 35"), None);
     }
 
     #[test]

@@ -60,10 +60,7 @@ pub fn go_duration(duration: SignedDuration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).expect("a small number of seconds is a timestamp")
-    }
+    use crate::time::at;
 
     #[test]
     fn the_wait_doubles_up_to_the_maximum_and_is_forgotten_after_a_quiet_time() {

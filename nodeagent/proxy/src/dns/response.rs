@@ -1,15 +1,15 @@
-//! An answer, encoded once: what follows the question, as every client gets it.
+//! A response, encoded once: what follows the question section, as every client gets it.
 //!
-//! The names in it point into the question, which each client gets back as it wrote it. So the same bytes serve all who
+//! The names in it point into the question section, which each client gets back as it wrote it. So the same bytes serve all who
 //! ask the same, whatever the case of their letters.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Header, HeaderCounts, Metadata, ResponseCode};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinEncodable as _, BinEncoder};
 
-use super::question::Question;
+use super::request::Request;
 
-/// Bytes before the question.
+/// Bytes before the question section.
 pub const HEADER: usize = 12;
 /// No packet is longer.
 pub const MAX_PACKET: usize = u16::MAX as usize;
@@ -17,7 +17,7 @@ pub const MAX_PACKET: usize = u16::MAX as usize;
 pub const OPT_LENGTH: usize = 11;
 
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct Response {
     pub code: ResponseCode,
     pub is_authoritative: bool,
     pub is_authentic: bool,
@@ -39,7 +39,7 @@ pub struct Mark {
     pub end: u16,
 }
 
-/// Writes an answer that has nothing but a code, to a packet of which only the header can be read.
+/// Writes a response that has nothing but a code, to a packet of which only the header can be read.
 pub fn refuse(packet: &[u8], code: ResponseCode, out: &mut Vec<u8>) -> Result<(), ProtoError> {
     out.clear();
     let mut metadata = Metadata::response_from_request(&Header::from_bytes(packet)?.metadata);
@@ -47,10 +47,10 @@ pub fn refuse(packet: &[u8], code: ResponseCode, out: &mut Vec<u8>) -> Result<()
     Header { metadata, counts: HeaderCounts::default() }.emit(&mut BinEncoder::new(out))
 }
 
-impl Answer {
+impl Response {
     /// No records, only a code.
-    pub fn empty(code: ResponseCode) -> Answer {
-        Answer { code, ..Answer::default() }
+    pub fn empty(code: ResponseCode) -> Response {
+        Response { code, ..Response::default() }
     }
 
     pub fn has_records(&self) -> bool {
@@ -59,31 +59,31 @@ impl Answer {
 
     /// Bytes that it takes in memory, about.
     pub fn size(&self) -> usize {
-        size_of::<Answer>() + self.body.len() + size_of_val(&*self.marks)
+        size_of::<Response>() + self.body.len() + size_of_val(&*self.marks)
     }
 
     /// Writes the packet for a client: of `limit` bytes at most, after `age` seconds in a cache. Of several addresses of
     /// equal rank the one whose `turn` it is comes first.
     pub fn write(
         &self,
-        question: &Question,
+        request: &Request,
         limit: usize,
         age: u32,
         turn: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), ProtoError> {
-        let room = limit - if question.edns.is_some() { OPT_LENGTH } else { 0 };
+        let room = limit - if request.edns.is_some() { OPT_LENGTH } else { 0 };
         let fitting = &self.marks[..self.marks.partition_point(|mark| usize::from(mark.end) <= room)];
         out.clear();
         let mut encoder = BinEncoder::new(out);
-        self.header(question, fitting.len()).emit(&mut encoder)?;
-        question.query.emit(&mut encoder)?;
+        self.header(request, fitting.len()).emit(&mut encoder)?;
+        request.query.emit(&mut encoder)?;
         let length = fitting.last().map_or(0, |last| usize::from(last.end) - encoder.offset());
         let (before, after) = self.body.split_at(turn % self.marks.len().max(1) * self.turning);
         let after = &after[..after.len().min(length)];
         encoder.emit_vec(after)?;
         encoder.emit_vec(&before[..length - after.len()])?;
-        if let Some(mut edns) = question.own_edns() {
+        if let Some(mut edns) = request.own_edns() {
             edns.set_rcode_high(self.code.high()).emit(&mut encoder)?;
         }
         for mark in fitting.iter().take_while(|_| age > 0) {
@@ -95,21 +95,21 @@ impl Answer {
     }
 
     /// Of a packet with the first `records`.
-    fn header(&self, question: &Question, records: usize) -> Header {
+    fn header(&self, request: &Request, records: usize) -> Header {
         let mut left = records;
         let [answers, authorities, additionals] = self.counts.map(|all| {
             let taken = all.min(left);
             left -= taken;
             taken as u16
         });
-        let mut metadata = Metadata::response_from_request(&question.header);
+        let mut metadata = Metadata::response_from_request(&request.header);
         metadata.response_code = self.code;
         metadata.recursion_available = true;
         metadata.authoritative = self.is_authoritative;
         metadata.authentic_data = self.is_authentic;
         // Additional records are optional, so the client need not ask again for them.
         metadata.truncation = self.is_truncated || records < self.counts[0] + self.counts[1];
-        let additionals = additionals + u16::from(question.edns.is_some());
+        let additionals = additionals + u16::from(request.edns.is_some());
         Header { metadata, counts: HeaderCounts { queries: 1, answers, authorities, additionals } }
     }
 }

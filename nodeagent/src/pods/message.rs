@@ -11,7 +11,7 @@ use crate::probes::Report;
 use crate::runtime;
 
 #[derive(Debug)]
-pub enum Mail {
+pub enum Message {
     /// The pod's newest version.
     Pod(Arc<Pod>),
     /// The API server no longer has the pod.
@@ -21,7 +21,7 @@ pub enum Mail {
     /// Something happened to one of its containers or sandboxes.
     ContainerChanged(String),
     SandboxChanged(String),
-    /// Events may have been lost: look at everything.
+    /// Events may have been lost: read everything again.
     Resync,
     /// An operation ended. The number tells it from an earlier one of the same kind that was given up.
     Finished(Operation, u64, Box<Result<Done, Failure>>),
@@ -31,6 +31,10 @@ pub enum Mail {
     /// The time that the planner named has come.
     Wake,
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Message as Mail;
 
 /// What an operation brought about.
 #[derive(Debug)]

@@ -12,11 +12,11 @@ use keelson_objects::storage::directories::{FINALIZER, NODE};
 use keelson_process::BoxError;
 use serde_json::json;
 
-use super::directories::Directories;
-use super::provision;
 use crate::context::Context;
+use crate::volumes::directories::Directories;
+use crate::volumes::provision;
 
-/// What could not be removed, or was in use, is looked at again after this.
+/// What could not be removed, or was in use, is tried again after this.
 const AGAIN: Duration = Duration::from_secs(5);
 /// How soon a disk that was unmounted under a running agent is noticed.
 const CHECK: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! What the node and its containers have used until now: one look at all that the kernel counts.
+//! What the node and its containers have used until now: one sample of all that the kernel counts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use k8s_openapi::api::core::v1::Pod;
 use keelson_process::BoxError;
 
 use crate::context::Context;
-use crate::node::machine::{Machine, busy};
-use crate::node::pressure::Readings;
+use crate::machine::pressure::Readings;
+use crate::machine::readings::{Machine, busy};
 use crate::pods::cgroups;
 use crate::runtime::{Container, ContainerFilter, ContainerState, Counts, PodIdentity, Resources, Sandbox, Usage};
 use crate::{spec, usage};
 
-pub struct Look {
+pub struct Sample {
     pub at: Timestamp,
     pub node: String,
     pub booted: Option<Timestamp>,
@@ -23,7 +23,7 @@ pub struct Look {
     pub readings: Readings,
     /// `MAJOR:MINOR` of the disk that holds the agent's directory.
     pub disk: String,
-    /// Processor time of the whole machine.
+    /// CPU time of the whole machine.
     pub node_busy: Duration,
     /// Bytes.
     pub node_memory: u64,
@@ -69,13 +69,13 @@ impl Running {
     }
 }
 
-impl Look {
-    pub async fn take(context: &Context, pods: Vec<Arc<Pod>>) -> Result<Look, BoxError> {
+impl Sample {
+    pub async fn take(context: &Context, pods: Vec<Arc<Pod>>) -> Result<Sample, BoxError> {
         let containers = context.runtime.containers(&ContainerFilter::default()).await?;
         let sandboxes = context.runtime.sandboxes().await?;
         let context = context.clone();
-        let look = move || -> std::io::Result<Look> {
-            Ok(Look {
+        let sample = move || -> std::io::Result<Sample> {
+            Ok(Sample {
                 pods: running(&context, &pods, &sandboxes, containers),
                 node: context.node.name.clone(),
                 booted: booted(),
@@ -88,7 +88,7 @@ impl Look {
                 at: Timestamp::now(),
             })
         };
-        Ok(tokio::task::spawn_blocking(look).await??)
+        Ok(tokio::task::spawn_blocking(sample).await??)
     }
 
     pub fn containers(&self) -> impl Iterator<Item = &Counted> {

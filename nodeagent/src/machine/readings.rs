@@ -58,7 +58,7 @@ pub fn meminfo(field: &str) -> io::Result<u64> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("/proc/meminfo has no {field}")))
 }
 
-/// How long all processors together have been busy.
+/// How long all CPUs together have been busy.
 pub fn busy() -> io::Result<Duration> {
     let text = std::fs::read_to_string("/proc/stat")?;
     // user, nice, system, idle, iowait, irq, softirq, steal (proc(5)), in hundredths of a second. Time that a guest had is

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::machine::{Disk, inodes, meminfo, pids};
+use super::readings::{Disk, inodes, meminfo, pids};
 pub use super::thresholds::{Amount, Thresholds};
 
 /// Which conditions hold.

@@ -1,0 +1,148 @@
+//! Asks a client for its certificate in the handshake, and reads what it presents.
+
+use std::fmt::Write as _;
+use std::sync::{Arc, LazyLock};
+
+use base64::Engine as _;
+use http::HeaderValue;
+use keelson_process::identity::verifier;
+use keelson_routing::middleware::{Authority, ClientAuth};
+use parking_lot::Mutex;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use x509_parser::objects::{oid_registry, oid2abbrev};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
+
+/// The CAs' names are hints, and a handshake has no room for many.
+const HINT_BYTES: usize = 16 << 10;
+static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(verifier::algorithms);
+/// What a client has presented when it was asked, which may be nothing.
+pub struct Presented {
+    pub chain: Arc<[CertificateDer<'static>]>,
+    pub checked: Mutex<Option<Arc<Checked>>>,
+}
+
+pub struct Checked {
+    pub by: (Arc<ClientAuth>, Arc<Authority>),
+    pub is_trusted: bool,
+    pub is_admitted: bool,
+    /// For the backend: the outcome, the subject, the issuer and the certificate, as far as there are any.
+    pub values: Vec<HeaderValue>,
+}
+
+impl Presented {
+    pub fn new(chain: Option<&[CertificateDer<'static>]>) -> Presented {
+        Presented { chain: chain.unwrap_or_default().into(), checked: Mutex::default() }
+    }
+}
+
+pub fn examine(chain: &[CertificateDer<'_>], auth: Arc<ClientAuth>, authority: Arc<Authority>) -> Checked {
+    let (mut values, mut is_trusted) = (vec!["NONE".to_owned()], false);
+    if let Some((der, (_, own))) = chain.first().and_then(|der| Some((der, X509Certificate::from_der(der).ok()?))) {
+        let outcome = authority.verify(chain, auth.depth);
+        is_trusted = outcome.is_ok();
+        values = vec![outcome.map_or_else(|why| format!("FAILED:{why}"), |()| "SUCCESS".to_owned())];
+        values.extend([own.subject(), own.issuer()].map(rfc_2253));
+        values.extend(auth.passes_certificate.then(|| escaped_pem(der)));
+    }
+    let is_admitted = auth.admits(values.get(1).map_or("", String::as_str));
+    let values = values.into_iter().map_while(|value| value.try_into().ok()).collect();
+    Checked { by: (auth, authority), is_trusted, is_admitted, values }
+}
+
+/// As OpenSSL prints it. The escapes keep a name's text from passing for another attribute.
+fn rfc_2253(name: &X509Name<'_>) -> String {
+    let mut parts = Vec::from_iter(name.iter().map(|part| {
+        let attributes = part.iter().map(|attribute| {
+            let kind = attribute.attr_type();
+            let mut text = oid2abbrev(kind, oid_registry()).map_or_else(|_| kind.to_id_string(), str::to_owned);
+            text = if text == "Email" { "emailAddress=".to_owned() } else { text + "=" };
+            let value = attribute.as_slice();
+            for (index, &byte) in value.iter().enumerate() {
+                let is_at_edge = (index == 0 && b"# ".contains(&byte)) || (index + 1 == value.len() && byte == b' ');
+                match byte {
+                    ..b' ' | 0x7f.. => _ = write!(text, "\\{byte:02X}"),
+                    _ if is_at_edge || b",+\"\\<>;".contains(&byte) => text.extend(['\\', byte.into()]),
+                    _ => text.push(byte.into()),
+                }
+            }
+            text
+        });
+        attributes.collect::<Vec<_>>().join("+")
+    }));
+    parts.reverse();
+    parts.join(",")
+}
+
+/// As nginx's `$ssl_client_escaped_cert`.
+fn escaped_pem(der: &[u8]) -> String {
+    let lines = der.chunks(48).map(|line| base64::engine::general_purpose::STANDARD.encode(line) + "%0A");
+    let body = lines.collect::<String>().replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
+    format!("-----BEGIN%20CERTIFICATE-----%0A{body}-----END%20CERTIFICATE-----%0A")
+}
+
+/// Asks for a certificate, and takes any whose key has signed the handshake.
+#[derive(Debug)]
+pub struct Asking(Vec<DistinguishedName>);
+
+impl Asking {
+    pub fn new(authority: &Authority) -> Asking {
+        let fits = authority.names().iter().map(|name| name.as_ref().len()).sum::<usize>() <= HINT_BYTES;
+        Asking(if fits { authority.names().to_vec() } else { Vec::new() })
+    }
+}
+
+/// rustls would parse the certificate itself, which it cannot for version 1.
+fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
+    X509Certificate::from_der(der).map(|(_, parsed)| parsed).map_err(|_| CertificateError::BadEncoding.into())
+}
+
+impl ClientCertVerifier for Asking {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.0
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let parsed = parse(certificate)?;
+        let key = &parsed.public_key().subject_public_key.data;
+        let mut algorithms =
+            ALGORITHMS.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme).flat_map(|(_, all)| *all);
+        let is_valid = algorithms.any(|algorithm| algorithm.verify_signature(key, message, signed.signature()).is_ok());
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or_else(|| CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = parse(certificate)?.public_key().raw.to_vec().into();
+        rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &ALGORITHMS)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ALGORITHMS.supported_schemes()
+    }
+}

@@ -1,0 +1,4 @@
+//! When what has failed for a pod is tried again.
+
+pub mod backoff;
+pub mod rejections;
