@@ -8,6 +8,8 @@
 //! - [`pipeline`]: decode, admit ([`admission`]), default and validate ([`kinds`], as the [`registry`] has them).
 //! - [`storage`]: the etcd v3 client; [`cache`]: the watch cache that serves every read.
 
+#![forbid(unsafe_code)]
+
 mod check_encryption;
 mod command_line;
 mod controllers;

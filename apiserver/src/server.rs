@@ -15,7 +15,7 @@ use crate::{
     authorization::{self, Modes},
     basics, bootstrap,
     cache::Cache,
-    cluster::Ground,
+    cluster::Shared,
     credentials,
     custom::Custom,
     encryption::{self, Encryption, StoredResource},
@@ -258,7 +258,7 @@ impl Parts {
         store: Store,
         cache: Arc<Cache>,
         authorizer: Modes,
-    ) -> Ground {
+    ) -> Shared {
         let settings = Settings {
             service_cidr: options.service_cluster_ip_range,
             cluster_dns: options.cluster_dns,
@@ -270,7 +270,7 @@ impl Parts {
             proxy_client: proxy_client(options),
             trusted: self.trusted,
         };
-        Ground {
+        Shared {
             authenticator: self.authenticator,
             authorizer: Box::new(authorizer),
             registry,

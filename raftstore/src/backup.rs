@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, BytesMut};
 use futures::Stream;
-use keelson_wire::etcdserverpb::SnapshotResponse;
+use keelson_wire::etcdserverpb::{ResponseHeader, SnapshotResponse};
 use keelson_wire::raft::Record;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -16,8 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::listeners::Requests;
-use crate::raft::{Pinned, SNAPSHOT_FORMAT};
+use crate::raft::{Machine, Pinned, SNAPSHOT_FORMAT};
 
 pub const MAGIC: &[u8] = b"KEELSNAP";
 const BLOB: usize = 64 << 10;
@@ -25,11 +24,14 @@ const BLOCK: usize = 512;
 
 type Blobs = mpsc::Sender<Result<SnapshotResponse, Status>>;
 
-/// The backup as etcd's Maintenance.Snapshot answers it.
-pub fn stream(requests: Arc<Requests>) -> Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>> {
+/// The backup as etcd's Maintenance.Snapshot sends it. `header` makes the header for a revision.
+pub fn stream(
+    machine: Arc<Machine>,
+    header: impl Fn(i64) -> ResponseHeader + Send + 'static,
+) -> Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>> {
     let (blobs, stream) = mpsc::channel(4);
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = send(&requests, &requests.machine().pinned_state(), &blobs) {
+        if let Err(error) = send(header, &machine.pinned_state(), &blobs) {
             tracing::error!(%error, "a backup failed");
             let _ = blobs.blocking_send(Err(Status::internal(error.to_string())));
         }
@@ -37,7 +39,7 @@ pub fn stream(requests: Arc<Requests>) -> Pin<Box<dyn Stream<Item = Result<Snaps
     Box::pin(ReceiverStream::new(stream))
 }
 
-fn send(requests: &Requests, pinned: &Pinned, blobs: &Blobs) -> crate::disk::Result<()> {
+fn send(header: impl Fn(i64) -> ResponseHeader, pinned: &Pinned, blobs: &Blobs) -> crate::disk::Result<()> {
     let state = &pinned.state;
     let mut hash = Sha256::new();
     let mut remaining = state.live_bytes;
@@ -49,7 +51,7 @@ fn send(requests: &Requests, pinned: &Pinned, blobs: &Blobs) -> crate::disk::Res
         hash.update(&blob);
         remaining = remaining.saturating_sub(blob.len() as u64);
         let response = SnapshotResponse {
-            header: Some(requests.header(state.revision)),
+            header: Some(header(state.revision)),
             remaining_bytes: remaining,
             blob: blob.split().freeze(),
             version: keelson_process::VERSION.to_owned(),
@@ -72,7 +74,7 @@ fn send(requests: &Requests, pinned: &Pinned, blobs: &Blobs) -> crate::disk::Res
     blob.resize(padded, 0);
     send_blob(&mut blob, &mut hash);
     let sum = SnapshotResponse {
-        header: Some(requests.header(state.revision)),
+        header: Some(header(state.revision)),
         blob: hash.finalize().to_vec().into(),
         version: keelson_process::VERSION.to_owned(),
         ..Default::default()

@@ -14,7 +14,7 @@ pub enum Point {
     /// The frame is synced, and nobody knows.
     AfterSync,
     BeforeApply,
-    /// What was applied is visible, and nobody was answered.
+    /// What was applied is visible, and no response was sent.
     AfterApply,
     BeforeVote,
     AfterVote,

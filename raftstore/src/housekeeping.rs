@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use keelson_process::BoxError;
-use keelson_process::supervision::Role;
+use keelson_process::supervision::Actor;
 use keelson_wire::etcdserverpb::{AlarmType, CompactionRequest};
 use keelson_wire::raft as wire;
 use keelson_wire::raft::command::Change;
@@ -30,7 +30,7 @@ pub enum Retention {
     Revisions(i64),
 }
 
-/// Pure: finds the revision that is old enough. Every member looks, and the leader's word counts: one that comes to lead
+/// Pure: finds the revision that is old enough. Every member samples, and the leader's word counts: one that comes to lead
 /// knows what is old.
 pub struct AutoCompaction {
     retention: Retention,
@@ -53,17 +53,17 @@ impl AutoCompaction {
                 (target - compacted > kept / 10).then_some(target)?
             }
             Retention::Time(kept) => {
-                // Ten looks in a span are exact enough.
+                // Ten samples in a span are exact enough.
                 let is_due = self.seen.back().is_none_or(|(seen, _)| now - *seen >= kept / 10);
                 if is_due {
                     self.seen.push_back((now, revision));
                 }
-                let is_old = |look: Option<&(Instant, i64)>| look.is_some_and(|(seen, _)| now - *seen >= kept);
+                let is_old = |sample: Option<&(Instant, i64)>| sample.is_some_and(|(seen, _)| now - *seen >= kept);
                 while is_old(self.seen.get(1)) {
                     self.seen.pop_front();
                 }
                 // It stays: if nothing comes of it now, the next turn tries again.
-                self.seen.front().filter(|look| is_old(Some(look))).map(|(_, revision)| *revision)?
+                self.seen.front().filter(|sample| is_old(Some(sample))).map(|(_, revision)| *revision)?
             }
         };
         (target > compacted).then_some(target)
@@ -196,7 +196,7 @@ impl Housekeeper {
     }
 }
 
-impl Role for Housekeeper {
+impl Actor for Housekeeper {
     type Mail = ();
 
     async fn handle(&mut self, (): ()) -> Result<(), BoxError> {
@@ -245,13 +245,13 @@ mod tests {
         // Nothing came of it: a follower has no say, and a leader may be refused.
         assert_eq!(compaction.due(at(151), 40, 10), Some(20));
         assert_eq!(compaction.due(at(152), 40, 20), None);
-        // Nobody looked for a long time. What was the newest then is old, and what came since may be young.
+        // No sample was taken for a long time. What was the newest then is old, and what came since may be young.
         assert_eq!(compaction.due(at(1_000), 90, 20), Some(40));
         assert_eq!(compaction.due(at(1_099), 99, 40), None);
         assert_eq!(compaction.due(at(1_100), 99, 40), Some(90));
     }
 
-    /// A look is of a moment: what is written after it is younger than it, whatever the times of the turns.
+    /// A sample is of a moment: what is written after it is younger than it, whatever the times of the turns.
     #[test]
     fn what_is_younger_than_the_time_is_never_compacted() {
         let start = Instant::now();

@@ -15,11 +15,11 @@ use keelson_wire::raft::command::Change;
 
 use crate::Error;
 use crate::housekeeping::{Housekeeper, Retention};
-use crate::leases::{Expirer, Leases};
-use crate::listeners::{Endpoint, EndpointTls, Handler, Lanes, ListenAddress, Requests, Services, listen};
+use crate::listeners::{Endpoint, EndpointTls, Entrance, Handler, Lanes, ListenAddress, Requests, Services, listen};
 use crate::mvcc::Limits;
 use crate::options::{CompactionMode, Options, duration};
-use crate::raft::{Consensus, Dialer, Entrance, PeerService, PeerTls, Settings};
+use crate::raft::leases::{Expirer, Leases};
+use crate::raft::{Consensus, Dialer, PeerService, PeerTls, Settings};
 use crate::repair::{self, Opened, Opening, RecordFile, RepairService};
 use crate::watch;
 

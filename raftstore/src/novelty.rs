@@ -5,7 +5,7 @@
 //! for a history without the entries that it acknowledged. So it asks the others first. (etcd asks, too, and goes on when
 //! nobody responds.)
 //!
-//! It is new if a member with a history says so, after a look at what is committed; or if so many members are as young as
+//! It is new if a member with a history says so, after a read of what is committed; or if so many members are as young as
 //! this one that all of them together are a quorum, for then no quorum has a history that this member was needed for.
 //! What is not seen: a member that was lost within the moments between its first vote and its introduction to the others,
 //! and one that is lost while another founding member, on which nothing was ever stored, comes for the first time and the

@@ -12,8 +12,8 @@ use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::filters::{self, Rejection};
 use crate::{metrics, scores};
 
-/// Clusters smaller than this are always looked at whole.
-const LOOK_AT_LEAST: usize = 100;
+/// Clusters smaller than this are always evaluated whole.
+const MIN_NODES: usize = 100;
 
 /// How many nodes that do are enough to choose from: of big clusters a share that falls from half to a twentieth.
 pub fn enough(nodes: usize) -> usize {
@@ -22,18 +22,15 @@ pub fn enough(nodes: usize) -> usize {
 
 /// The same as a profile sets it; 0 for none.
 pub(crate) fn enough_by(nodes: usize, percent: u8) -> usize {
-    if nodes < LOOK_AT_LEAST {
+    if nodes < MIN_NODES {
         return nodes;
     }
     let percent = match percent {
         0 => 50usize.saturating_sub(nodes / 125).max(5),
         percent => usize::from(percent),
     };
-    (nodes * percent / 100).max(LOOK_AT_LEAST)
+    (nodes * percent / 100).max(MIN_NODES)
 }
-
-/// The nodes that do, with what they are worth; never none.
-pub type Choices = Vec<(String, i64)>;
 
 /// The best of them; `dice(n)` chooses among n equals.
 pub fn best<Node>(choices: &[(Node, i64)], mut dice: impl FnMut(usize) -> usize) -> Option<&Node> {
@@ -123,3 +120,6 @@ pub fn still_does(cluster: &ClusterState, pod: &PodInfo, node: &str) -> bool {
 
 #[cfg(test)]
 mod tests;
+
+#[doc(hidden)]
+pub use crate::released::Choices;

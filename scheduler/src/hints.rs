@@ -9,7 +9,7 @@ use keelson_client::ObjectKey;
 use crate::cluster::{ClusterState, PodChange, PodInfo};
 use crate::filters::{self, Plugin};
 
-/// What changed since waiting pods were last looked at.
+/// What changed since waiting pods were last evaluated.
 #[derive(Default)]
 pub struct Changes {
     /// Nodes that changed, or on which something became free.

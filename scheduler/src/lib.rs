@@ -6,6 +6,8 @@
 //!
 //! A decision is *assumed* at once and bound in the background, so that deciding never waits for the network.
 
+#![forbid(unsafe_code)]
+
 mod advice;
 pub mod cluster;
 pub mod configuration;
@@ -17,9 +19,11 @@ pub mod hints;
 mod metrics;
 mod options;
 mod outcome;
+mod plugin;
 pub mod preempt;
 pub mod profile;
 pub mod queue;
+mod released;
 mod reservations;
 mod run;
 pub mod scores;

@@ -18,7 +18,7 @@ use crate::filters::{self, Prepared, SharedRejection, Trial, Verdict};
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 /// Nodes on which victims are looked for: a tenth of all, and of small clusters so many.
-const LOOK_AT_LEAST: usize = 100;
+const MIN_NODES: usize = 100;
 /// In a larger cluster so many do, once one of them breaks no budget and costs only pods of the lowest priority there is. Other nodes
 /// could be better only by the number and age of their victims.
 const FEW: usize = 10;
@@ -56,8 +56,8 @@ pub(crate) fn make_room(
     rejections: &Rejections<'_>,
 ) -> Result<Candidate, String> {
     let mut best: Option<(Rank, Candidate)> = None;
-    let few = if cluster.node_count() > LOOK_AT_LEAST { FEW } else { usize::MAX };
-    look(cluster, pod, rejections, few, &mut |rank, node, victims| {
+    let few = if cluster.node_count() > MIN_NODES { FEW } else { usize::MAX };
+    search(cluster, pod, rejections, few, &mut |rank, node, victims| {
         if best.as_ref().is_none_or(|(best, _)| rank < *best) {
             best = Some((rank, candidate(node, victims)));
         }
@@ -69,7 +69,7 @@ pub(crate) fn make_room(
 pub(crate) fn offers(cluster: &ClusterState, pod: &PodInfo, rejections: &Rejections<'_>) -> Result<Vec<Offer>, String> {
     let mut offers = Vec::new();
     // Extenders may strike out any of them.
-    look(cluster, pod, rejections, usize::MAX, &mut |(violations, ..), node, victims| {
+    search(cluster, pod, rejections, usize::MAX, &mut |(violations, ..), node, victims| {
         let residents = node.pods.values().cloned().collect();
         offers.push(Offer { candidate: candidate(node, victims), violations, residents });
     })?;
@@ -90,7 +90,7 @@ fn candidate(node: &NodeInfo, victims: &[&Arc<PodInfo>]) -> Candidate {
 }
 
 /// Shows `each` the nodes on which room can be made, with their victims. It is an error if there is none.
-fn look(
+fn search(
     cluster: &ClusterState,
     pod: &PodInfo,
     rejections: &Rejections<'_>,
@@ -107,7 +107,7 @@ fn look(
         return Err("not eligible due to a terminating pod on the nominated node.".to_owned());
     }
     let nodes = cluster.node_count();
-    let enough = (nodes / 10).max(LOOK_AT_LEAST);
+    let enough = (nodes / 10).max(MIN_NODES);
     let (rivals, prepared) = (filters::rivals(cluster, pod), filters::prepare(cluster, pod));
     let mut search = Search { cluster, pod, rivals, prepared, victims: Vec::new() };
     let (mut found, mut keeps_budgets, mut is_cheapest) = (0, false, false);
@@ -208,7 +208,7 @@ impl<'a> Search<'a> {
     fn evaluate(&self, trial: &Trial<'_>, node: &NodeInfo) -> Verdict {
         trial.has_room()?;
         trial.can_attach(&self.cluster.storage)?;
-        filters::company(&self.prepared, self.pod, node)
+        filters::by_other_pods(&self.prepared, self.pod, node)
     }
 }
 
@@ -266,7 +266,7 @@ mod tests {
             let unfit = decide(cluster, &urgent, 0, |_| 0).unwrap_err();
             let mut tried = 0;
             let rejections = Rejections::of(cluster, unfit.rejections.iter().cloned());
-            look(cluster, &urgent, &rejections, FEW, &mut |_, _, _| tried += 1).expect("victims");
+            search(cluster, &urgent, &rejections, FEW, &mut |_, _, _| tried += 1).expect("victims");
             tried
         };
         assert_eq!((tried(&cluster), outcome(&cluster, &urgent).expect("victims").0.as_str()), (51, "n050"));

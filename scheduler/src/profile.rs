@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::NodeAffinity;
 
-use crate::filters::Plugin;
+use crate::plugin::Plugin;
 
 pub const DEFAULT_NAME: &str = "default-scheduler";
 

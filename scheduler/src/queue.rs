@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_client::ObjectKey;
+use keelson_process::Backoff;
 use tokio::time::Instant;
 
 use crate::cluster::{Began, PodInfo};
 use crate::filters::Plugin;
 use crate::metrics::queued;
 
-const FIRST_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 /// An unschedulable pod is tried again after this long whatever happened.
 const FLUSH_AFTER: Duration = Duration::from_secs(300);
 
@@ -78,10 +78,6 @@ impl Depth {
 
 fn is_gated(pod: &PodInfo) -> bool {
     pod.spec().scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty())
-}
-
-fn backoff(attempts: u32) -> Duration {
-    FIRST_BACKOFF.saturating_mul(1 << attempts.saturating_sub(1).min(16)).min(MAX_BACKOFF)
 }
 
 impl Queue {
@@ -187,7 +183,7 @@ impl Queue {
                 self.active.remove(&active_key(waiting));
             }
             waiting.attempts = waiting.attempts.max(attempts);
-            let until = now + backoff(waiting.attempts);
+            let until = now + BACKOFF.after(waiting.attempts);
             waiting.stage = Stage::Backoff { until, after_error: true };
             queued("ScheduleAttemptFailure", "backoff");
             self.backoff.insert((until, key));
@@ -219,7 +215,7 @@ impl Queue {
         }
     }
 
-    /// Moves what nothing has helped for too long. Looks at all that wait: for now and then.
+    /// Moves what nothing has helped for too long. Evaluates all that wait: for now and then.
     pub fn flush(&mut self, now: Instant) {
         let due: Vec<ObjectKey> = self
             .pods
@@ -256,7 +252,7 @@ impl Queue {
     fn wake(&mut self, key: &ObjectKey, now: Instant, event: &str) {
         let Some(waiting) = self.pods.get_mut(key) else { return };
         let Stage::Unschedulable { since } = waiting.stage else { return };
-        let until = since + backoff(waiting.attempts);
+        let until = since + BACKOFF.after(waiting.attempts);
         if until <= now {
             return self.activate(key, event);
         }
@@ -350,8 +346,8 @@ mod tests {
         let (a, attempts) = queue.pop(now).unwrap();
         queue.failed(a, attempts, now);
         assert!(queue.pop(now).is_none());
-        assert!(queue.pop(now + FIRST_BACKOFF).is_some());
-        assert_eq!(backoff(100), MAX_BACKOFF);
+        assert!(queue.pop(now + BACKOFF.first).is_some());
+        assert_eq!(BACKOFF.after(100), Duration::from_secs(10));
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::extenders::Extender;
 use crate::metrics::Counts;
 use crate::outcome::Outcomes;
 use crate::profile::{Profile, Profiles};
-use crate::service::{Caches, DeviceCaches, FLUSH, Mail, Scheduler, Turns};
+use crate::service::{Caches, DeviceCaches, FLUSH, Message, Scheduler, Turns};
 
 /// Why the scheduler ended.
 #[derive(Debug, thiserror::Error)]
@@ -131,45 +131,45 @@ async fn schedule(
         }
     };
     let inbox = supervise(process, Spec::new("scheduler"), factory);
-    tokio::spawn(feed(caches.namespaces.subscribe(), inbox.clone(), shutdown.clone(), Mail::Namespaces));
-    tokio::spawn(feed(caches.nodes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Nodes));
-    tokio::spawn(feed(caches.classes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Classes));
-    tokio::spawn(feed(caches.drivers.subscribe(), inbox.clone(), shutdown.clone(), Mail::Drivers));
-    tokio::spawn(feed(caches.driver_nodes.subscribe(), inbox.clone(), shutdown.clone(), Mail::DriverNodes));
-    tokio::spawn(feed(caches.capacities.subscribe(), inbox.clone(), shutdown.clone(), Mail::Capacities));
-    tokio::spawn(feed(caches.budgets.subscribe(), inbox.clone(), shutdown.clone(), Mail::Budgets));
-    tokio::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Mail::Volumes));
-    tokio::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Mail::Claims));
-    tokio::spawn(feed(caches.devices.classes.subscribe(), inbox.clone(), shutdown.clone(), Mail::DeviceClasses));
-    tokio::spawn(feed(caches.devices.slices.subscribe(), inbox.clone(), shutdown.clone(), Mail::ResourceSlices));
-    tokio::spawn(feed(caches.devices.claims.subscribe(), inbox.clone(), shutdown.clone(), Mail::ResourceClaims));
-    tokio::spawn(feed(caches.pods.subscribe(), inbox.clone(), shutdown.clone(), Mail::Pods));
+    tokio::spawn(feed(caches.namespaces.subscribe(), inbox.clone(), shutdown.clone(), Message::Namespaces));
+    tokio::spawn(feed(caches.nodes.subscribe(), inbox.clone(), shutdown.clone(), Message::Nodes));
+    tokio::spawn(feed(caches.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::Classes));
+    tokio::spawn(feed(caches.drivers.subscribe(), inbox.clone(), shutdown.clone(), Message::Drivers));
+    tokio::spawn(feed(caches.driver_nodes.subscribe(), inbox.clone(), shutdown.clone(), Message::DriverNodes));
+    tokio::spawn(feed(caches.capacities.subscribe(), inbox.clone(), shutdown.clone(), Message::Capacities));
+    tokio::spawn(feed(caches.budgets.subscribe(), inbox.clone(), shutdown.clone(), Message::Budgets));
+    tokio::spawn(feed(caches.volumes.subscribe(), inbox.clone(), shutdown.clone(), Message::Volumes));
+    tokio::spawn(feed(caches.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::Claims));
+    tokio::spawn(feed(caches.devices.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::DeviceClasses));
+    tokio::spawn(feed(caches.devices.slices.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceSlices));
+    tokio::spawn(feed(caches.devices.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceClaims));
+    tokio::spawn(feed(caches.pods.subscribe(), inbox.clone(), shutdown.clone(), Message::Pods));
     supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)).await;
 }
 
 /// Forwards what changed.
 async fn feed<K: Cached>(
     mut changes: Subscription<K>,
-    inbox: Inbox<Mail>,
+    inbox: Inbox<Message>,
     shutdown: Shutdown,
-    mail: fn(Vec<ObjectKey>) -> Mail,
+    message: fn(Vec<ObjectKey>) -> Message,
 ) {
     let mut is_restart = false;
     supervised!("scheduler-feed", async {
         // The life before may have taken changes with it.
-        if std::mem::replace(&mut is_restart, true) && inbox.send(Mail::Reload).await.is_err() {
+        if std::mem::replace(&mut is_restart, true) && inbox.send(Message::Reload).await.is_err() {
             return;
         }
-        forward(&mut changes, &inbox, &shutdown, mail).await;
+        forward(&mut changes, &inbox, &shutdown, message).await;
     })
     .await
 }
 
 async fn forward<K: Cached>(
     changes: &mut Subscription<K>,
-    inbox: &Inbox<Mail>,
+    inbox: &Inbox<Message>,
     shutdown: &Shutdown,
-    mail: fn(Vec<ObjectKey>) -> Mail,
+    message: fn(Vec<ObjectKey>) -> Message,
 ) {
     loop {
         let batch = tokio::select! {
@@ -186,8 +186,8 @@ async fn forward<K: Cached>(
                 Event::Resync => dropped = true,
             }
         }
-        let mail = if dropped { Mail::Reload } else { mail(keys) };
-        if inbox.send(mail).await.is_err() {
+        let message = if dropped { Message::Reload } else { message(keys) };
+        if inbox.send(message).await.is_err() {
             return;
         }
     }
@@ -195,25 +195,25 @@ async fn forward<K: Cached>(
 
 /// Gives the scheduler its turns: when it asked for one, when a back-off ends, when there is news of a binding, now and then.
 async fn give_turns(
-    inbox: &Inbox<Mail>,
+    inbox: &Inbox<Message>,
     now: &Notify,
     next_turn: &mut watch::Receiver<Option<Instant>>,
-    news: &mut mpsc::UnboundedReceiver<Mail>,
+    news: &mut mpsc::UnboundedReceiver<Message>,
     shutdown: &Shutdown,
 ) {
     let mut flush = tokio::time::interval(FLUSH);
     loop {
         let due = *next_turn.borrow_and_update();
-        let mail = tokio::select! {
+        let message = tokio::select! {
             () = shutdown.begun() => return,
             () = inbox.ended() => return,
-            () = now.notified() => Mail::Continue,
-            () = sleep_until(due) => Mail::Continue,
+            () = now.notified() => Message::Continue,
+            () = sleep_until(due) => Message::Continue,
             _ = next_turn.changed() => continue,
-            Some(mail) = news.recv() => mail,
-            _ = flush.tick() => Mail::Flush,
+            Some(message) = news.recv() => message,
+            _ = flush.tick() => Message::Flush,
         };
-        if inbox.send(mail).await.is_err() {
+        if inbox.send(message).await.is_err() {
             return;
         }
     }

@@ -1,6 +1,6 @@
 //! The actor: takes changes from the caches, decides for the pods whose turn it is, hands the outcomes over.
 //!
-//! Mail names what has changed; what it has become is read from the caches. So mail can be lost with a role that
+//! A message names what has changed; what it has become is read from the caches. So one can be lost with an actor that
 //! failed: the next one starts from the caches.
 
 mod consulting;
@@ -18,7 +18,7 @@ use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, Stor
 use keelson_client::informer::Informer;
 use keelson_client::{Error, ObjectKey};
 use keelson_process::BoxError;
-use keelson_process::supervision::Role;
+use keelson_process::supervision::Actor;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
@@ -33,12 +33,12 @@ use crate::reservations::{Reservations, Written};
 use consulting::{Line, Reply};
 pub(crate) use devices::DeviceCaches;
 
-/// Decisions in one go, before other mail gets its turn.
+/// Decisions in one go, before other messages get their turn.
 const BATCH: usize = 64;
-/// How often pods that nothing helps are looked at.
+/// How often pods that nothing helps are evaluated.
 pub(crate) const FLUSH: Duration = Duration::from_secs(30);
 
-pub(crate) enum Mail {
+pub(crate) enum Message {
     Pods(Vec<ObjectKey>),
     Nodes(Vec<ObjectKey>),
     Namespaces(Vec<ObjectKey>),
@@ -69,7 +69,7 @@ pub(crate) enum Mail {
         outcome: Result<Written, Error>,
     },
     /// Extenders have responded, or one has failed.
-    Answered {
+    Responded {
         pod: Arc<PodInfo>,
         attempts: u32,
         response: Result<Reply, String>,
@@ -112,7 +112,7 @@ impl Caches {
 pub(crate) struct Turns {
     pub now: Arc<Notify>,
     pub at: watch::Sender<Option<Instant>>,
-    pub news: mpsc::UnboundedSender<Mail>,
+    pub news: mpsc::UnboundedSender<Message>,
 }
 
 pub(crate) struct Scheduler {
@@ -262,7 +262,7 @@ impl Scheduler {
         self.profiles.get(pod.scheduler_name()).is_some() && !pod.is_terminating()
     }
 
-    /// A pod that is to be placed is looked at by the rules of its profile.
+    /// A pod that is to be placed is evaluated by the rules of its profile.
     fn evaluated(&self, pod: Arc<Pod>) -> Arc<PodInfo> {
         let pod = PodInfo::new(pod);
         let profile = self.profiles.get(pod.scheduler_name()).filter(|_| pod.node_name().is_none());
@@ -318,40 +318,40 @@ impl Scheduler {
     }
 }
 
-impl Role for Scheduler {
-    type Mail = Mail;
+impl Actor for Scheduler {
+    type Mail = Message;
 
     async fn started(&mut self) -> Result<(), BoxError> {
         self.load();
         Ok(())
     }
 
-    async fn handle(&mut self, mail: Mail) -> Result<(), BoxError> {
+    async fn handle(&mut self, message: Message) -> Result<(), BoxError> {
         let mut changes = Changes::default();
-        match mail {
-            Mail::Pods(keys) => keys.iter().for_each(|key| self.take_pod(key, &mut changes)),
-            Mail::Nodes(keys) => keys.iter().for_each(|key| self.take_node(key, &mut changes)),
-            Mail::Namespaces(keys) => keys.iter().for_each(|key| self.take_namespace(key, &mut changes)),
-            Mail::Claims(keys) => keys.iter().for_each(|key| self.take_claim(key, &mut changes)),
-            Mail::Volumes(keys) => keys.iter().for_each(|key| self.take_volume(key, &mut changes)),
-            Mail::Classes(keys) => keys.iter().for_each(|key| self.take_class(key, &mut changes)),
-            Mail::Drivers(keys) => keys.iter().for_each(|key| self.take_driver(key, &mut changes)),
-            Mail::DriverNodes(keys) => keys.iter().for_each(|key| self.take_driver_node(key, &mut changes)),
-            Mail::Capacities(keys) => keys.iter().for_each(|key| self.take_capacity(key, &mut changes)),
-            Mail::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
-            Mail::DeviceClasses(keys) => self.take_device_classes(&keys),
-            Mail::ResourceSlices(keys) => self.take_slices(&keys),
-            Mail::ResourceClaims(keys) => self.take_resource_claims(&keys),
-            Mail::Allocated { pod, attempts, writes } => self.allocated(pod, attempts, writes, &mut changes),
-            Mail::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
-            Mail::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),
-            Mail::Answered { pod, attempts, response } => self.answered(&pod, attempts, response, &mut changes),
-            Mail::Continue => {}
-            Mail::Reload => self.load(),
-            Mail::Flush => {
+        match message {
+            Message::Pods(keys) => keys.iter().for_each(|key| self.take_pod(key, &mut changes)),
+            Message::Nodes(keys) => keys.iter().for_each(|key| self.take_node(key, &mut changes)),
+            Message::Namespaces(keys) => keys.iter().for_each(|key| self.take_namespace(key, &mut changes)),
+            Message::Claims(keys) => keys.iter().for_each(|key| self.take_claim(key, &mut changes)),
+            Message::Volumes(keys) => keys.iter().for_each(|key| self.take_volume(key, &mut changes)),
+            Message::Classes(keys) => keys.iter().for_each(|key| self.take_class(key, &mut changes)),
+            Message::Drivers(keys) => keys.iter().for_each(|key| self.take_driver(key, &mut changes)),
+            Message::DriverNodes(keys) => keys.iter().for_each(|key| self.take_driver_node(key, &mut changes)),
+            Message::Capacities(keys) => keys.iter().for_each(|key| self.take_capacity(key, &mut changes)),
+            Message::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
+            Message::DeviceClasses(keys) => self.take_device_classes(&keys),
+            Message::ResourceSlices(keys) => self.take_slices(&keys),
+            Message::ResourceClaims(keys) => self.take_resource_claims(&keys),
+            Message::Allocated { pod, attempts, writes } => self.allocated(pod, attempts, writes, &mut changes),
+            Message::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
+            Message::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),
+            Message::Responded { pod, attempts, response } => self.responded(&pod, attempts, response, &mut changes),
+            Message::Continue => {}
+            Message::Reload => self.load(),
+            Message::Flush => {
                 self.queue.flush(Instant::now());
                 self.end_doubts();
-                self.reservations.all().iter().for_each(|pod| self.look_at_volumes(pod, &mut changes));
+                self.reservations.all().iter().for_each(|pod| self.sync_volumes(pod, &mut changes));
             }
         }
         self.release(changes);

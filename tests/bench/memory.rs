@@ -23,7 +23,7 @@ pub fn resident(pid: i32) -> Result<u64> {
 }
 
 /// Of all threads that the first process has now whose name starts so.
-pub fn processor_time(cluster: &Cluster, prefix: &str) -> Result<Duration> {
+pub fn cpu_time(cluster: &Cluster, prefix: &str) -> Result<Duration> {
     let process = cluster.processes()?.into_iter().find(|process| process.starts_with(prefix));
     let pid = cluster.pid_of(&process.ok_or_else(|| format!("no {prefix} runs"))?)?;
     let mut nanoseconds = 0;

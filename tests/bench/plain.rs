@@ -1,4 +1,4 @@
-//! HTTP/1.1 as plain as `wrk` speaks it, over TLS. The client shares the processors with the server, so its own work is
+//! HTTP/1.1 as plain as `wrk` speaks it, over TLS. The client shares the CPUs with the server, so its own work is
 //! part of every number; an HTTP library's was a fifth of a lone create's time.
 
 use http::Method;

@@ -1,6 +1,6 @@
 //! Many connections that one thread serves, with nothing between it and the kernel but TLS.
 //!
-//! A hundred watchers share two processors with the server that they measure: what a runtime costs for each of them is
+//! A hundred watchers share two CPUs with the server that they measure: what a runtime costs for each of them is
 //! a part of every delivery. So their sockets wait together, and a response is looked at where it was decrypted.
 
 use std::io::{self, BufRead as _, Read, Write as _};
@@ -80,9 +80,9 @@ impl Wires {
         Ok(())
     }
 
-    /// Waits for what comes until `until` at the latest; calls `look` with all that has come on a connection and is not
+    /// Waits for what comes until `until` at the latest; calls `inspect` with all that has come on a connection and is not
     /// done with, which says how many bytes of it are done with.
-    pub fn wait(&mut self, until: Instant, mut look: impl FnMut(WireId, &[u8]) -> Result<usize>) -> Result<()> {
+    pub fn wait(&mut self, until: Instant, mut inspect: impl FnMut(WireId, &[u8]) -> Result<usize>) -> Result<()> {
         // The kernel counts in milliseconds, and rounds up.
         let timeout = until.saturating_duration_since(Instant::now());
         match self.poll.poll(&mut self.events, Some(timeout)) {
@@ -93,7 +93,7 @@ impl Wires {
             let id = WireId(event.token().0);
             let wire = &mut self.wires[id.0];
             wire.read()?;
-            let done = look(id, &wire.pending)?;
+            let done = inspect(id, &wire.pending)?;
             wire.pending.drain(..done);
         }
         Ok(())

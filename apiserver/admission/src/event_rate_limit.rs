@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use keelson_objects::status::StatusError;
+use keelson_process::TokenBucket;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -69,13 +70,8 @@ impl Scope {
 struct Limiter {
     limit: Limit,
     /// By the hash of the key, whose length the client chooses.
-    buckets: Expiring<u64, Arc<Mutex<Bucket>>>,
+    buckets: Expiring<u64, Arc<Mutex<TokenBucket<Instant>>>>,
     hasher: RandomState,
-}
-
-struct Bucket {
-    tokens: f64,
-    filled_at: Instant,
 }
 
 impl Limiter {
@@ -85,18 +81,13 @@ impl Limiter {
     }
 
     fn take_token(&self, key: &str) -> bool {
-        let (key, burst, now) = (self.hasher.hash_one(key), f64::from(self.limit.burst.get()), Instant::now());
+        let key = self.hasher.hash_one(key);
         let bucket = self.buckets.get(&key).unwrap_or_else(|| {
-            let full = Arc::new(Mutex::new(Bucket { tokens: burst, filled_at: now }));
+            let full = Arc::<Mutex<_>>::default();
             self.buckets.insert(key, full.clone(), BUCKET_LIFETIME);
             full
         });
-        let mut bucket = bucket.lock();
-        let earned = now.duration_since(bucket.filled_at).as_secs_f64() * f64::from(self.limit.qps.get());
-        let tokens = burst.min(bucket.tokens + earned);
-        let is_taken = tokens >= 1.0;
-        *bucket = Bucket { tokens: if is_taken { tokens - 1.0 } else { tokens }, filled_at: now.max(bucket.filled_at) };
-        is_taken
+        bucket.lock().take(self.limit.burst.get(), Duration::from_secs(1) / self.limit.qps.get(), Instant::now())
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Each is a small rule about one thing; what they need of the cluster they read from the watch cache.
 
+#![forbid(unsafe_code)]
+
 mod always_deny;
 mod always_pull_images;
 mod asked;
@@ -36,6 +38,7 @@ mod policies;
 mod priority;
 pub mod quota;
 mod registration;
+mod released;
 mod resource_quota;
 mod role_escalation;
 mod runtime_class;
@@ -67,7 +70,8 @@ use serde_json::Value;
 
 use crate::cache::Entry;
 use crate::pipeline::{Attributes, Chain, Operation};
-use crate::settings::Settings;
+#[doc(hidden)]
+pub use released::default_chain;
 
 const EPHEMERAL_CONTAINERS: &str = "ephemeralcontainers";
 
@@ -78,11 +82,6 @@ pub fn chain() -> Chain {
 
 pub fn configured_chain(config: flags::Config) -> Chain {
     config.chain
-}
-
-/// The [`chain`]: no setting changes it.
-pub fn default_chain(_settings: &Settings) -> Chain {
-    chain()
 }
 
 /// `pods "web" is forbidden: <why>`. Of an object without a name it tells what the name will begin with.

@@ -13,11 +13,11 @@ use tokio::sync::Mutex;
 
 use super::forbidden;
 use crate::cache::{Entry, encode};
-use crate::pipeline::{Attributes, Company, Operation, Plugin};
+use crate::pipeline::{Attributes, Extras, Operation, Plugin};
 use crate::quota::RESOURCE;
 use crate::quota::charge::{Purchase, charge};
 use crate::registry::Kind;
-use crate::storage::Companion;
+use crate::storage::ExtraOperation;
 
 pub struct ResourceQuota;
 
@@ -52,11 +52,11 @@ impl Plugin for ResourceQuota {
         true
     }
 
-    async fn company(&self, attributes: &Attributes<'_>) -> Result<Company, StatusError> {
+    async fn company(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         // Most namespaces have none, and most changes cost nothing.
         let is_concerned = |quota: &Arc<Entry>| !matches!(pay(attributes, quota), Ok(None));
         if !quotas(attributes).iter().any(is_concerned) {
-            return Ok(Company::default());
+            return Ok(Extras::default());
         }
         let turn = turn(attributes.namespace).lock().await;
         attributes.cluster.caught_up().await?;
@@ -64,7 +64,7 @@ impl Plugin for ResourceQuota {
         for quota in quotas(attributes) {
             companions.extend(pay(attributes, &quota)?);
         }
-        Ok(Company { companions, turns: vec![turn] })
+        Ok(Extras { companions, turns: vec![turn] })
     }
 }
 
@@ -73,7 +73,7 @@ fn quotas(attributes: &Attributes<'_>) -> Vec<Arc<Entry>> {
     quotas.iter().flat_map(|quotas| quotas.in_namespace(attributes.namespace)).cloned().collect()
 }
 
-fn pay(attributes: &Attributes<'_>, quota: &Arc<Entry>) -> Result<Option<Companion>, StatusError> {
+fn pay(attributes: &Attributes<'_>, quota: &Arc<Entry>) -> Result<Option<ExtraOperation>, StatusError> {
     let Some(kind) = attributes.cluster.registry().served_resource("", RESOURCE) else { return Ok(None) };
     let purchase = Purchase {
         kind: attributes.kind,
@@ -82,7 +82,7 @@ fn pay(attributes: &Attributes<'_>, quota: &Arc<Entry>) -> Result<Option<Compani
         now: Timestamp::now(),
     };
     let charged = charge(&quota.value()?, &purchase).map_err(|why| forbidden(attributes, why))?;
-    Ok(charged.map(|charged| Companion::Update {
+    Ok(charged.map(|charged| ExtraOperation::Update {
         key: kind.storage_key(quota.namespace(), quota.name()),
         revision: quota.revision(),
         value: encode(&charged),

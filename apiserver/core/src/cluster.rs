@@ -14,6 +14,7 @@ use crate::{
     authentication::{Authenticator, Issuer},
     authorization::{self, Attributes, Authorizer, Decision, Outcome, Rights},
     cache::{Cache, Entry, Snapshot},
+    port_range::PortRange,
     reach::Reach,
     registry::{Kind, Registry},
     request::{Reply, Request},
@@ -23,8 +24,8 @@ use crate::{
     user::User,
 };
 
-/// What every request stands on.
-pub struct Ground {
+/// The state that all requests share.
+pub struct Shared {
     pub registry: Registry,
     pub settings: Settings,
     pub store: Store,
@@ -41,7 +42,7 @@ pub const DEFINITIONS: GroupResource<'static> =
 /// How long a request for a kind that nobody knows waits for the definitions of a moment ago.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Ground {
+impl Shared {
     /// The kind that a request names. One that is not served may have been defined a moment ago, perhaps by another server.
     pub async fn find_kind(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
         let found = self.registry.served(group, version, resource);
@@ -75,7 +76,7 @@ pub type Change<'a> = dyn FnMut(&mut Value) -> Result<(), StatusError> + Send + 
 /// The request pipeline, for those that it calls. [`Cluster`] says what each does.
 #[async_trait]
 pub trait Requests: Any + Send + Sync {
-    fn ground(&self) -> &Ground;
+    fn ground(&self) -> &Shared;
 
     async fn modify(
         &self,
@@ -108,6 +109,12 @@ impl Cluster {
     /// The ranges of Services: one for each address family, the primary one first.
     pub fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
         [self.settings().service_cidr].into_iter().chain(self.registry().second_service_cidr).collect()
+    }
+
+    /// From which Services get their node ports.
+    #[doc(hidden)]
+    pub fn node_port_range(&self) -> PortRange {
+        self.registry().node_ports
     }
 
     pub fn cache(&self) -> &Cache {
@@ -213,7 +220,7 @@ impl Cluster {
     }
 
     /// An optimistic update of one object. `change` sees it with its resourceVersion. Generic metadata is kept as it is; no
-    /// admission and no validation runs. Answers the stored object with its resourceVersion.
+    /// admission and no validation runs. Returns the stored object with its resourceVersion.
     pub async fn modify(
         &self,
         request: &Request,
@@ -235,8 +242,12 @@ impl Cluster {
         self.0.clone().call(request).await
     }
 
-    /// Lets the admission plugins see a body that is not stored, or the options of a connection. Answers warnings.
+    /// Lets the admission plugins see a body that is not stored, or the options of a connection. Returns warnings.
     pub async fn admit(&self, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
         self.0.clone().admit(request, body).await
     }
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Shared as Ground;

@@ -5,11 +5,10 @@
 //! - What becomes of it: [`pipeline`], by what the [`registry`] says of its kind.
 //! - Where it is read from: the watch [`cache`], and [`tables`] for `kubectl get`.
 //!
-//! These need each other through released types: the cache takes a `Kind`, whose strategy is given the `Cluster`, which lends the
-//! cache. No built-in kind, admission plugin or listener is known here.
-//!
-//! These modules are one crate because released types tie them: the cache takes a `Kind`, whose strategy is given the `Cluster`,
-//! which lends the cache, the authenticator and the admission chain.
+//! Most of these need each other through released signatures: the cache takes a `Kind`, whose strategy is given the `Cluster`, which
+//! lends the cache, the authenticator and the authorizer. No built-in kind, admission plugin or listener is known here.
+
+#![forbid(unsafe_code)]
 
 pub mod audit;
 pub mod authentication;
@@ -28,6 +27,7 @@ pub mod port_range;
 pub mod query;
 pub mod reach;
 pub mod registry;
+mod released;
 pub mod request;
 pub mod request_info;
 pub mod settings;

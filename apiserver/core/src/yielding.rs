@@ -19,7 +19,7 @@ thread_local! {
     static WITHHELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Lets other threads run that wait for this processor, as long as that takes little time, and not again within `pause`.
+/// Lets other threads run that wait for this CPU, as long as that takes little time, and not again within `pause`.
 pub fn give_way(pause: Duration) {
     let begun = Instant::now();
     if WITHHELD.get().is_some_and(|until| begun < until) {

@@ -3,6 +3,8 @@
 //! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
 //! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `view::agent`).
 
+#![forbid(unsafe_code)]
+
 pub mod advisers;
 mod budgets;
 mod memory;

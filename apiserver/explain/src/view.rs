@@ -155,7 +155,11 @@ impl View {
 
     /// Of one namespace, or with the empty one of all.
     pub fn entries(&self, resource: Resource, namespace: &str) -> Vec<Arc<Entry>> {
-        if self.may_look(resource, namespace) { self.entries_unchecked(resource, namespace) } else { Vec::new() }
+        if self.may_list_or_note(resource, namespace) {
+            self.entries_unchecked(resource, namespace)
+        } else {
+            Vec::new()
+        }
     }
 
     /// The same without a note, for kinds that most callers may not list.
@@ -169,7 +173,7 @@ impl View {
     }
 
     /// Whether the caller may list them. If not, the report says that it is incomplete.
-    pub fn may_look(&self, resource: Resource, namespace: &str) -> bool {
+    pub fn may_list_or_note(&self, resource: Resource, namespace: &str) -> bool {
         let may = self.may_list(resource, namespace);
         if !may {
             self.note(format!("You may not list {}, so they were not checked.", resource.1));
@@ -253,7 +257,7 @@ impl View {
     }
 
     pub fn selected(&self, resource: Resource, namespace: &str, selector: &Selector) -> Vec<Arc<Entry>> {
-        if self.may_look(resource, namespace) {
+        if self.may_list_or_note(resource, namespace) {
             self.selected_unchecked(resource, namespace, selector)
         } else {
             Vec::new()
@@ -268,21 +272,27 @@ impl View {
     }
 
     pub fn owned(&self, resource: Resource, owner: &Value) -> Vec<Arc<Entry>> {
-        if self.may_look(resource, meta::namespace(owner)) { self.owned_unchecked(resource, owner) } else { Vec::new() }
+        if self.may_list_or_note(resource, meta::namespace(owner)) {
+            self.owned_unchecked(resource, owner)
+        } else {
+            Vec::new()
+        }
     }
 
     /// Of all namespaces in which the caller may list pods.
     pub fn pods_on(&self, node: &str) -> Vec<Value> {
         let Ok(kind) = self.kind(PODS) else { return Vec::new() };
         let mut pods = self.entries_unchecked(PODS, "");
-        pods.retain(|pod| pod.field(&kind, "spec.nodeName") == Some(node) && self.may_look(PODS, pod.namespace()));
+        pods.retain(|pod| {
+            pod.field(&kind, "spec.nodeName") == Some(node) && self.may_list_or_note(PODS, pod.namespace())
+        });
         self.memory.keep(parsed(&pods))
     }
 
     /// The object's events, the newest first.
     pub fn events(&self, object: &Value) -> Vec<Value> {
         let namespace = Some(meta::namespace(object)).filter(|namespace| !namespace.is_empty()).unwrap_or("default");
-        let kind = self.caller.kind(EVENTS.0, EVENTS.1).ok().filter(|_| self.may_look(EVENTS, namespace));
+        let kind = self.caller.kind(EVENTS.0, EVENTS.1).ok().filter(|_| self.may_list_or_note(EVENTS, namespace));
         let Some(kind) = kind else { return Vec::new() };
         let index = self.index(EVENTS, namespace, " uid", |event| event.field(&kind, "involvedObject.uid"));
         let mut entries = index.get(meta::uid(object)).cloned().unwrap_or_default();

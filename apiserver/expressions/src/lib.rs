@@ -16,6 +16,8 @@
 //! `request` is the AdmissionRequest as webhooks get it. When a configuration is written, [`Expression::problem`] says
 //! what is wrong with an expression, in the words that upstream's validation has.
 
+#![forbid(unsafe_code)]
+
 mod authorizer;
 mod conditions;
 mod known;
@@ -69,7 +71,7 @@ impl Compiler {
 
     /// For objects and parameters of which the schema is known.
     pub fn with_schemas(names: Names, object: Schema, params: Schema) -> Compiler {
-        // What is not declared keeps its place, under a name that no expression can write.
+        // What is not declared keeps its position, under a name that no expression can write.
         let name = |name, there: bool| if there { name } else { "" };
         let environment = Environment::new()
             .json("object", object.clone())

@@ -4,6 +4,8 @@
 //! - [`streams`]: logs, exec, attach and port-forward.
 //! - [`aggregation`]: groups that other API servers serve; [`proxy`]: how requests are handed on.
 
+#![forbid(unsafe_code)]
+
 pub mod aggregation;
 pub mod measurements;
 pub mod presence;

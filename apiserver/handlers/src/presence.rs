@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, http::Version, web::Payload};
 use futures::{FutureExt, Stream, StreamExt, future::Either};
 
 /// So long a response goes on for nobody at most. Each one that is open is woken as often.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_secs(5);
 
 /// Who made a request, as far as its body tells of them.
 pub struct Client(Option<Payload>);
@@ -30,6 +30,6 @@ impl Client {
 
 async fn gone(mut body: Payload) {
     while !matches!(body.next().now_or_never(), Some(Some(Err(_)))) {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }

@@ -5,6 +5,8 @@
 //! - What a server has missed, it copies from the others ([`peers`]). What none has is a gap, and is reported as one.
 //! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have now.
 
+#![forbid(unsafe_code)]
+
 pub mod changes;
 mod copies;
 pub mod deleted;

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_process::Backoff;
 use keelson_process::BoxError;
 use keelson_wire::etcdserverpb::RangeRequest;
 use keelson_wire::mvccpb::{Event, KeyValue, event::EventType};
@@ -26,8 +27,7 @@ const FLUSH_AFTER: Duration = Duration::from_secs(60);
 const LINGER: Duration = Duration::from_millis(25);
 /// How often the age of the files is checked while nothing happens.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(120);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(120));
 const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Each reads up to half of the history's space from the store.
 const SNAPSHOT_ATTEMPTS: usize = 8;
@@ -40,15 +40,17 @@ const BEATING: [&[u8]; 2] = [b"/registry/leases/", b"/registry/minions/"];
 /// Runs until it is dropped.
 pub async fn record(history: Option<&Arc<History>>, cluster: &Cluster) {
     let Some(history) = history else { return std::future::pending().await };
-    let mut backoff = FIRST_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         let began = Instant::now();
         let Err(error) = Recorder { history, cluster, last_stamp: 0 }.run().await;
-        backoff = if began.elapsed() > MAX_BACKOFF { FIRST_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
+        if began.elapsed() > BACKOFF.limit {
+            backoff.reset();
+        }
         tracing::warn!(%error, directory = %history.archive.directory.display(), "the history is not being recorded");
         history.failures.inc();
         history.progress.send_modify(|progress| *progress = Err(error.to_string()));
-        tokio::time::sleep(backoff).await;
+        tokio::time::sleep(backoff.fail()).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! APIService (apiregistration.k8s.io/v1): which server answers for a version of a group, this one or another.
+//! APIService (apiregistration.k8s.io/v1): which server serves a version of a group, this one or another.
 
 use keelson_objects::{field::FieldError, names};
 use serde_json::{Value, json};
@@ -72,9 +72,7 @@ impl Strategy for ServiceStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, object: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate(object, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate(object, errors))
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, object: &Value, _old: &Value) -> Vec<FieldError> {

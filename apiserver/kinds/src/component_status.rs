@@ -35,7 +35,7 @@ pub fn kind() -> Kind {
                 Cell::Read(|status, _| health(status).text("error").into()),
             ),
         ])
-        .answered_by(Look)
+        .answered_by(Probe)
         .verbs(Verb::GET_LIST);
     Kind { deprecation: Some("v1 ComponentStatus is deprecated in v1.19+".into()), ..kind }
 }
@@ -44,10 +44,10 @@ fn health(status: &Value) -> &Value {
     &status["conditions"][0]
 }
 
-struct Look;
+struct Probe;
 
 #[async_trait]
-impl Exchange for Look {
+impl Exchange for Probe {
     async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Reply, StatusError> {
         let Request { kind, options, .. } = request;
         let selection = Selection::parse(kind, "", &options.label_selector, &options.field_selector)?;

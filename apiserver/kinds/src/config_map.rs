@@ -60,9 +60,7 @@ impl Strategy for ConfigMapStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, map: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_immutable(map, old, &["data", "binaryData"], &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_immutable(map, old, &["data", "binaryData"], errors))
     }
 }
 

@@ -52,9 +52,7 @@ impl Strategy for ControllerRevisionStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, revision: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        errors.immutable(&Path::root("data"), revision.sub("data"), old.sub("data"));
-        errors.into_vec()
+        Errors::of(|errors| errors.immutable(&Path::root("data"), revision.sub("data"), old.sub("data")))
     }
 }
 

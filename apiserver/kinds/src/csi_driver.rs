@@ -70,9 +70,7 @@ impl Strategy for DriverStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, driver: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_spec(driver.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_spec(driver.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, driver: &Value, old: &Value) -> Vec<FieldError> {

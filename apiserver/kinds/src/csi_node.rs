@@ -28,9 +28,9 @@ struct NodeStrategy;
 
 impl Strategy for NodeStrategy {
     fn validate(&self, _context: &Context<'_>, node: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_drivers(node.sub("spec").items("drivers"), &Path::root("spec").child("drivers"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| {
+            validate_drivers(node.sub("spec").items("drivers"), &Path::root("spec").child("drivers"), errors)
+        })
     }
 
     /// A driver comes and goes as a whole; how many volumes it takes may change.

@@ -93,16 +93,11 @@ impl Strategy for DaemonSetStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, set: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_spec(set.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_spec(set.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        let selector = |set: &Value| set.at(&["spec", "selector"]).clone();
-        errors.immutable(&Path::root("spec").child("selector"), &selector(set), &selector(old));
-        errors.into_vec()
+        replicas::keeps_selector(set, old)
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {

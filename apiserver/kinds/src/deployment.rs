@@ -96,10 +96,7 @@ impl Strategy for DeploymentStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, deployment: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        let selector = |object: &Value| object.at(&["spec", "selector"]).clone();
-        errors.immutable(&Path::root("spec").child("selector"), &selector(deployment), &selector(old));
-        errors.into_vec()
+        replicas::keeps_selector(deployment, old)
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, deployment: &Value, old: &Value) -> Vec<FieldError> {

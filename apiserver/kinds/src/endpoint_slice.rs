@@ -107,9 +107,9 @@ impl Strategy for EndpointSliceStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, slice: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        errors.immutable(&Path::root("addressType"), slice.sub("addressType"), old.sub("addressType"));
-        errors.into_vec()
+        Errors::of(|errors| {
+            errors.immutable(&Path::root("addressType"), slice.sub("addressType"), old.sub("addressType"))
+        })
     }
 }
 

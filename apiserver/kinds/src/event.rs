@@ -102,9 +102,7 @@ impl Strategy for EventStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, event: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate(event, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate(event, errors))
     }
 
     fn allow_create_on_update(&self) -> bool {

@@ -81,9 +81,7 @@ impl Strategy for SchemaStrategy {
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, schema: &Value, _old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        lists::keyed(schema.sub("status"), "conditions", "type", &Path::root("status"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| lists::keyed(schema.sub("status"), "conditions", "type", &Path::root("status"), errors))
     }
 }
 

@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler (autoscaling/v1): the same autoscalers, by the processor time that their pods use.
+//! HorizontalPodAutoscaler (autoscaling/v1): the same autoscalers, by the CPU time that their pods use.
 //!
 //! What this version has no words for is in annotations, in upstream's form: who changes an autoscaler by this version
 //! leaves the rest of it as it is.
@@ -6,7 +6,7 @@
 use keelson_objects::quantity::Quantity;
 use serde_json::{Map, Value, json};
 
-use super::horizontal_pod_autoscaler::{USUAL_PERCENT, of_version, processor_time};
+use super::horizontal_pod_autoscaler::{USUAL_PERCENT, cpu_time, of_version};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::{Kind, Translation};
 
@@ -179,14 +179,14 @@ fn capitalized(value: &Value, to_upper: bool) -> Value {
 }
 
 /// Its target is what this version has words for.
-fn is_processor_time(metric: &Value) -> bool {
+fn is_cpu_utilization(metric: &Value) -> bool {
     let resource = metric.sub("resource");
     resource.text("name") == "cpu" && resource.sub("target").present("averageUtilization")
 }
 
 fn from_stored(mut scaler: Value) -> Value {
     let (spec, status) = (scaler.sub("spec").clone(), scaler.sub("status").clone());
-    let (cpu, others): (Vec<Value>, Vec<Value>) = spec.items("metrics").iter().cloned().partition(is_processor_time);
+    let (cpu, others): (Vec<Value>, Vec<Value>) = spec.items("metrics").iter().cloned().partition(is_cpu_utilization);
     let current = status.items("currentMetrics");
     let kept = [
         (METRICS, all(&others, flat, WANTED).into()),
@@ -232,7 +232,7 @@ fn to_stored(mut scaler: Value) -> Value {
     let spec = scaler.object("spec");
     let percent = spec.remove_field("targetCPUUtilizationPercentage").filter(|percent| !percent.is_null());
     // Upstream's conversion has the default too, so an apply that passes through this version never prunes the last metric.
-    metrics.extend(percent.or(metrics.is_empty().then(|| USUAL_PERCENT.into())).map(processor_time));
+    metrics.extend(percent.or(metrics.is_empty().then(|| USUAL_PERCENT.into())).map(cpu_time));
     spec.put("metrics", metrics);
     if let Some(behavior) = behavior {
         spec.put("behavior", capitalized(&behavior, false));
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_time_has_a_field_of_its_own() {
+    fn cpu_has_a_field_of_its_own() {
         let own =
             json!({"metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "targetCPUUtilizationPercentage": 70}});
         let target = json!({"type": "Utilization", "averageUtilization": 70});

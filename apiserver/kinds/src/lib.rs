@@ -3,6 +3,8 @@
 //! A module says what is special about its kind: names as upstream's discovery shows them, columns, selectable fields,
 //! and a strategy with defaults, preparation and rules. Error texts are upstream's.
 
+#![forbid(unsafe_code)]
+
 mod admission_checks;
 mod admission_policy;
 pub mod api_service;

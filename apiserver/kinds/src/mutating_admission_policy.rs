@@ -32,9 +32,7 @@ impl Strategy for PolicyStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, policy: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate(policy.sub("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate(policy.sub("spec"), errors))
     }
 }
 

@@ -106,9 +106,7 @@ impl Strategy for VolumeStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, volume: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_spec(volume.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_spec(volume.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, volume: &Value, old: &Value) -> Vec<FieldError> {

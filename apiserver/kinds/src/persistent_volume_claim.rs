@@ -56,15 +56,11 @@ impl Strategy for ClaimStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, claim: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        claims::validate_spec(claim.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| claims::validate_spec(claim.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_change(claim, old, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_change(claim, old, errors))
     }
 
     fn warnings(&self, _context: &Context<'_>, claim: &Value, _old: Option<&Value>) -> Vec<String> {

@@ -34,9 +34,7 @@ impl Strategy for TemplateStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, object: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        template::validate(object.sub("template"), &Path::root("template"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| template::validate(object.sub("template"), &Path::root("template"), errors))
     }
 
     fn warnings(&self, _context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<String> {

@@ -17,7 +17,7 @@ pub fn names_of(spec: &Value) -> Names {
     Names { params: spec.present("paramKind"), authorizer: true, patches: false }
 }
 
-/// Everything in a policy but what it is there for. Answers the variables, for the expressions of that.
+/// Everything in a policy but what it is there for. Returns the variables, for the expressions of that.
 pub fn policy(spec: &Value, names: Names, path: &Path, errors: &mut Errors) -> Variables {
     errors.one_of(&path.child("failurePolicy"), spec.text("failurePolicy"), admission_checks::FAILURE_POLICIES);
     if spec.present("paramKind") {

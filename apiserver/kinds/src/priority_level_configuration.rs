@@ -87,9 +87,7 @@ impl Strategy for LevelStrategy {
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, level: &Value, _old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        lists::keyed(level.sub("status"), "conditions", "type", &Path::root("status"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| lists::keyed(level.sub("status"), "conditions", "type", &Path::root("status"), errors))
     }
 }
 

@@ -60,16 +60,11 @@ impl Strategy for ReplicaSetStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, set: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        replicas::validate_spec(set.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| replicas::validate_spec(set.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        let selector = |object: &Value| object.at(&["spec", "selector"]).clone();
-        errors.immutable(&Path::root("spec").child("selector"), &selector(set), &selector(old));
-        errors.into_vec()
+        replicas::keeps_selector(set, old)
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, set: &Value, _old: &Value) -> Vec<FieldError> {

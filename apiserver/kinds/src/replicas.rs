@@ -1,5 +1,6 @@
 //! What the kinds that keep a number of pods have in common.
 
+use keelson_objects::field::FieldError;
 use serde_json::Value;
 
 use super::pod::template;
@@ -67,4 +68,9 @@ pub fn collisions_grow(status: &Value, old: &Value, errors: &mut Errors) {
         let path = Path::root("status");
         errors.invalid(&path.child("collisionCount"), now.unwrap_or(0), "cannot be decremented");
     }
+}
+
+pub(crate) fn keeps_selector(object: &Value, old: &Value) -> Vec<FieldError> {
+    let (new, old) = (object.at(&["spec", "selector"]), old.at(&["spec", "selector"]));
+    Errors::of(|errors| errors.immutable(&Path::root("spec").child("selector"), new, old))
 }

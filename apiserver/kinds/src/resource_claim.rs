@@ -50,9 +50,7 @@ pub(super) fn validate_spec(context: &Context<'_>, spec: &Value, path: &Path, er
 
 /// What was asked for stays, so it is not validated again.
 pub(super) fn same_spec(object: &Value, old: &Value) -> Vec<FieldError> {
-    let mut errors = Errors::new();
-    errors.immutable(&Path::root("spec"), object.sub("spec"), old.sub("spec"));
-    errors.into_vec()
+    Errors::of(|errors| errors.immutable(&Path::root("spec"), object.sub("spec"), old.sub("spec")))
 }
 
 struct ClaimStrategy;
@@ -72,9 +70,7 @@ impl Strategy for ClaimStrategy {
     }
 
     fn validate(&self, context: &Context<'_>, claim: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_spec(context, claim.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_spec(context, claim.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn judge_update(&self, _context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {

@@ -60,8 +60,6 @@ impl Strategy for ClassStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, class: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        errors.immutable(&Path::root("handler"), class.sub("handler"), old.sub("handler"));
-        errors.into_vec()
+        Errors::of(|errors| errors.immutable(&Path::root("handler"), class.sub("handler"), old.sub("handler")))
     }
 }

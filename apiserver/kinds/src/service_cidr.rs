@@ -46,9 +46,7 @@ impl Strategy for RangeStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, range: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_ranges(range.sub("spec"), &Path::root("spec").child("cidrs"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_ranges(range.sub("spec"), &Path::root("spec").child("cidrs"), errors))
     }
 
     /// A second family may join the first one.

@@ -62,9 +62,7 @@ impl Strategy for StatefulSetStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, set: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate_spec(set.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate_spec(set.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {

@@ -60,9 +60,7 @@ impl Strategy for ClassStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, class: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate(class, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate(class, errors))
     }
 
     fn validate_update(&self, _context: &Context<'_>, class: &Value, old: &Value) -> Vec<FieldError> {

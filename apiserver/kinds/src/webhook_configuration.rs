@@ -42,9 +42,7 @@ impl Strategy for ConfigurationStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, object: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate(object, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate(object, errors))
     }
 }
 

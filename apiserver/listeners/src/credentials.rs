@@ -9,8 +9,8 @@ use http::header::{self, HeaderMap, HeaderValue};
 use keelson_objects::status::StatusError;
 use tonic::transport::server::TcpConnectInfo;
 
-use super::message::Head;
 use crate::authentication::{Failure, Presented, Sources, User, x509::ClientCertificate};
+use crate::messages::message::Head;
 use crate::metrics::requests::certificate_was_used;
 use crate::pipeline::Pipeline;
 

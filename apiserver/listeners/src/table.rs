@@ -5,7 +5,8 @@
 
 use http::Method;
 
-use super::openid;
+pub(super) const OPENID_CONFIGURATION: &str = "/.well-known/openid-configuration";
+pub(super) const OPENID_KEYS: &str = "/openid/v1/jwks";
 
 pub(super) struct Route {
     method: Methods,
@@ -141,8 +142,8 @@ static ROUTES: &[Route] = {
         route(GetOrHead, BeginsWith("/healthz"), Handler::Page(Page::Health), LIGHT),
         route(GetOrHead, BeginsWith("/livez"), Handler::Page(Page::Health), LIGHT),
         route(GetOrHead, BeginsWith("/readyz"), Handler::Page(Page::Health), LIGHT),
-        route(GetOrHead, Is(openid::CONFIGURATION), Handler::Page(Page::OpenId), LIGHT),
-        route(GetOrHead, Is(openid::KEYS), Handler::Page(Page::OpenId), LIGHT),
+        route(GetOrHead, Is(OPENID_CONFIGURATION), Handler::Page(Page::OpenId), LIGHT),
+        route(GetOrHead, Is(OPENID_KEYS), Handler::Page(Page::OpenId), LIGHT),
         route(GetOrHead, BeginsWith("/api"), Handler::Page(Page::Discovery), LIGHT),
         route(GetOrHead, BeginsWith("/openapi/"), Handler::Page(Page::OpenApi), LARGE),
         route(GetOrHead, BeginsWith(""), Handler::NotFound, LIGHT),

@@ -11,7 +11,7 @@ use crate::kinds::priority_class;
 use crate::request::Request;
 
 /// People may delete them.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_secs(10);
 const DEFAULT_SERVICE_CIDR: (&str, &str, &str) = ("networking.k8s.io", "servicecidrs", "kubernetes");
 
 /// Makes what is missing until the future is dropped.
@@ -20,7 +20,7 @@ pub async fn keep(cluster: &Cluster) {
         if let Err(error) = ensure(cluster).await {
             tracing::warn!(%error, "cannot create a default object yet");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 

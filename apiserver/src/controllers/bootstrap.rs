@@ -10,15 +10,14 @@ use keelson_objects::storage::{DEFAULT_CLASS, directories};
 use serde_json::{Value, json};
 
 use crate::{
-    authentication::User,
-    pipeline::{Body, Options, Pipeline, Request},
+    pipeline::{Pipeline, Request},
     registry::Verb,
 };
 
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
 const PAUSE: Duration = Duration::from_millis(200);
-/// Somebody may delete what every pod relies on (upstream looks as often).
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Somebody may delete what every pod relies on (upstream syncs as often).
+const POLL_EVERY: Duration = Duration::from_secs(10);
 
 /// Makes what is missing, says so by `made`, and puts back what goes missing until the future is dropped.
 pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
@@ -26,7 +25,7 @@ pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
     ensure(pipeline).await;
     made();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
         ensure(pipeline).await;
     }
 }
@@ -86,7 +85,7 @@ fn service(address: IpAddr, port: u16) -> Value {
     })
 }
 
-/// As upstream's add-on has it, since clients look for the cluster's DNS by its name and labels. Each node answers at this
+/// As upstream's add-on has it, since clients look for the cluster's DNS by its name and labels. Each node responds at this
 /// address itself, so the selector finds nobody.
 fn dns_service(address: IpAddr) -> Value {
     json!({
@@ -122,20 +121,7 @@ fn request(
     name: &str,
 ) -> Option<Request> {
     let kind = pipeline.registry.served(group, version, resource)?;
-    Some(Request {
-        user: Arc::new(User::api_server()),
-        verb: Verb::Create,
-        kind,
-        subresource: String::new(),
-        namespace: namespace.to_owned(),
-        name: name.to_owned(),
-        rest: String::new(),
-        options: Options::default(),
-        body: Body::default(),
-        guard: None,
-        traceparent: None,
-        user_agent: "kube-apiserver".to_owned(),
-    })
+    Some(Request::own(Verb::Create, &kind, namespace, name))
 }
 
 async fn persist(

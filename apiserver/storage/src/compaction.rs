@@ -11,7 +11,7 @@ use super::{Error, Store};
 /// Kubernetes' conformance suite waits for a `continue` token to expire.
 const STEPS: u32 = 2;
 
-/// Who follows the store, and answers for revisions in its place.
+/// Who follows the store, and serves revisions in its place.
 pub trait History {
     fn revision(&self) -> i64;
 

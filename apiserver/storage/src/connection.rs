@@ -1,4 +1,4 @@
-//! The task through which a thread's calls go: one connection, batches by draining, answers in any order.
+//! The task through which a thread's calls go: one connection, batches by draining, responses in any order.
 //!
 //! It opens raftstore's pipelined stream, without HTTP/2 where both are on one machine ([`keelson_wire::line`]); a store
 //! that does not know it (an etcd) gets unary calls instead. When the connection is lost, the calls under way fail as
@@ -17,6 +17,7 @@ use std::{
 };
 
 use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
+use keelson_process::Backoff;
 use keelson_process::FileStream;
 use keelson_wire::{
     line::{Messages, PREFACE},
@@ -44,8 +45,7 @@ const IN_FLIGHT: usize = 4096;
 /// A store that says nothing for so long while calls wait has stopped. Sooner, a slow response that is still wanted would be cut off.
 const SILENCE: Duration = super::DEADLINE;
 const GREETING: Duration = Duration::from_secs(2);
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 type Reply = oneshot::Sender<Result<answer::Response, Error>>;
 
@@ -69,20 +69,19 @@ pub(super) async fn run(mut calls: mpsc::Receiver<Pending>, endpoints: Arc<Endpo
 }
 
 async fn serve(calls: &mut mpsc::Receiver<Pending>, endpoints: &Endpoints) {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = BACKOFF;
     loop {
         let (line, endpoint) = match open(endpoints).await {
             Ok(opened) => opened,
             Err(error) => {
                 tracing::warn!(%error, "store is not reachable");
-                if !fail_waiting(calls, &error, pause).await {
+                if !fail_waiting(calls, &error, backoff.fail()).await {
                     return;
                 }
-                pause = (pause * 2).min(LONGEST_PAUSE);
                 continue;
             }
         };
-        pause = FIRST_PAUSE;
+        backoff.reset();
         let is_current = || endpoints.choice().current() == endpoint;
         let spoken = async {
             match line {
@@ -172,7 +171,7 @@ async fn pipelined<Failed: Display>(
     let mut waiting: HashMap<u64, Reply> = HashMap::new();
     let mut next_id = 0u64;
     let mut batch = Vec::with_capacity(BATCH);
-    // What was sent has gone, and there is a place for more: what is drained can be sent without waiting.
+    // What was sent has gone, and there is a room for more: what is drained can be sent without waiting.
     let mut is_clear = false;
     let mut heard = Instant::now();
     let mut silence = pin!(tokio::time::sleep(SILENCE));
@@ -180,7 +179,7 @@ async fn pipelined<Failed: Display>(
         let room = IN_FLIGHT.saturating_sub(waiting.len()).min(BATCH);
         tokio::select! {
             biased;
-            answered = answers.next() => match answered {
+            outcome = answers.next() => match outcome {
                 Some(Ok(response)) => {
                     heard = Instant::now();
                     resolve(&mut waiting, response);
@@ -303,25 +302,25 @@ mod tests {
         let (sender, mut queue) = mpsc::channel(calls);
         let mut replies = Vec::new();
         for _ in 0..calls {
-            let (reply, answered) = oneshot::channel();
+            let (reply, outcome) = oneshot::channel();
             let request = call::Request::ReadIndex(ReadIndexRequest {});
             let traceparent = "x".repeat(100);
             sender.try_send(Pending { request, traceparent, reply }).expect("room");
-            replies.push(answered);
+            replies.push(outcome);
         }
         let line = Framed::new(ours, Messages::<PipelineRequest, PipelineResponse>::up_to(1 << 20));
         let (requests, answers) = line.split();
         let mut store = Framed::new(theirs, Messages::up_to(1 << 20));
         let both = async { tokio::join!(pipelined(&mut queue, requests, answers, || true), serve(&mut store)) };
         tokio::select! {
-            answered = join_all(replies) => answered.into_iter().map(|reply| reply.expect("an answer")).collect(),
+            outcome = join_all(replies) => outcome.into_iter().map(|reply| reply.expect("an answer")).collect(),
             _ = both => panic!("somebody was not answered"),
         }
     }
 
     #[tokio::test]
     async fn calls_are_served_over_a_line_with_little_room() {
-        let answered = conversation(300, async |store| {
+        let outcome = conversation(300, async |store| {
             while let Some(request) = store.next().await {
                 let response = || Some(answer::Response::ReadIndex(ReadIndexResponse::default()));
                 let calls = request.expect("well-formed").calls;
@@ -329,12 +328,12 @@ mod tests {
                 store.send(PipelineResponse { answers }).await.expect("sent");
             }
         });
-        assert!(answered.await.iter().all(Result::is_ok));
+        assert!(outcome.await.iter().all(Result::is_ok));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_store_that_has_stopped_is_given_up() {
-        let answered = conversation(1, async |_| std::future::pending().await).await;
-        assert!(matches!(&answered[..], [Err(Error::Lost(reason))] if reason == "the store is silent"), "{answered:?}");
+        let outcome = conversation(1, async |_| std::future::pending().await).await;
+        assert!(matches!(&outcome[..], [Err(Error::Lost(reason))] if reason == "the store is silent"), "{outcome:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Learns all members of the store, and has the API server leave one that hangs or is cut off from the others.
 //!
-//! The question is the linearizable list of members: to answer it, a member must hear from a leader and apply what is committed.
+//! The question is the linearizable list of members: to serve it, a member must hear from a leader and apply what is committed.
 
 use std::{
     collections::HashMap,

@@ -8,19 +8,7 @@ use keelson_wire::mvccpb::KeyValue;
 use tonic::Code;
 
 use super::Error;
-use crate::encryption::{ENCRYPTED, Rules};
-
-/// Begins as an encrypted value does, so that one comparison tells both from an object.
-const MARKER: &str = "k8s:enc:undecryptable:";
-
-/// Why a value that came from [`Store`](super::Store) is no object, if that is because of its encryption.
-pub fn undecryptable(value: &[u8]) -> Option<&str> {
-    if !value.starts_with(ENCRYPTED.as_bytes()) {
-        return None;
-    }
-    let reason = value.strip_prefix(MARKER.as_bytes()).and_then(|reason| std::str::from_utf8(reason).ok());
-    Some(reason.unwrap_or("the value is encrypted, and --encryption-provider-config does not name its resource"))
-}
+use crate::encryption::{MARKER, Rules, undecryptable};
 
 /// What a client is told of such a value, beginning with upstream's words.
 pub fn decryption_error(key: &str, reason: &str) -> Error {

@@ -9,15 +9,17 @@
 //! - Several endpoints are tried in turn, and one that hangs is left (`discovery`); a call
 //!   fails only when none has responded within its deadline.
 
+#![forbid(unsafe_code)]
+
 pub mod author;
 pub mod compaction;
-mod companion;
 mod connection;
 mod discovery;
 mod encrypted;
 pub mod encryption;
 mod endpoints;
 mod error;
+mod extra_operation;
 #[doc(hidden)]
 pub mod health;
 mod leases;
@@ -27,6 +29,7 @@ mod transaction;
 mod unary;
 
 use apiserver_validation::config_file;
+use keelson_process::Backoff;
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,12 +42,13 @@ use keelson_wire::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-pub use companion::Companion;
-pub use encrypted::{decryption_error, undecryptable};
+pub use encrypted::decryption_error;
 use encryption::Encryption;
+pub use encryption::undecryptable;
 pub use endpoints::with_tls;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
 pub use error::Error;
+pub use extra_operation::ExtraOperation;
 use leases::Leases;
 pub use per_thread::{Lane, PerThread};
 pub use transaction::{Condition, Outcome, Stored, Write};
@@ -53,10 +57,11 @@ pub use transaction::{Condition, Outcome, Stored, Write};
 const QUEUE: usize = 8192;
 /// How long a call may take over all its attempts.
 const DEADLINE: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
-/// A store on the same machine answers a read within this time.
+/// A store on the same machine responds to a read within this time.
 const READ_SOON: Duration = Duration::from_micros(200);
-/// A write, too, if its disk is quick and nobody else writes. Others who need the processor end the look.
+/// A write, too, if its disk is quick and nobody else writes. Others who need the CPU end the spin.
 const WRITE_SOON: Duration = Duration::from_micros(600);
 
 /// A call on its way to the store.
@@ -142,16 +147,15 @@ impl Store {
 
     /// Attempts until the deadline, for calls that may be repeated.
     async fn persistent(&self, request: call::Request) -> Result<answer::Response, Error> {
-        let mut pause = Duration::from_millis(10);
+        let mut backoff = BACKOFF;
         let attempts = async {
             loop {
                 match self.call(request.clone()).await {
                     Err(error) if error.is_transient() => {
                         tracing::debug!(%error, "store call is tried again");
-                        tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(Duration::from_millis(500));
+                        tokio::time::sleep(backoff.fail()).await;
                     }
-                    answered => return answered,
+                    outcome => return outcome,
                 }
             }
         };
@@ -247,7 +251,7 @@ impl Store {
             encrypted::encrypt_transaction(rules, &mut request)?;
         }
         let mut doubtful = false;
-        let mut pause = Duration::from_millis(10);
+        let mut backoff = BACKOFF;
         let attempts = async {
             loop {
                 match self.call(call::Request::Txn(author::stamped(request.clone(), author))).await {
@@ -267,8 +271,7 @@ impl Store {
                     Err(error) if error.is_transient() => {
                         tracing::debug!(%error, key = write.key, "transaction is tried again");
                         doubtful |= error.may_have_committed();
-                        tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(Duration::from_millis(500));
+                        tokio::time::sleep(backoff.fail()).await;
                     }
                     Err(error) => return Err(error),
                 }
@@ -277,3 +280,7 @@ impl Store {
         tokio::time::timeout(DEADLINE, attempts).await.unwrap_or(Err(Error::TimedOut))
     }
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use ExtraOperation as Companion;

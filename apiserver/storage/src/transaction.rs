@@ -9,7 +9,7 @@ use keelson_wire::{
     mvccpb::KeyValue,
 };
 
-use super::{Companion, Error, encrypted::require_decrypted};
+use super::{Error, ExtraOperation, encrypted::require_decrypted};
 
 /// A value as it lies in the store.
 #[derive(Debug, Clone, PartialEq)]
@@ -41,7 +41,7 @@ pub struct Write {
     pub value: Option<Bytes>,
     /// The Lease of the leader that writes.
     pub guard: Option<Condition>,
-    pub companions: Vec<Companion>,
+    pub companions: Vec<ExtraOperation>,
     /// The store lease that the value lives under; 0: for ever.
     pub lease: i64,
 }
@@ -73,22 +73,22 @@ impl Write {
             compare.push(at_revision(key.clone(), guard.revision));
             failure.push(read(key));
         }
-        for companion in &self.companions {
-            match companion {
-                Companion::Create { key, value } => {
+        for extra in &self.companions {
+            match extra {
+                ExtraOperation::Create { key, value } => {
                     let key = Bytes::copy_from_slice(key.as_bytes());
                     compare.push(at_revision(key.clone(), 0));
                     failure.push(read(key.clone()));
                     success.push(put(key, value.clone(), 0));
                 }
-                Companion::Update { key, revision, value } => {
+                ExtraOperation::Update { key, revision, value } => {
                     let key = Bytes::copy_from_slice(key.as_bytes());
                     compare.push(at_revision(key.clone(), *revision));
                     failure.push(read(key.clone()));
                     success.push(put(key, value.clone(), 0));
                 }
-                Companion::Delete { key } => success.push(delete(Bytes::copy_from_slice(key.as_bytes()))),
-                Companion::Unchanged { key, revision } => {
+                ExtraOperation::Delete { key } => success.push(delete(Bytes::copy_from_slice(key.as_bytes()))),
+                ExtraOperation::Unchanged { key, revision } => {
                     let key = Bytes::copy_from_slice(key.as_bytes());
                     compare.push(at_revision(key.clone(), *revision));
                     failure.push(read(key));
@@ -129,13 +129,13 @@ impl Write {
             None => false,
         };
         let mut companion_failed = false;
-        for companion in &self.companions {
-            companion_failed |= match companion {
-                Companion::Create { .. } => differs(next()?, 0),
-                Companion::Update { revision, .. } | Companion::Unchanged { revision, .. } => {
+        for extra in &self.companions {
+            companion_failed |= match extra {
+                ExtraOperation::Create { .. } => differs(next()?, 0),
+                ExtraOperation::Update { revision, .. } | ExtraOperation::Unchanged { revision, .. } => {
                     differs(next()?, *revision)
                 }
-                Companion::Delete { .. } => false,
+                ExtraOperation::Delete { .. } => false,
             };
         }
         Ok(Outcome::Refused { current, guard_failed, companion_failed })
@@ -248,9 +248,11 @@ mod tests {
     fn a_rejection_names_the_condition_that_failed() {
         let mut guarded = write(Some("new"));
         guarded.guard = Some(Condition { key: "/registry/leases/x".into(), revision: 5 });
-        guarded.companions =
-            vec![Companion::Delete { key: "gone".into() }, Companion::Create { key: "ip".into(), value: "{}".into() }];
-        guarded.companions.push(Companion::Update { key: "quota".into(), revision: 4, value: "{}".into() });
+        guarded.companions = vec![
+            ExtraOperation::Delete { key: "gone".into() },
+            ExtraOperation::Create { key: "ip".into(), value: "{}".into() },
+        ];
+        guarded.companions.push(ExtraOperation::Update { key: "quota".into(), revision: 4, value: "{}".into() });
         let request = guarded.to_request();
         assert_eq!((request.compare.len(), request.success.len(), request.failure.len()), (4, 4, 4));
         for (guard, ip, quota, expected) in [

@@ -14,7 +14,7 @@ pub(super) const MESSAGE_LIMIT: usize = 256 << 20;
 pub(super) async fn call(channel: Channel, request: call::Request) -> Result<answer::Response, Error> {
     let mut client =
         KvClient::new(channel).max_decoding_message_size(MESSAGE_LIMIT).max_encoding_message_size(MESSAGE_LIMIT);
-    let answered = match request {
+    let outcome = match request {
         call::Request::Txn(txn) => client.txn(txn).await.map(|response| answer::Response::Txn(response.into_inner())),
         call::Request::Range(range) => {
             client.range(range).await.map(|response| answer::Response::Range(response.into_inner()))
@@ -32,5 +32,5 @@ pub(super) async fn call(channel: Channel, request: call::Request) -> Result<ans
                 .map(|response| answer::Response::ReadIndex(ReadIndexResponse { header: response.into_inner().header }))
         }
     };
-    answered.map_err(|status| Error::from_status(&status))
+    outcome.map_err(|status| Error::from_status(&status))
 }

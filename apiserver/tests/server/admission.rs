@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{ADMIN, Cluster, Rest};
+use crate::harness::{Cluster, Rest};
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -26,8 +26,7 @@ fn pod(name: &str, on_host: bool) -> Value {
 }
 
 async fn start() -> (Cluster, Rest) {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     client.json(Method::POST, &format!("{NAMESPACE}/serviceaccounts"), json!({"metadata": {"name": "default"}})).await;
     (cluster, client)
 }

@@ -1,15 +1,16 @@
 //! Extension API servers end to end: how they are registered, asked and looked after.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 
 use http::{Method, Response, StatusCode, request::Parts};
 use hyper_util::rt::TokioIo;
+use keelson_wait::eventually;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
     custom::get,
-    harness::{ADMIN, Cluster, NOBODY, Rest, own_loopback},
+    harness::{Cluster, NOBODY, Rest, own_loopback},
     listener::listen,
 };
 
@@ -47,37 +48,24 @@ pub async fn register(client: &mut Rest, address: SocketAddr) {
     let ports = json!([{ "port": address.port() }]);
     let spec = json!({ "type": "ExternalName", "externalName": address.ip().to_string(), "ports": ports });
     let path = "/api/v1/namespaces/default/services";
-    let (code, made) = client.json(Method::POST, path, json!({ "metadata": { "name": "things" }, "spec": spec })).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(path, json!({ "metadata": { "name": "things" }, "spec": spec })).await;
     let spec = json!({
         "group": "things.example.com", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 10,
         "insecureSkipTLSVerify": true,
         "service": { "namespace": "default", "name": "things", "port": address.port() },
     });
     let object = json!({ "metadata": { "name": "v1.things.example.com" }, "spec": spec });
-    let (code, made) = client.json(Method::POST, SERVICES, object).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(SERVICES, object).await;
 }
 
 async fn until(client: &mut Rest, status: &str) -> Value {
-    let asked = async {
-        loop {
-            let (_, service) =
-                client.json(Method::GET, &format!("{SERVICES}/v1.things.example.com"), Value::Null).await;
-            let condition = &service["status"]["conditions"][0];
-            if condition["status"] == status {
-                return condition.clone();
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), asked).await.expect("the condition changes within a minute")
+    let has_status = |service: &Value| service["status"]["conditions"][0]["status"] == status;
+    client.once(&format!("{SERVICES}/v1.things.example.com"), has_status).await["status"]["conditions"][0].take()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_extension_api_server_serves_its_group() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (code, _) = client.json(Method::GET, THINGS, Value::Null).await;
     assert_eq!(code, 404);
     register(&mut client, things(&cluster).await).await;
@@ -116,8 +104,7 @@ async fn an_extension_api_server_serves_its_group() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_gone_is_told_of() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     // The port was this test's own, and nobody listens there any more.
     let listener = std::net::TcpListener::bind((own_loopback(), 0)).expect("a port");
     let nobody = listener.local_addr().expect("an address");
@@ -131,18 +118,14 @@ async fn a_server_that_is_gone_is_told_of() {
     assert_eq!((code, &body[..]), (StatusCode::SERVICE_UNAVAILABLE, &b"service unavailable\n"[..]));
 
     client.json(Method::DELETE, "/api/v1/namespaces/default/services/things", Value::Null).await;
-    let asked = async {
-        while until(&mut client, "False").await["reason"] != "ServiceNotFound" {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), asked).await.expect("the missing Service is noticed");
+    eventually("the missing Service is noticed", async || {
+        until(&mut client, "False").await["reason"] == "ServiceNotFound"
+    })
+    .await;
 
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     // It is written when the server's own versions are listed.
-    while get(&mut client, path).await.0 != 200 {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually(path, async || get(&mut client, path).await.0 == 200).await;
     let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
     let (_, _, listed) = client.send(Method::GET, SERVICES, &table, "").await;
     let listed: Value = serde_json::from_slice(&listed).expect("JSON");
@@ -160,8 +143,7 @@ async fn a_server_that_is_gone_is_told_of() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_extension_api_server_serves_is_discovered_and_described() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let response = |head: &Parts, _: Value| {
         let document = match head.uri.path() {
             "/apis/things.example.com/v1" => json!({"resources": [

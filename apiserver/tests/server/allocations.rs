@@ -1,9 +1,8 @@
 //! The addresses and node ports of Services: seen as objects, and put right when somebody has damaged them.
 
-use std::time::Duration;
-
 use crate::harness::{ADMIN, Cluster, Rest};
 use http::Method;
+use keelson_wait::eventually;
 use serde_json::{Value, json};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
@@ -11,16 +10,11 @@ const ADDRESSES: &str = "/apis/networking.k8s.io/v1/ipaddresses";
 
 /// The object at the path as soon as it is as `expected` says.
 async fn until(client: &mut Rest, path: &str, expected: impl Fn(u16, &Value) -> bool) -> Value {
-    let wait = async {
-        loop {
-            let (code, response) = client.json(Method::GET, path, Value::Null).await;
-            if expected(code, &response) {
-                return response;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("it comes about within a minute")
+    eventually(path, async || {
+        let (code, response) = client.json(Method::GET, path, Value::Null).await;
+        expected(code, &response).then_some(response)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,8 +58,7 @@ async fn addresses_are_objects_and_are_put_right() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_services_and_endpoints_are_refused() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
     let slice = |endpoints: Vec<Value>| json!({"metadata": {"name": "web"}, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": endpoints});
     let at = |address: &str| json!({"addresses": [address]});

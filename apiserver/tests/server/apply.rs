@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{ADMIN, Cluster, Rest};
+use crate::harness::{Cluster, Rest};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
@@ -30,8 +30,7 @@ pub fn managers(object: &Value) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apply_makes_changes_and_prunes_what_is_its_own() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let spec = |replicas: u8, extra: Value| {
         let container = json!({"name": "web", "image": "nginx:1", "env": extra});
         let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}});

@@ -4,10 +4,11 @@ mod oidc;
 mod revocation;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use http::{Method, Response, request::Parts};
+use keelson_wait::eventually;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -35,14 +36,6 @@ async fn review(cluster: &Cluster, token: &str, audiences: &[&str]) -> Value {
     let body = json!({ "spec": { "token": token, "audiences": audiences } });
     let mut admin = cluster.rest(ADMIN).await;
     admin.json(Method::POST, "/apis/authentication.k8s.io/v1/tokenreviews", body).await.1["status"].take()
-}
-
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let since = Instant::now();
-    while !holds().await {
-        assert!(since.elapsed() < Duration::from_secs(60), "{what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 /// Returns its path.

@@ -224,8 +224,7 @@ async fn half_a_body_is_not_stored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn head_has_a_length_and_no_body_and_an_unread_body_costs_no_connection() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let unread = "x".repeat(500_000);
     assert_eq!(client.send(Method::POST, "/apis/none/v1/things", &[], &unread).await.0, StatusCode::NOT_FOUND);
     let length = client.send(Method::GET, "/version", &[], "").await.2.len().to_string();

@@ -49,8 +49,7 @@ fn versions(stored: &str) -> Value {
 
 /// With the object `front`, stored as v1.
 async fn start() -> (Cluster, Rest, Arc<Mutex<Webhook>>) {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let webhook = Arc::<Mutex<Webhook>>::default();
     let state = webhook.clone();
     let response = move |_: &Parts, mut review: Value| {
@@ -75,14 +74,8 @@ async fn start() -> (Cluster, Rest, Arc<Mutex<Webhook>>) {
             "clientConfig": {"url": format!("https://{address}/convert"), "caBundle": ca}}},
     }});
     define(&mut client, definition).await;
-    create(&mut client, V1, json!({"metadata": {"name": "front"}, "hostPort": "a:1"})).await;
+    client.create(V1, json!({"metadata": {"name": "front"}, "hostPort": "a:1"})).await;
     (cluster, client, webhook)
-}
-
-async fn create(client: &mut Rest, path: &str, object: Value) -> Value {
-    let (code, made) = client.json(Method::POST, path, object).await;
-    assert_eq!(code, 201, "{made}");
-    made
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +95,7 @@ async fn every_verb_speaks_its_own_version() {
     assert_eq!(events.next().await, Some(json!({"type": "ADDED", "object": front})));
     assert_eq!(webhook.lock().expect("a state").converted, 1, "once for all readers");
 
-    let back = create(&mut client, V2, json!({"metadata": {"name": "back"}, "host": "b", "port": "2"})).await;
+    let back = client.create(V2, json!({"metadata": {"name": "back"}, "host": "b", "port": "2"})).await;
     assert_eq!(get(&mut client, &format!("{V1}/back")).await.1["hostPort"], "b:2");
     assert_eq!(get(&mut client, &format!("{V2}?fieldSelector=host%3Db")).await.1["items"], json!([back]));
     for (name, host, seen) in [("back", "a", "ADDED"), ("front", "c", "DELETED")] {
@@ -142,15 +135,14 @@ async fn a_policy_sees_the_version_that_it_names_and_a_quota_counts_each_object_
     let spec = json!({"reinvocationPolicy": "Never", "matchConstraints": {"resourceRules": [rule]}, "mutations": [
         {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": "Object{port: object.port + '0'}"}}]});
     let named = |spec: Value| json!({"metadata": {"name": "gates"}, "spec": spec});
-    create(&mut client, &format!("{group}/mutatingadmissionpolicies"), named(spec)).await;
-    create(&mut client, &format!("{group}/mutatingadmissionpolicybindings"), named(json!({"policyName": "gates"})))
-        .await;
+    client.create(&format!("{group}/mutatingadmissionpolicies"), named(spec)).await;
+    client.create(&format!("{group}/mutatingadmissionpolicybindings"), named(json!({"policyName": "gates"}))).await;
     let quotas = "/api/v1/namespaces/default/resourcequotas";
-    create(&mut client, quotas, named(json!({"hard": {"count/gates.example.com": "2"}}))).await;
+    client.create(quotas, named(json!({"hard": {"count/gates.example.com": "2"}}))).await;
     crate::policies::until_used(&mut client, "gates", json!({"count/gates.example.com": "1"})).await;
 
     let gate = |name: &str| json!({"metadata": {"name": name}, "hostPort": "b:8"});
-    assert_eq!(create(&mut client, V1, gate("back")).await["hostPort"], "b:80");
+    assert_eq!(client.create(V1, gate("back")).await["hostPort"], "b:80");
     assert_eq!(client.json(Method::POST, V1, gate("third")).await.0, 403);
 }
 

@@ -5,7 +5,7 @@ use http::Method;
 use rcgen::DnType;
 use serde_json::{Value, json};
 
-use crate::harness::{ADMIN, Cluster, NOBODY, Rest};
+use crate::harness::{Cluster, NOBODY, Rest};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const CLIENT: &str = "kubernetes.io/kube-apiserver-client";
@@ -49,8 +49,7 @@ fn text(base64: &Value) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_approved_request_gets_a_certificate_that_authenticates() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let key = rcgen::KeyPair::generate().unwrap();
     let status = approved(&mut admin, request(&key, CLIENT, "jane", "dev")).await;
     std::fs::write(cluster.directory.path().join("jane.crt"), text(&status["certificate"])).unwrap();
@@ -94,8 +93,7 @@ async fn an_approved_request_gets_a_certificate_that_authenticates() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_in_a_secret_holds_while_secret_and_account_do() {
     const HERE: &str = "/api/v1/namespaces/default";
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     admin.json(Method::POST, &format!("{HERE}/serviceaccounts"), json!({"metadata": {"name": "robot"}})).await;
     for ends in ["secrets/token", "serviceaccounts/robot"] {
         let secret = json!({"metadata": {"name": "token", "annotations": {"kubernetes.io/service-account.name": "robot"}},

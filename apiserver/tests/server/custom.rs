@@ -61,15 +61,13 @@ async fn until_established(client: &mut Rest, name: &str) {
 
 pub async fn define(client: &mut Rest, definition: Value) {
     let name = definition["metadata"]["name"].as_str().expect("a name").to_owned();
-    let (code, made) = client.json(Method::POST, DEFINITIONS, definition).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(DEFINITIONS, definition).await;
     until_established(client, &name).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_is_type_checked_against_a_custom_kind() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     define(&mut client, definition()).await;
     let rule = json!({"apiGroups": ["example.com"], "apiVersions": ["v1"], "resources": ["widgets"], "operations": ["CREATE"]});
     let validations = ["object.spec.color == object.metadata.labels.color", "object.spec.weight > 1"];
@@ -147,8 +145,7 @@ async fn objects_of_a_custom_kind_are_like_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn versions_come_and_each_speaks_for_itself() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     define(&mut client, definition()).await;
     client.json(Method::POST, WIDGETS, widget("a", "red")).await;
     let path = format!("{DEFINITIONS}/widgets.example.com");
@@ -189,8 +186,7 @@ async fn versions_come_and_each_speaks_for_itself() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_definition_takes_its_objects_with_it() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     define(&mut client, definition()).await;
     let mut held = widget("held", "red");
     held["metadata"]["finalizers"] = json!(["example.com/hold"]);
@@ -233,8 +229,7 @@ async fn a_definition_takes_its_objects_with_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cleanup_that_was_cut_short_spares_the_objects_of_the_next_definition() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     define(&mut client, definition()).await;
     let mut held = widget("held", "red");
     held["metadata"]["finalizers"] = json!(["example.com/hold"]);
@@ -262,8 +257,7 @@ async fn a_cleanup_that_was_cut_short_spares_the_objects_of_the_next_definition(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_that_would_do_harm_are_refused() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     define(&mut client, definition()).await;
     let with = |field: Value| {
         let mut version = version("v1", true);
@@ -289,8 +283,7 @@ async fn definitions_that_would_do_harm_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_to_the_status_changes_nothing_else() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     define(&mut client, definition()).await;
     client.json(Method::POST, WIDGETS, widget("a", "red")).await;
     let change = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"color": "blue"}, "status": {"replicas": 2}});

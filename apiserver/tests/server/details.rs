@@ -16,8 +16,7 @@ const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn patches_are_read_as_upstream_reads_them() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let map = json!({"metadata": {"name": "a", "finalizers": ["a/a", "a/b"]}, "data": {"a": "1"}});
     client.json(Method::POST, MAPS, map).await;
     let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"});
@@ -55,8 +54,7 @@ async fn patches_are_read_as_upstream_reads_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paths_and_queries_mean_what_they_mean_upstream() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (code, made) =
         client.json(Method::POST, "/api/v1/namespaces", json!({"metadata": {"name": "a", "namespace": "b"}})).await;
     assert_eq!((code, made["metadata"].get("namespace")), (201, None));
@@ -85,8 +83,7 @@ async fn paths_and_queries_mean_what_they_mean_upstream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scale_is_applied_and_has_its_own_table() {
     const SETS: &str = "/api/v1/namespaces/default/replicationcontrollers";
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     client.json(Method::POST, SETS, json!({"metadata": {"name": "a"}, "spec": {"template": template}})).await;
     let scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "spec": {"replicas": 3}}).to_string();
@@ -170,8 +167,7 @@ async fn discovery_says_how_a_kind_is_stored() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_not_there_is_made_where_upstream_makes_it() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     for at in ["/apis/rbac.authorization.k8s.io/v1/clusterroles", "/api/v1/namespaces/default/limitranges"] {
         let (code, made) = client.json(Method::PUT, &format!("{at}/a"), json!({"metadata": {"name": "a"}})).await;
         assert_eq!(code, 201, "{made}");

@@ -4,10 +4,10 @@ mod plugin;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Method;
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -92,14 +92,6 @@ async fn start(configuration: impl FnOnce(&Path) -> String) -> Cluster {
     .await
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let since = Instant::now();
-    while !holds().await {
-        assert!(since.elapsed() < Duration::from_secs(60), "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 async fn shows(admin: &mut Rest, path: &str, words: &str) -> bool {
     String::from_utf8_lossy(&admin.send(Method::GET, path, &[], "").await.2).contains(words)
 }
@@ -129,12 +121,6 @@ async fn put(cluster: &Cluster, key: &str, value: Vec<u8>) {
     store.put(PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() }).await.unwrap();
 }
 
-async fn create(admin: &mut Rest, path: &str, object: Value) -> Value {
-    let (code, created) = admin.json(Method::POST, path, object).await;
-    assert_eq!(code, 201, "{created}");
-    created
-}
-
 fn secret(name: &str) -> Value {
     json!({"metadata": {"name": name}, "stringData": {"password": "hunter2"}})
 }
@@ -159,11 +145,11 @@ async fn every_way_to_the_store_and_back_follows_the_documented_file() {
     let mut cluster = start(|_| format!("\u{feff}{}", text.replace('\n', "\r\n"))).await;
     let mut admin = cluster.rest(ADMIN).await;
     let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"secrets": "9"}}});
-    create(&mut admin, &format!("{DEFAULT}/resourcequotas"), quota).await;
+    admin.create(&format!("{DEFAULT}/resourcequotas"), quota).await;
     admin.once(&format!("{DEFAULT}/resourcequotas/q"), |quota| quota["status"]["used"]["secrets"] == "0").await;
-    let first = create(&mut admin, SECRETS, secret("a")).await;
+    let first = admin.create(SECRETS, secret("a")).await;
     let mut watch = watch_from(&cluster, &first).await;
-    let second = create(&mut admin, SECRETS, secret("b")).await;
+    let second = admin.create(SECRETS, secret("b")).await;
     assert_eq!(watch.next().await.unwrap()["object"], second);
     assert_eq!(admin.json(Method::POST, SECRETS, secret("a")).await.0, 409, "a failed transaction reads the value");
     admin.json(Method::PATCH, &format!("{SECRETS}/a"), json!({"stringData": {"password": "other"}})).await;
@@ -172,11 +158,11 @@ async fn every_way_to_the_store_and_back_follows_the_documented_file() {
     assert_eq!(admin.json(Method::GET, &exact, Value::Null).await.1["items"][0]["data"], first["data"]);
 
     let service = json!({"metadata": {"name": "s"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}});
-    let address = create(&mut admin, &format!("{DEFAULT}/services"), service).await["spec"]["clusterIP"].clone();
+    let address = admin.create(&format!("{DEFAULT}/services"), service).await["spec"]["clusterIP"].clone();
     let revision = json!({"metadata": {"name": "r"}, "revision": 1, "data": {}});
-    create(&mut admin, "/apis/apps/v1/namespaces/default/controllerrevisions", revision).await;
+    admin.create("/apis/apps/v1/namespaces/default/controllerrevisions", revision).await;
     let event = json!({"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}});
-    create(&mut admin, &format!("{DEFAULT}/events"), event).await;
+    admin.create(&format!("{DEFAULT}/events"), event).await;
     let group = "awesome.bears.example";
     for (plural, kind) in [("pandas", "Panda"), ("koalas", "Koala")] {
         let versions =
@@ -184,11 +170,11 @@ async fn every_way_to_the_store_and_back_follows_the_documented_file() {
         let names = json!({"plural": plural, "kind": kind});
         let spec = json!({"group": group, "scope": "Cluster", "names": names, "versions": versions});
         let definition = json!({"metadata": {"name": format!("{plural}.{group}")}, "spec": spec});
-        create(&mut admin, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await;
+        admin.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await;
         let path = format!("/apis/{group}/v1/{plural}");
         admin.once(&path, |list| list["items"].is_array()).await;
         let object = json!({"apiVersion": format!("{group}/v1"), "kind": kind, "metadata": {"name": "x"}});
-        create(&mut admin, &path, object).await;
+        admin.create(&path, object).await;
     }
     for (key, prefix) in [
         ("secrets/default/a", "k8s:enc:aesgcm:v1:key1:"),
@@ -215,7 +201,7 @@ async fn every_way_to_the_store_and_back_follows_the_documented_file() {
 async fn an_unchanged_update_moves_an_object_to_the_first_key() {
     let cluster = start(|_| secrets_by("{identity: {}}")).await;
     let mut admin = cluster.rest(ADMIN).await;
-    create(&mut admin, SECRETS, secret("a")).await;
+    admin.create(SECRETS, secret("a")).await;
     for (providers, is_rewritten, prefix) in [
         (format!("{{identity: {{}}}}, {}", aesgcm(&[KEY_1])), false, "{"),
         (format!("{}, {{identity: {{}}}}", aesgcm(&[KEY_1])), true, "k8s:enc:aesgcm:v1:key1:"),
@@ -233,12 +219,12 @@ async fn an_unchanged_update_moves_an_object_to_the_first_key() {
 async fn with_a_lost_key() -> Cluster {
     let mut cluster = start(|_| secrets_by(&aesgcm(&[KEY_1]))).await;
     let mut admin = cluster.rest(ADMIN).await;
-    create(&mut admin, SECRETS, secret("lost")).await;
+    admin.create(SECRETS, secret("lost")).await;
     std::fs::write(cluster.directory.path().join("encryption.yaml"), secrets_by(&aesgcm(&[KEY_2]))).unwrap();
     cluster.restart().await;
     let mut admin = cluster.rest(ADMIN).await;
-    create(&mut admin, "/api/v1/namespaces", json!({"metadata": {"name": "other"}})).await;
-    create(&mut admin, "/api/v1/namespaces/other/secrets", secret("kept")).await;
+    admin.create("/api/v1/namespaces", json!({"metadata": {"name": "other"}})).await;
+    admin.create("/api/v1/namespaces/other/secrets", secret("kept")).await;
     cluster
 }
 
@@ -262,7 +248,7 @@ async fn a_value_without_its_key_is_not_overwritten_and_comes_back_with_the_key(
     admin.once(&path, |secret| secret["data"]["password"] == "aHVudGVyMg==").await;
 
     // A value that is moved to another key fails its authentication. A watcher sees no deletion, and is told to list again.
-    let victim = create(&mut admin, SECRETS, secret("victim")).await;
+    let victim = admin.create(SECRETS, secret("victim")).await;
     let mut watch = watch_from(&cluster, &victim).await;
     put(&cluster, "/registry/secrets/default/victim", before).await;
     let event = watch.next().await.unwrap();
@@ -305,7 +291,7 @@ async fn a_kms_plugin_rotates_its_key_fails_and_recovers() {
     .await;
     let mut admin = cluster.rest(ADMIN).await;
     for name in ["a", "b"] {
-        create(&mut admin, SECRETS, secret(name)).await;
+        admin.create(SECRETS, secret(name)).await;
     }
     assert_stored(&cluster, "secrets/default/a", "k8s:enc:kms:v2:plugin:").await;
     assert_eq!(state.lock().encrypt_calls, 1, "one seed serves all objects");
@@ -323,7 +309,7 @@ async fn a_kms_plugin_rotates_its_key_fails_and_recovers() {
 
     state.lock().is_unhealthy = true;
     eventually("readiness tells of it", async || shows(&mut admin, "/readyz", "[-]kms-providers").await).await;
-    create(&mut admin, SECRETS, secret("within-three-minutes")).await;
+    admin.create(SECRETS, secret("within-three-minutes")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

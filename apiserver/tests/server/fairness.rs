@@ -8,7 +8,7 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::harness::{ADMIN, Cluster, NOBODY, Rest, eventually, write_identity};
+use crate::harness::{Cluster, NOBODY, Rest, eventually, write_identity};
 use crate::listener::listen;
 
 const GROUP: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
@@ -63,8 +63,7 @@ async fn metric(admin: &mut Rest, series: &str) -> Option<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_behind_a_webhook_stops_neither_leases_nor_another_tenant() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let waiting = with_silent_webhook(&cluster, &mut admin).await;
     write_identity(cluster.directory.path(), "node", "system:node:a", "system:nodes");
     write_identity(cluster.directory.path(), "ada", "ada", "");
@@ -101,8 +100,7 @@ async fn a_flood_behind_a_webhook_stops_neither_leases_nor_another_tenant() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_level_of_ones_own_classifies_limits_and_times_out() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let waiting = with_silent_webhook(&cluster, &mut admin).await;
     let mut nobody = cluster.rest(NOBODY).await;
     let (code, status) = nobody.json(Method::POST, &format!("{MAPS}?timeout=300ms"), slow_map()).await;
@@ -150,8 +148,7 @@ async fn a_level_of_ones_own_classifies_limits_and_times_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_default_objects_are_kept_unless_a_user_takes_them_over() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (_cluster, mut admin) = Cluster::with_admin().await;
     admin
         .once(&format!("{GROUP}/flowschemas"), |list| list["items"].as_array().is_some_and(|all| all.len() == 11))
         .await;

@@ -22,6 +22,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use keelson_process::{Process, Shutdown, identity::TlsFiles};
+pub use keelson_wait::eventually;
 use keelson_wire::api::api_client::ApiClient;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -186,6 +187,12 @@ impl Cluster {
     /// Comes back when the server is ready.
     pub async fn start() -> Cluster {
         Cluster::start_with(|_| Vec::new()).await
+    }
+
+    pub async fn with_admin() -> (Cluster, Rest) {
+        let cluster = Cluster::start().await;
+        let admin = cluster.rest(ADMIN).await;
+        (cluster, admin)
     }
 
     /// The same with further flags. `prepare` may write files into the cluster's directory, which has the CA and identities already.
@@ -357,17 +364,13 @@ impl Rest {
         (parts.status, parts.headers, body.collect().await.expect("a body").to_bytes())
     }
 
-    /// Asks for the object, or the Status of its absence, until it is as wanted. A minute without that is a failure.
-    pub async fn once(&mut self, path: &str, is_wanted: fn(&Value) -> bool) -> Value {
-        let since = std::time::Instant::now();
-        loop {
+    /// Asks for the object, or the Status of its absence, until it is as wanted.
+    pub async fn once(&mut self, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        eventually(path, async || {
             let (_, found) = self.json(Method::GET, path, Value::Null).await;
-            if is_wanted(&found) {
-                return found;
-            }
-            assert!(since.elapsed() < Duration::from_secs(60), "{path}: {found}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            if is_wanted(&found) { Ok(found) } else { Err(found) }
+        })
+        .await
     }
 
     /// Creates an object, which must succeed.
@@ -397,18 +400,6 @@ impl Rest {
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let (status, _, bytes) = self.send(method, path, &[("content-type", content_type)], &text).await;
         (status.as_u16(), serde_json::from_slice(&bytes).unwrap_or(Value::Null))
-    }
-}
-
-/// Polls until `look` finds something. A minute without that is a failure.
-pub async fn eventually<Found>(what: &str, mut look: impl AsyncFnMut() -> Option<Found>) -> Found {
-    let since = std::time::Instant::now();
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(since.elapsed() < Duration::from_secs(60), "not within a minute: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

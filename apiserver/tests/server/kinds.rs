@@ -24,8 +24,7 @@ fn account(name: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_gets_its_account_its_node_and_its_end() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
 
     let (code, refused) = client.json(Method::POST, PODS, pod("early")).await;
     assert_eq!(code, 403);
@@ -34,8 +33,7 @@ async fn a_pod_gets_its_account_its_node_and_its_end() {
         "pods \"early\" is forbidden: error looking up service account default/default: serviceaccount \"default\" not found"
     );
     client.json(Method::POST, ACCOUNTS, account("default")).await;
-    let (code, made) = client.json(Method::POST, PODS, pod("web")).await;
-    assert_eq!(code, 201, "{made}");
+    let made = client.create(PODS, pod("web")).await;
     assert_eq!(made["spec"]["serviceAccountName"], "default");
     assert_eq!(made["spec"]["priority"], 0);
     assert_eq!(made["spec"]["tolerations"].as_array().map(Vec::len), Some(2));
@@ -51,8 +49,7 @@ async fn a_pod_gets_its_account_its_node_and_its_end() {
     assert_eq!(refused["message"], "pods \"isolated\" is forbidden: pod rejected: RuntimeClass \"gvisor\" not found");
 
     let bind = format!("{PODS}/web/binding");
-    let (code, _) = client.json(Method::POST, &bind, binding("web", "n1")).await;
-    assert_eq!(code, 201);
+    client.create(&bind, binding("web", "n1")).await;
     let (code, conflict) = client.json(Method::POST, &bind, binding("web", "n2")).await;
     assert_eq!(code, 409);
     assert_eq!(
@@ -88,8 +85,7 @@ async fn a_pod_gets_its_account_its_node_and_its_end() {
 
     client.json(Method::POST, PODS, pod("unbound")).await;
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "unbound"}});
-    let (code, _) = client.json(Method::POST, &format!("{PODS}/unbound/eviction"), eviction).await;
-    assert_eq!(code, 201);
+    client.create(&format!("{PODS}/unbound/eviction"), eviction).await;
     let (code, _) = client.json(Method::GET, &format!("{PODS}/unbound"), Value::Null).await;
     assert_eq!(code, 404, "an unbound pod is gone at once");
 }
@@ -107,8 +103,7 @@ async fn no_two_services_share_an_address_or_a_node_port() {
             for index in 0..EACH {
                 let service = json!({"metadata": {"name": format!("s-{writer}-{index}")},
                     "spec": {"type": "NodePort", "ports": [{"port": 80}]}});
-                let (code, service) = client.json(Method::POST, SERVICES, service).await;
-                assert_eq!(code, 201, "{service}");
+                let service = client.create(SERVICES, service).await;
                 made.push(service);
             }
             made
@@ -139,8 +134,7 @@ async fn no_two_services_share_an_address_or_a_node_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_has_the_family_that_the_cluster_has() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let ports = json!([{"port": 80}]);
     let table = [
         (json!({"ports": ports}), Ok(("SingleStack", json!(["IPv4"])))),
@@ -192,16 +186,9 @@ async fn a_service_has_the_family_that_the_cluster_has() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_to_the_api_comes_back() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let path = "/api/v1/namespaces/default/services/kubernetes";
-    let ask = async |client: &mut Rest| loop {
-        let (code, service) = client.json(Method::GET, path, Value::Null).await;
-        if code == 200 {
-            return service["metadata"]["uid"].clone();
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+    let ask = async |client: &mut Rest| client.once(path, |it| it["kind"] == "Service").await["metadata"]["uid"].take();
     let first = ask(&mut client).await;
     client.json(Method::DELETE, path, Value::Null).await;
     assert_ne!(ask(&mut client).await, first);
@@ -209,8 +196,7 @@ async fn the_way_to_the_api_comes_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_ends_with_the_pod_that_it_is_bound_to() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     for name in ["default", "other"] {
         client.json(Method::POST, ACCOUNTS, account(name)).await;
     }
@@ -228,8 +214,7 @@ async fn a_token_ends_with_the_pod_that_it_is_bound_to() {
         other["message"],
         "cannot bind token for serviceaccount \"other\" to pod running with different serviceaccount name."
     );
-    let (code, issued) = client.json(Method::POST, &format!("{ACCOUNTS}/default/token"), request(600)).await;
-    assert_eq!(code, 201, "{issued}");
+    let issued = client.create(&format!("{ACCOUNTS}/default/token"), request(600)).await;
     let token = issued["status"]["token"].as_str().unwrap_or_default().to_owned();
 
     let mut robot = cluster.rest(&token).await;
@@ -250,8 +235,7 @@ async fn a_token_ends_with_the_pod_that_it_is_bound_to() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_ends_when_its_finalizer_is_given_up() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let path = "/api/v1/namespaces/team";
     let (_, made) = client.json(Method::POST, "/api/v1/namespaces", json!({"metadata": {"name": "team"}})).await;
     assert_eq!(made["spec"]["finalizers"], json!(["kubernetes"]));

@@ -39,8 +39,7 @@ async fn a_request_is_refused_without_waiting_for_its_body() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_objects_are_counted_before_they_get_their_defaults() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let pod = json!({ "metadata": { "name": "p" }, "spec": { "containers": vec![json!({}); 50_001] } });
     let (code, status) = client.json(Method::POST, "/api/v1/namespaces/default/pods", pod).await;
     assert!(code == 400 && status.to_string().contains("more than 50000 objects"), "{code}");
@@ -70,8 +69,7 @@ async fn a_websocket_message_is_refused_without_waiting_for_its_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cve_2019_11253_yaml_that_expands_or_nests_is_refused() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let mut laughs = "a0: &a0 [x,x,x,x,x,x,x,x,x]\n".to_owned();
     for level in 1..10 {
         laughs += &format!("a{level}: &a{level} [{}]\n", vec![format!("*a{}", level - 1); 9].join(","));
@@ -92,8 +90,7 @@ async fn cve_2019_11253_yaml_that_expands_or_nests_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cve_2019_1002100_a_json_patch_cannot_grow_or_deepen_without_bound() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     client.create(MAPS, json!({ "metadata": { "name": "a" }, "data": { "k": "v" } })).await;
     let many = vec![json!({ "op": "test", "path": "/data/k", "value": "v" }); 10_001];
     let doubling =
@@ -186,8 +183,7 @@ async fn cve_2018_1002105_a_refused_upgrade_leaves_no_tunnel_to_the_backend() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cve_2020_8559_a_backends_redirect_is_neither_followed_nor_passed_on() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let (address, paths) = extension(&cluster, &mut admin).await;
     admin.create("/api/v1/nodes", node("127.0.0.1", address.port())).await;
     let upgrade = [("connection", "Upgrade"), ("upgrade", "websocket")];
@@ -232,8 +228,7 @@ async fn cve_2022_3294_a_nodes_address_does_not_lead_the_proxy_back_into_the_ser
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_that_does_not_read_is_given_no_more_and_watches_of_large_objects_stay_whole() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     admin
         .grant("nobody", json!([{ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["list", "watch"] }]))
         .await;

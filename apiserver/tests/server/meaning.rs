@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{ADMIN, Cluster, Rest};
+use crate::harness::{Cluster, Rest};
 
 const CORE: &str = "/api/v1/namespaces/default";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
@@ -26,8 +26,7 @@ async fn apply(client: &mut Rest, path: &str, object: &Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_are_told_by_the_schema() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let sets = format!("{APPS}/daemonsets");
     client.create(&sets, workload(pod("1", "1Gi"))).await;
     let changes = [
@@ -69,8 +68,7 @@ async fn changes_are_told_by_the_schema() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_an_earlier_release_stored_is_read_as_canonical() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let metadata = json!({"name": "a", "namespace": "default", "uid": "u", "generation": 3});
     let secret =
         json!({"metadata": metadata, "immutable": true, "type": "Opaque", "data": {"a": "YW\nJj\n", "b": null}});
@@ -103,8 +101,7 @@ async fn what_an_earlier_release_stored_is_read_as_canonical() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apply_is_canonical_and_may_empty_a_map() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}, "data": {"a": "YW\nJj"}});
     let first = apply(&mut client, &format!("{CORE}/secrets/a"), &secret).await;
     assert_eq!(first["data"]["a"], "YWJj");
@@ -124,8 +121,7 @@ async fn an_apply_is_canonical_and_may_empty_a_map() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_create_with_a_resource_version_is_refused_after_admission() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let map = json!({"metadata": {"name": "a", "resourceVersion": "7"}});
     let table = [("absent/configmaps", 404), ("default/configmaps", 400), ("default/configmaps?dryRun=All", 201)];
     for (path, expected) in table {
@@ -136,8 +132,7 @@ async fn a_create_with_a_resource_version_is_refused_after_admission() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn owners_of_what_a_write_leaves_alone_stay() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     client.json(Method::POST, &format!("{CORE}/serviceaccounts"), json!({"metadata": {"name": "default"}})).await;
     let made = json!({"metadata": {"name": "a", "labels": {"a": "1", "b": "1"}}, "spec": pod("1", "1Gi")});
     let made = client.create(&format!("{CORE}/pods?fieldManager=maker"), made).await;

@@ -35,13 +35,11 @@ async fn no_crowd_exceeds_a_quota() {
     const WRITERS: usize = 8;
     const EACH: usize = 4;
     const ALLOWED: usize = 10;
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let secrets = format!("{NAMESPACE}/secrets");
     client.json(Method::POST, &secrets, json!({"metadata": {"name": "early"}})).await;
     let quota = json!({"metadata": {"name": "few"}, "spec": {"hard": {"secrets": ALLOWED.to_string()}}});
-    let (code, made) = client.json(Method::POST, &format!("{NAMESPACE}/resourcequotas"), quota).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(&format!("{NAMESPACE}/resourcequotas"), quota).await;
     until_used(&mut client, "few", json!({"secrets": "1"})).await;
 
     let writers = (0..WRITERS).map(|writer| {
@@ -72,8 +70,7 @@ async fn no_crowd_exceeds_a_quota() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_of_cpu_wants_every_pod_to_say_what_it_needs() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     with_account(&mut client).await;
     let quota = json!({"metadata": {"name": "compute"}, "spec": {"hard": {"requests.cpu": "1", "pods": "5"}}});
     client.json(Method::POST, &format!("{NAMESPACE}/resourcequotas"), quota).await;
@@ -95,12 +92,10 @@ async fn a_quota_of_cpu_wants_every_pod_to_say_what_it_needs() {
 
     let limits = json!({"metadata": {"name": "usual"}, "spec": {"limits": [
         {"type": "Container", "defaultRequest": {"cpu": "300m"}, "default": {"cpu": "400m"}, "max": {"cpu": "2"}}]}});
-    let (code, made) = client.json(Method::POST, &format!("{NAMESPACE}/limitranges"), limits).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(&format!("{NAMESPACE}/limitranges"), limits).await;
     // Admission reads the cache, which a read brings up to date.
     client.json(Method::GET, &format!("{NAMESPACE}/limitranges/usual"), Value::Null).await;
-    let (code, made) = client.json(Method::POST, PODS, pod("silent", json!({}))).await;
-    assert_eq!(code, 201, "{made}");
+    let made = client.create(PODS, pod("silent", json!({}))).await;
     let resources = &made["spec"]["containers"][0]["resources"];
     assert_eq!(*resources, json!({"requests": {"cpu": "300m"}, "limits": {"cpu": "400m"}}));
     until_used(&mut client, "compute", json!({"pods": "1", "requests.cpu": "300m"})).await;
@@ -111,8 +106,7 @@ async fn a_quota_of_cpu_wants_every_pod_to_say_what_it_needs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_eviction_waits_for_its_budget() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     with_account(&mut client).await;
     for name in ["a", "b"] {
         client.json(Method::POST, PODS, pod(name, json!({}))).await;
@@ -124,8 +118,7 @@ async fn an_eviction_waits_for_its_budget() {
     let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
     let budget =
         json!({"metadata": {"name": "web"}, "spec": {"minAvailable": 1, "selector": {"matchLabels": {"app": "web"}}}});
-    let (code, made) = client.json(Method::POST, budgets, budget).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(budgets, budget).await;
     let evict = |name: &str| {
         let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
         (format!("{PODS}/{name}/eviction"), eviction)
@@ -140,8 +133,7 @@ async fn an_eviction_waits_for_its_budget() {
         "currentHealthy": 2, "expectedPods": 2}});
     let (code, status) = client.json(Method::PATCH, &format!("{budgets}/web/status"), counted).await;
     assert_eq!(code, 200, "{status}");
-    let (code, response) = client.json(Method::POST, &path, eviction).await;
-    assert_eq!(code, 201, "{response}");
+    client.create(&path, eviction).await;
     let (_, leaving) = client.json(Method::GET, &format!("{PODS}/a"), Value::Null).await;
     assert!(leaving["metadata"]["deletionTimestamp"].is_string(), "{leaving}");
     let conditions = leaving["status"]["conditions"].as_array().cloned().unwrap_or_default();

@@ -28,8 +28,7 @@ async fn as_user(client: &mut Rest, user: &[(&str, &str)], method: Method, path:
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bindings_give_rights_and_nobody_gives_more_than_he_has() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let mut nobody = cluster.rest(NOBODY).await;
     assert_eq!(nobody.json(Method::GET, MAPS, Value::Null).await.0, 403);
 
@@ -79,8 +78,7 @@ async fn bindings_give_rights_and_nobody_gives_more_than_he_has() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reviews_say_who_may_do_what() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let mut nobody = cluster.rest(NOBODY).await;
     let asked = json!({"verb": "get", "resource": "pods", "namespace": "default"});
     let (code, own) = nobody
@@ -124,8 +122,7 @@ async fn reviews_say_who_may_do_what() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_reads_what_its_pods_use() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (_cluster, mut admin) = Cluster::with_admin().await;
     let node = [("impersonate-user", "system:node:n1"), ("impersonate-group", "system:nodes")];
     let secrets = "/api/v1/namespaces/default/secrets";
     for name in ["used", "other"] {
@@ -137,8 +134,7 @@ async fn a_node_reads_what_its_pods_use() {
     let pod = json!({"metadata": {"name": "web"}, "spec": {
         "nodeName": "n1",
         "containers": [{"name": "c", "image": "i", "envFrom": [{"secretRef": {"name": "used"}}]}]}});
-    let (code, made) = admin.json(Method::POST, "/api/v1/namespaces/default/pods", pod).await;
-    assert_eq!(code, 201, "{made}");
+    admin.create("/api/v1/namespaces/default/pods", pod).await;
     let table = [
         (format!("{secrets}/used"), 200),
         (format!("{secrets}?fieldSelector=metadata.name%3Dused"), 200),
@@ -160,8 +156,7 @@ async fn a_node_reads_what_its_pods_use() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_charts_and_controllers_count_on_is_there() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     for (resource, namespace, object) in apiserver::authorization::policy::seeds() {
         let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
         let path = format!("{RBAC}{within}/{resource}/{}", keelson_objects::meta::name(&object));

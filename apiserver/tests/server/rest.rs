@@ -18,11 +18,9 @@ fn map(name: &str, value: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_lives_and_dies_as_upstreams_would() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
 
-    let (code, created) = client.json(Method::POST, MAPS, map("a", "1")).await;
-    assert_eq!(code, 201, "{created}");
+    let created = client.create(MAPS, map("a", "1")).await;
     assert!(created["metadata"]["uid"].as_str().is_some_and(|uid| uid.len() == 36));
     let version = created["metadata"]["resourceVersion"].clone();
     let (code, got) = client.json(Method::GET, &format!("{MAPS}/a"), Value::Null).await;
@@ -58,8 +56,7 @@ async fn an_object_lives_and_dies_as_upstreams_would() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_stay_at_their_revision_and_watches_go_on_from_it() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     for index in 0..10 {
         client.json(Method::POST, MAPS, map(&format!("m{index}"), "1")).await;
     }
@@ -115,8 +112,7 @@ async fn pages_stay_at_their_revision_and_watches_go_on_from_it() {
 /// Typed clients compare what they made with what a list shows, and tables are watched too.
 #[tokio::test(flavor = "multi_thread")]
 async fn items_go_without_their_kind_and_a_tables_bookmark_has_a_row() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let orders = [r#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"a"}}"#, r#"{"metadata":{"name":"b"}}"#];
     for body in orders {
         let headers = [("content-type", "application/json")];
@@ -200,8 +196,7 @@ async fn many_who_patch_one_object_all_succeed() {
 async fn many_watchers_see_every_change_once_and_in_order() {
     const WATCHERS: usize = 20;
     const WRITES: usize = 300;
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (_, list) = client.json(Method::GET, MAPS, Value::Null).await;
     let version = list["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
     let mut watchers = Vec::new();
@@ -231,8 +226,7 @@ async fn many_watchers_see_every_change_once_and_in_order() {
         async move {
             let mut client = cluster.rest(ADMIN).await;
             for index in (writer..WRITES).step_by(4) {
-                let (code, response) = client.json(Method::POST, MAPS, map(&format!("w{index:04}"), "1")).await;
-                assert_eq!(code, 201, "{response}");
+                client.create(MAPS, map(&format!("w{index:04}"), "1")).await;
             }
         }
     });
@@ -247,8 +241,7 @@ async fn many_watchers_see_every_change_once_and_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_client_gets_every_event_whole_and_its_watch_ends_in_time() {
     const WRITES: usize = 80;
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let mut slow = cluster.rest(ADMIN).await;
     let path = format!("{MAPS}?watch=1&resourceVersion=0&sendInitialEvents=false&resourceVersionMatch=NotOlderThan");
     let mut events = Events::new(slow.open(Method::GET, &path, &[], "").await.into_body());
@@ -279,8 +272,7 @@ async fn open_watches(client: &mut Rest) -> u64 {
 /// Nothing happens that the server could tell: it has to notice that nobody is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_ends_when_its_client_goes() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let path = format!("{MAPS}?watch=1");
     let mut several = cluster.http2().await;
     let mut watch_beside_others = || {
@@ -326,8 +318,7 @@ async fn clients_that_are_silent_are_probed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejections_carry_upstreams_reasons() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let mut nobody = cluster.rest(NOBODY).await;
     let mut stranger = cluster.rest("unknown-token").await;
     assert_eq!(stranger.json(Method::GET, MAPS, Value::Null).await.0, 401);

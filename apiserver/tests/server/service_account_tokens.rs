@@ -48,8 +48,7 @@ fn deleted_ago(seconds: i64) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_ends_a_minute_after_its_object_is_deleted_and_with_its_uid() {
-    let cluster = Cluster::start().await;
-    let mut admin = cluster.rest(ADMIN).await;
+    let (cluster, mut admin) = Cluster::with_admin().await;
     let account = ("serviceaccounts/default", "ServiceAccount");
     for (key, kind) in [account, ("pods/default", "Pod"), ("secrets/default", "Secret"), ("minions", "Node")] {
         plant(&cluster, key, kind, json!({"uid": "first"}));

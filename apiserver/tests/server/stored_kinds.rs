@@ -3,12 +3,11 @@
 use http::Method;
 use serde_json::json;
 
-use crate::harness::{ADMIN, Cluster};
+use crate::harness::Cluster;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flow_control_and_devices_are_defaulted_and_validated() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let claim = json!({"devices": {"requests": [{"name": "gpu", "exactly": {"deviceClassName": "gpus"}}]}});
     let selecting = |expression: &str| json!({"selectors": [{"cel": {"expression": expression}}]});
     // A good spec, a number that the server adds, a change of the spec, and the field for which that is refused.

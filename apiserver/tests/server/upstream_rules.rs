@@ -3,15 +3,14 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{ADMIN, Cluster};
+use crate::harness::Cluster;
 use crate::meaning::workload;
 
 const CORE: &str = "/api/v1/namespaces/default";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_templates_are_validated_as_upstream_does() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let volume = |mut source: Value| {
         source["name"] = "v".into();
         json!({"volumes": [source]})
@@ -55,8 +54,7 @@ async fn pod_templates_are_validated_as_upstream_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_objects_are_defaulted_and_validated_as_upstream_does() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     client.json(Method::POST, &format!("{CORE}/serviceaccounts"), json!({"metadata": {"name": "default"}})).await;
     let pod = |image: &str| json!({"spec": {"containers": [{"name": "c", "image": image}]}});
     let annotated =

@@ -8,8 +8,7 @@ use crate::harness::{ADMIN, Cluster, Events};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_autoscaler_has_two_versions() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let of = |version: &str| format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
     let (old, new) = (of("v1"), of("v2"));
     let watch = cluster.rest(ADMIN).await.open(Method::GET, &format!("{old}?watch=true"), &[], "").await;
@@ -60,8 +59,7 @@ async fn an_autoscaler_has_two_versions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_has_two_groups() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let core = "/api/v1/namespaces/default/events";
     let group = "/apis/events.k8s.io/v1/namespaces/default/events";
     let event = json!({
@@ -89,8 +87,7 @@ async fn an_event_has_two_groups() {
 
     let old = json!({"metadata": {"name": "old"}, "reason": "Old", "message": "said", "type": "Normal", "count": 3,
         "source": {"component": "kubelet"}, "involvedObject": {"kind": "Pod", "name": "q", "namespace": "default"}});
-    let (code, made) = client.json(Method::POST, core, old).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(core, old).await;
     let (_, seen) = client.json(Method::GET, &format!("{group}/old"), Value::Null).await;
     assert_eq!(
         (&seen["note"], &seen["deprecatedCount"], &seen["deprecatedSource"]["component"]),
@@ -106,8 +103,7 @@ async fn an_event_has_two_groups() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_field_is_owned_under_both_of_its_names() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let mut apply = async |version: &str, manager: &str, force: bool, mut spec: Value| {
         let path = format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers/web");
         spec["scaleTargetRef"] = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});

@@ -76,8 +76,7 @@ fn hook(cluster: &Cluster, address: SocketAddr, path: &str, change: Value) -> Va
 async fn configure(client: &mut Rest, kind: &str, hooks: Vec<Value>) {
     let path = format!("{GROUP}/{}webhookconfigurations", kind.to_lowercase());
     client.json(Method::DELETE, &format!("{path}/test"), Value::Null).await;
-    let (code, made) = client.json(Method::POST, &path, json!({"metadata": {"name": "test"}, "webhooks": hooks})).await;
-    assert_eq!(code, 201, "{made}");
+    client.create(&path, json!({"metadata": {"name": "test"}, "webhooks": hooks})).await;
 }
 
 fn map(name: &str) -> Value {
@@ -86,8 +85,7 @@ fn map(name: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn webhooks_change_and_refuse() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (address, seen) = webhooks(&cluster).await;
     let hook = |path: &str, change: Value| hook(&cluster, address, path, change);
 
@@ -162,8 +160,7 @@ async fn an_object_that_changes_during_its_deletion_is_admitted_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_that_fails_is_told_of_or_passed_by() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (address, _) = webhooks(&cluster).await;
     let silent = json!({ "timeoutSeconds": 1 });
     let post = |path: &str| format!(r#"failed to call webhook: Post "https://{address}{path}": "#);
@@ -230,8 +227,7 @@ async fn a_webhook_that_fails_is_told_of_or_passed_by() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn webhooks_are_asked_about_what_they_select() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (address, seen) = webhooks(&cluster).await;
     let hook = |path: &str, change: Value| hook(&cluster, address, path, change);
     let labels = |key: &str, value: &str| json!({ "matchLabels": { key: value } });
@@ -272,8 +268,7 @@ async fn webhooks_are_asked_about_what_they_select() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_asks_for_it_sees_later_changes() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (address, seen) = webhooks(&cluster).await;
     let hook = |path: &str, change: Value| hook(&cluster, address, path, change);
     let again = json!({ "reinvocationPolicy": "IfNeeded" });
@@ -289,8 +284,7 @@ async fn who_asks_for_it_sees_later_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_that_calls_back_into_itself_times_out_and_can_be_removed() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (called, mut calls) = tokio::sync::mpsc::unbounded_channel();
     let address = listen(&cluster, move |_, _| called.send(()).ok().and(None)).await;
     configure(&mut client, "Validating", vec![hook(&cluster, address, "/again", json!({"timeoutSeconds": 3}))]).await;
@@ -319,8 +313,7 @@ async fn a_webhook_that_calls_back_into_itself_times_out_and_can_be_removed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_neither_moves_an_object_nor_spoils_its_owners() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (address, _) = webhooks(&cluster).await;
     configure(&mut client, "Mutating", vec![hook(&cluster, address, "/move", json!({}))]).await;
     assert_eq!(client.json(Method::POST, MAPS, map("a")).await.0, 400);
@@ -334,8 +327,7 @@ async fn a_webhook_neither_moves_an_object_nor_spoils_its_owners() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_eviction_is_no_delete_to_webhooks() {
     const NAMESPACE: &str = "/api/v1/namespaces/default";
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let (address, _) = webhooks(&cluster).await;
     client.json(Method::POST, &format!("{NAMESPACE}/serviceaccounts"), map("default")).await;
     let pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [{"name": "a", "image": "a"}]}});

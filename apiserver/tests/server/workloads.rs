@@ -1,6 +1,6 @@
 //! Workload kinds end to end: defaults, subresources and rejections.
 
-use crate::harness::{ADMIN, Cluster};
+use crate::harness::Cluster;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -14,8 +14,7 @@ fn template(labels: &Value, more: &Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workloads_are_completed_and_validated() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let labels = json!({"app": "db"});
     let selector = json!({"matchLabels": labels});
     let at = |group: &str, resource: &str| format!("/apis/{group}/v1/namespaces/default/{resource}");
@@ -23,8 +22,7 @@ async fn workloads_are_completed_and_validated() {
     let path = at("apps", "statefulsets");
     let set = json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db", "selector": selector,
         "template": template(&labels, &Value::Null)}});
-    let (code, made) = client.json(Method::POST, &path, set).await;
-    assert_eq!(code, 201, "{made}");
+    let made = client.create(&path, set).await;
     assert_eq!(made["spec"]["podManagementPolicy"], "OrderedReady");
     assert_eq!(made["spec"]["updateStrategy"], json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}));
     assert_eq!((&made["spec"]["replicas"], &made["metadata"]["generation"]), (&json!(1), &json!(1)));
@@ -43,8 +41,7 @@ async fn workloads_are_completed_and_validated() {
 
     let daemons = json!({"metadata": {"name": "log"}, "spec": {"selector": selector,
         "template": template(&labels, &Value::Null)}});
-    let (code, made) = client.json(Method::POST, &at("apps", "daemonsets"), daemons).await;
-    assert_eq!(code, 201, "{made}");
+    let made = client.create(&at("apps", "daemonsets"), daemons).await;
     assert_eq!(made["spec"]["updateStrategy"]["rollingUpdate"], json!({"maxSurge": 0, "maxUnavailable": 1}));
 
     let path = at("batch", "jobs");
@@ -52,8 +49,7 @@ async fn workloads_are_completed_and_validated() {
         let template = template(&json!({}), &json!({"restartPolicy": policy}));
         json!({"metadata": {"name": name}, "spec": {"template": template}})
     };
-    let (code, made) = client.json(Method::POST, &path, job("once", "Never")).await;
-    assert_eq!(code, 201, "{made}");
+    let made = client.create(&path, job("once", "Never")).await;
     let uid = &made["metadata"]["uid"];
     assert_eq!(made["spec"]["selector"], json!({"matchLabels": {"batch.kubernetes.io/controller-uid": uid}}));
     assert_eq!(made["spec"]["template"]["metadata"]["labels"]["job-name"], "once");
@@ -68,15 +64,13 @@ async fn workloads_are_completed_and_validated() {
     };
     let (code, refused) = client.json(Method::POST, &at("batch", "cronjobs"), cron("61 * * * *")).await;
     assert_eq!(code, 422, "{refused}");
-    let (code, made) = client.json(Method::POST, &at("batch", "cronjobs"), cron("@daily")).await;
-    assert_eq!(code, 201, "{made}");
+    let made = client.create(&at("batch", "cronjobs"), cron("@daily")).await;
     assert_eq!((&made["spec"]["concurrencyPolicy"], &made["spec"]["suspend"]), (&json!("Allow"), &json!(false)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_has_the_priority_of_its_class() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (_cluster, mut client) = Cluster::with_admin().await;
     let classes = "/apis/scheduling.k8s.io/v1/priorityclasses";
     let class = |name: &str| json!({"metadata": {"name": name}, "value": 7, "globalDefault": true});
     let (code, made) = client.json(Method::POST, classes, class("gold")).await;
@@ -91,15 +85,13 @@ async fn a_pod_has_the_priority_of_its_class() {
         .json(Method::POST, "/api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "default"}}))
         .await;
     let pod = json!({"metadata": {"name": "web"}, "spec": template(&json!({}), &Value::Null)["spec"]});
-    let (code, pod) = client.json(Method::POST, "/api/v1/namespaces/default/pods", pod).await;
-    assert_eq!(code, 201, "{pod}");
+    let pod = client.create("/api/v1/namespaces/default/pods", pod).await;
     assert_eq!((&pod["spec"]["priority"], &pod["spec"]["priorityClassName"]), (&json!(7), &json!("gold")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_stored_under_laxer_rules_can_still_be_changed() {
-    let cluster = Cluster::start().await;
-    let mut client = cluster.rest(ADMIN).await;
+    let (cluster, mut client) = Cluster::with_admin().await;
     let sets = "/apis/apps/v1/namespaces/default/statefulsets";
     let labels = json!({"app": "db"});
     let set = json!({"metadata": {"name": "db", "finalizers": ["example.com/hold"]},

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::Read;
 use std::path::Path;
 
+use keelson_formats::json::drop_nulls;
 use keelson_formats::{json::Limits, yaml};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -54,17 +55,6 @@ pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     }
     drop_nulls(&mut value);
     serde_json::from_value(value).map_err(|error| error.to_string())
-}
-
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
-    }
 }
 
 #[cfg(test)]

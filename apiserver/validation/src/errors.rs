@@ -19,6 +19,14 @@ impl Errors {
         Errors::default()
     }
 
+    /// What the check finds.
+    #[doc(hidden)]
+    pub fn of(check: impl FnOnce(&mut Errors)) -> Vec<FieldError> {
+        let mut errors = Errors::new();
+        check(&mut errors);
+        errors.found
+    }
+
     pub fn into_vec(self) -> Vec<FieldError> {
         self.found
     }

@@ -44,7 +44,7 @@ fn is_mapped(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some())
 }
 
-/// The rule of older fields. Answers the address when it is one, also when something is wrong with its spelling.
+/// The rule of older fields. Returns the address when it is one, also when something is wrong with its spelling.
 pub fn ip(text: &str, path: &Path, errors: &mut Errors) -> Option<IpAddr> {
     let Some(ip) = parse_ip(text) else {
         errors.invalid(path, text, NO_IP);
@@ -69,7 +69,7 @@ pub fn canonical_ip(text: &str, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// The rule of older fields. Answers the network when it is one, also when something is wrong with its spelling.
+/// The rule of older fields. Returns the network when it is one, also when something is wrong with its spelling.
 pub fn cidr(text: &str, path: &Path, errors: &mut Errors) -> Option<IpNet> {
     let Some(cidr) = parse_cidr(text) else {
         errors.invalid(path, text, NO_CIDR);

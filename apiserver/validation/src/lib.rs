@@ -1,5 +1,7 @@
 //! What the rules of all kinds build on: field paths, errors, and the rules that several kinds share.
 
+#![forbid(unsafe_code)]
+
 pub mod amounts;
 pub mod claims;
 pub mod conditions;

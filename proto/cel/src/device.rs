@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
-use crate::library::{Quantity, Semver};
+use crate::value::{quantity::Quantity, semver::Semver};
 use crate::{Entries, Environment, Error, Map, Program, Schema, Scope, Shape, Type, Value};
 
 static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {

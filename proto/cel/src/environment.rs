@@ -3,9 +3,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::check::check;
-use crate::issues::Issues;
-use crate::program::Program;
 use crate::schema::Schema;
 use crate::types::Type;
 
@@ -60,14 +57,6 @@ impl Environment {
         self.slots.insert(name.into(), self.variables.len() as u32);
         self.variables.push(variable);
         self
-    }
-
-    /// Makes a program of an expression.
-    ///
-    /// # Errors
-    /// Everything that is wrong with it, as upstream says it.
-    pub fn compile(&self, text: &str) -> Result<Program, Issues> {
-        Program::new(self, check(self, text)?, text)
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<(u32, &Type)> {

@@ -1,4 +1,4 @@
-//! What is wrong with an expression, each with its place, shown as every CEL compiler shows it.
+//! What is wrong with an expression, each with its position, shown as every CEL compiler shows it.
 
 use std::fmt;
 

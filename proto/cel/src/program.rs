@@ -1,4 +1,4 @@
-//! Programs: expressions as they run. Names are places, functions are pointers, and what is constant is computed.
+//! Programs: expressions as they run. Names are slots, functions are pointers, and what is constant is computed.
 
 mod cycle;
 mod lower;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub use run::Outcome;
 pub use scope::Scope;
 
-use crate::check::{Checked, Reference};
+use crate::check::{Reference, check};
 use crate::cost::{self, Price, Range};
 use crate::environment::Environment;
 use crate::issues::Issues;
@@ -25,25 +25,32 @@ pub struct Program {
     root: Node,
     result: Type,
     estimate: Range,
-    /// The places of the variables that it names.
+    /// The slots of the variables that it names.
     variables: Box<[u32]>,
 }
 
-impl Program {
-    pub(crate) fn new(environment: &Environment, checked: Checked, text: &str) -> Result<Self, Issues> {
-        let estimate = cost::estimate(environment, &checked);
+impl Environment {
+    /// Makes a program of an expression.
+    ///
+    /// # Errors
+    /// Everything that is wrong with it, as upstream says it.
+    pub fn compile(&self, text: &str) -> Result<Program, Issues> {
+        let checked = check(self, text)?;
+        let estimate = cost::estimate(self, &checked);
         let result = checked.of(&checked.root).clone();
         let slot = |reference: &Reference| if let Reference::Variable(slot) = reference { Some(*slot) } else { None };
         let variables = checked.references.values().filter_map(slot).collect();
-        Ok(Self { root: lower::lower(&checked, text)?, result, estimate, variables })
+        Ok(Program { root: lower::lower(&checked, text)?, result, estimate, variables })
     }
+}
 
+impl Program {
     /// The type of what it gives.
     pub fn result(&self) -> &Type {
         &self.result
     }
 
-    /// Whether it names the variable at this place of its environment.
+    /// Whether it names the variable in this slot of its environment.
     pub fn uses(&self, slot: u32) -> bool {
         self.variables.contains(&slot)
     }

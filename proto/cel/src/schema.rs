@@ -4,8 +4,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::types::Type;
-
 /// How to read one piece of JSON.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Schema {
@@ -100,23 +98,6 @@ impl Schema {
         let field = |(key, schema): (Box<str>, Schema)| Some((escape(&key)?.into(), Field { key, schema }));
         let fields = fields.into_iter().filter_map(field).collect();
         Self::new(Shape::Object(Arc::new(Object { name: name.into(), fields })))
-    }
-
-    /// The type of the values that are read by it.
-    pub fn value_type(&self) -> Type {
-        match &self.shape {
-            Shape::Dyn => Type::Dyn,
-            Shape::Bool => Type::Bool,
-            Shape::Integer => Type::Int,
-            Shape::Number => Type::Double,
-            Shape::String => Type::String,
-            Shape::Bytes => Type::Bytes,
-            Shape::Duration => Type::Duration,
-            Shape::Date | Shape::DateTime => Type::Timestamp,
-            Shape::List(list) => Type::list(list.element.value_type()),
-            Shape::Map(value) => Type::map(Type::String, value.value_type()),
-            Shape::Object(object) => Type::Object(object.clone()),
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::schema::Object;
+use crate::schema::{Object, Schema, Shape};
 
 /// A type that an expression, a variable or a function's argument has.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +33,25 @@ pub enum Type {
     Variable(u32),
     /// Something was wrong, and has been reported.
     Error,
+}
+
+impl Schema {
+    /// The type of the values that are read by it.
+    pub fn value_type(&self) -> Type {
+        match &self.shape {
+            Shape::Dyn => Type::Dyn,
+            Shape::Bool => Type::Bool,
+            Shape::Integer => Type::Int,
+            Shape::Number => Type::Double,
+            Shape::String => Type::String,
+            Shape::Bytes => Type::Bytes,
+            Shape::Duration => Type::Duration,
+            Shape::Date | Shape::DateTime => Type::Timestamp,
+            Shape::List(list) => Type::list(list.element.value_type()),
+            Shape::Map(value) => Type::map(Type::String, value.value_type()),
+            Shape::Object(object) => Type::Object(object.clone()),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -53,6 +53,7 @@ fn expressions_give_what_upstream_gives() {
         ("format.dns1123Label().validate('web').hasValue()", json!(false)),
         ("'a1b22'.findAll('[0-9]+')", json!(["1", "22"])),
         (r"'٣'.matches('^\\d$')", json!(false)),
+        (r"'ä ٣é'.matches('^\\S \\D\\W$')", json!(true)),
         ("'%s has %d, %.2f'.format(['it', dyn(3), dyn(1234.5)])", json!("it has 3, 1,234.50")),
         ("sets.contains([1, 2, 3], [2]) && [3, 1, 2].sort() == [1, 2, 3]", json!(true)),
         ("timestamp('2026-01-31T00:00:00+01:00').getDate('Europe/Berlin')", json!(31)),

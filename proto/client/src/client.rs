@@ -8,10 +8,14 @@ use keelson_wire::api::{self as wire, LeaderGuard, Verb};
 use serde_json::Value;
 
 use crate::error::status_error;
-use crate::informer::OwnWrites;
 use crate::transport::Transport;
 use crate::watch::Events;
 use crate::{Api, ClientOptions, Error, Kubeconfig, Object, Resource, WatchOptions, failover};
+
+/// Is told of each write of a client. There is no response if it was lost.
+pub(crate) trait WriteObserver: Send + Sync {
+    fn note(&self, verb: Verb, target: &wire::Target, response: Option<&wire::CallResponse>);
+}
 
 /// A connection to the cluster. Cheap to clone.
 #[derive(Clone)]
@@ -19,7 +23,7 @@ pub struct Client {
     transport: Arc<Transport>,
     field_manager: Arc<str>,
     guard: Option<Arc<LeaderGuard>>,
-    writes: Option<OwnWrites>,
+    pub(crate) writes: Option<Arc<dyn WriteObserver>>,
 }
 
 impl Client {
@@ -52,12 +56,6 @@ impl Client {
     #[must_use]
     pub fn with_guard(&self, guard: LeaderGuard) -> Client {
         Client { guard: Some(Arc::new(guard)), ..self.clone() }
-    }
-
-    /// A client whose writes are noted there, so that its owner can wait until caches show them.
-    #[must_use]
-    pub fn noting_writes(&self, writes: &OwnWrites) -> Client {
-        Client { writes: Some(writes.clone()), ..self.clone() }
     }
 
     /// The same without notes: a cache that held the notes which hold it would never be freed.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_process::Backoff;
 use keelson_wire::endpoints::endpoints_client::EndpointsClient;
 use keelson_wire::endpoints::{RemovalRequest, Revision};
 use tokio::sync::{mpsc, watch};
@@ -18,8 +19,7 @@ use tonic::{Code, Status};
 
 use crate::Client;
 
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// An API server of an earlier release does not have the service.
 const UNIMPLEMENTED_BACKOFF: Duration = Duration::from_secs(30);
 /// When one API server has responded, a dead one is waited for no longer than this.
@@ -48,20 +48,22 @@ impl Acknowledger {
     }
 
     async fn reconnect(&self, client: &Client) -> Infallible {
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             let (server, opened) = (client.transport().choice.current(), Instant::now());
             let ended = tokio::select! {
                 ended = self.acknowledge(client, &server) => ended,
                 () = client.transport().choice.left(&server) => continue,
             };
-            backoff = match &ended {
+            if opened.elapsed() > BACKOFF.limit {
+                backoff.reset();
+            }
+            let delay = match &ended {
                 Err(status) if status.code() == Code::Unimplemented => UNIMPLEMENTED_BACKOFF,
-                _ if opened.elapsed() > MAX_BACKOFF => FIRST_BACKOFF,
-                _ => (backoff * 2).min(MAX_BACKOFF),
+                _ => backoff.fail(),
             };
             tracing::debug!(?ended, "the stream that acknowledges EndpointSlices ended");
-            sleep(backoff).await;
+            sleep(delay).await;
         }
     }
 

@@ -1,11 +1,11 @@
-//! What a call can answer other than its result.
+//! What a call can return other than its result.
 
 use keelson_objects::status::{Reason, Status, StatusError};
 
 /// A failed call. [`Error::is_retryable`] says whether the same call may succeed later.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The API server answered with a Status.
+    /// The API server responded with a Status.
     #[error("{0}")]
     Api(StatusError),
     /// The API server was not reached, or the response was lost: a write may have happened.

@@ -11,7 +11,7 @@ use crate::Error;
 use crate::kubeconfig::Reader;
 use crate::transport::Transport;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Ends with the client.
 pub(crate) async fn run(transport: Weak<Transport>, kubeconfig: Option<PathBuf>, user_agent: String) {
@@ -21,7 +21,7 @@ pub(crate) async fn run(transport: Weak<Transport>, kubeconfig: Option<PathBuf>,
 async fn follow(transport: &Weak<Transport>, kubeconfig: Option<&Path>, user_agent: &str) {
     let mut reader = Reader::default();
     loop {
-        keelson_process::next_poll(LOOK_EVERY).await;
+        keelson_process::next_poll(POLL_EVERY).await;
         let Some(transport) = transport.upgrade() else { return };
         if let Some(path) = kubeconfig {
             let read = reader.read(path).map_err(|error| Error::Configuration(error.to_string()));

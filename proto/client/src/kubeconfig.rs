@@ -104,7 +104,7 @@ impl Reader {
 }
 
 impl Kubeconfig {
-    /// Reads the file and the files that it names, relative to its own place.
+    /// Reads the file and the files that it names, relative to its own location.
     pub fn read(path: impl AsRef<Path>) -> Result<Kubeconfig, KubeconfigError> {
         Reader::default().read(path.as_ref())
     }

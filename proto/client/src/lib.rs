@@ -4,6 +4,8 @@
 //! Start with [`Client`]; `client.namespaced::<Pod>("default")` gives an [`Api`], [`informer::Informer`] a cache that
 //! stays current by one watch.
 
+#![forbid(unsafe_code)]
+
 pub mod address_pools;
 mod api;
 mod client;

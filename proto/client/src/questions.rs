@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_process::Backoff;
 use keelson_process::Shutdown;
 use keelson_questions::{Asked, REPLY, RESOURCE};
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -12,8 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::{Api, Client, Error, Resource, WatchEvent, WatchOptions};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// For an API server of an earlier release, which knows no questions.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
 
@@ -39,18 +39,17 @@ pub fn serve<State, Question>(
     let [group, version, resource] = RESOURCE;
     let (api, shutdown) = (client.resource(&Resource::new(group, version, resource), ""), shutdown.clone());
     keelson_process::spawn(async move {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = BACKOFF;
         while !shutdown.has_begun() {
             let ended = tokio::select! {
                 ended = keelson_process::supervised!("questions", attend(&api, &replier)) => ended,
                 () = shutdown.begun() => return,
             };
             tracing::debug!(?ended, "the API server's stream of queries has ended");
-            pause = match ended {
-                Ok(()) => FIRST_PAUSE,
-                Err(Error::Api(_)) => PAUSE_AFTER_ERROR,
-                Err(_) => (pause * 2).min(LONGEST_PAUSE),
-            };
+            if ended.is_ok() {
+                backoff.reset();
+            }
+            let pause = if matches!(ended, Err(Error::Api(_))) { PAUSE_AFTER_ERROR } else { backoff.fail() };
             tokio::time::sleep(pause).await;
         }
     });

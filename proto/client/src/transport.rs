@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use keelson_formats::host::without_brackets;
 use keelson_process::choice::Choice;
-use keelson_process::identity::{TlsMaterial, incarnation::Component};
+use keelson_process::identity::{TlsMaterial, incarnation::Component, server_verifier};
 use keelson_wire::api::api_client::ApiClient;
 use keelson_wire::api::{CallRequest, CallResponse, Verb, WatchRequest, WatchResponse};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use crate::{ClientOptions, Error, trace};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A call that takes longer than the API server's own limit has lost its response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
-/// A peer that answers no ping for this long is gone.
+/// A peer that responds to no ping for this long is gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest response that is taken: a list of a big cluster.
@@ -178,7 +178,7 @@ fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
             // A component speaks only with the API servers of its own incarnation of the cluster.
             if let Some(ca) = options.ca.clone().filter(|_| Component::of_pem(certificate).is_some()) {
                 let material = TlsMaterial { ca, certificate: certificate.clone(), key: key.clone() };
-                let verifier = material.server_verifier().map_err(|error| configuration(&error))?;
+                let verifier = server_verifier(&material).map_err(|error| configuration(&error))?;
                 return endpoint.tls_config_with_verifier(tls, verifier).map_err(|error| configuration(&error));
             }
         }

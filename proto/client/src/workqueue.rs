@@ -10,15 +10,14 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use keelson_process::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::metrics::OfQueue;
 
-/// The first wait after a failure; it doubles with each further one.
-const FIRST_BACKOFF: Duration = Duration::from_millis(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(1000);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1000));
 /// The entries for which an empty queue keeps room. At a start, each queue takes all objects of its kind at once.
 pub(crate) const ROOM_AT_REST: usize = 1024;
 
@@ -163,7 +162,7 @@ impl<T: Key> WorkQueue<T> {
             *failures += 1;
             *failures
         };
-        self.add_after(key, backoff(failures));
+        self.add_after(key, BACKOFF.after(failures));
     }
 
     /// The key's work succeeded: its back-off starts over.
@@ -177,7 +176,7 @@ impl<T: Key> WorkQueue<T> {
     }
 
     /// The next key to work on; `None` when the queue is closed and empty. The key counts as being worked on until the
-    /// answer is dropped. Safe to drop and call again.
+    /// response is dropped. Safe to drop and call again.
     pub async fn get(&self) -> Option<Work<T>> {
         loop {
             {
@@ -226,11 +225,6 @@ impl<T: Key> WorkQueue<T> {
         self.shared.ready.notify_one();
         self.shared.timer.notify_one();
     }
-}
-
-fn backoff(failures: u32) -> Duration {
-    let doublings = (failures - 1).min(32);
-    FIRST_BACKOFF.saturating_mul(1 << doublings.min(31)).min(MAX_BACKOFF)
 }
 
 impl<T: Key> Shared<T> {
@@ -291,7 +285,7 @@ async fn move_due_keys<T: Key>(queue: &Weak<Shared<T>>) {
             }
             state.timers.peek().map(|Reverse(timer)| timer.due)
         };
-        // Without a timer it still looks now and then whether the queue is gone.
+        // Without a timer it still checks now and then whether the queue is gone.
         let wake = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
         tokio::select! {
             () = tokio::time::sleep_until(wake) => {}
@@ -356,9 +350,9 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_up_to_its_limit() {
-        let waits: Vec<_> = (1..=4).map(|failures| backoff(failures).as_millis()).collect();
+        let waits: Vec<_> = (1..=4).map(|failures| BACKOFF.after(failures).as_millis()).collect();
         assert_eq!(waits, [5, 10, 20, 40]);
-        assert_eq!(backoff(100), MAX_BACKOFF);
+        assert_eq!(BACKOFF.after(100), Duration::from_secs(1000));
     }
 
     #[tokio::test]

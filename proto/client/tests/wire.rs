@@ -33,7 +33,7 @@ struct Script {
 #[tonic::async_trait]
 impl Api for Script {
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        // The client looks whether this server works.
+        // The client checks whether this server works.
         if request.get_ref().target.as_ref().is_some_and(|target| target.resource == "services") {
             return Ok(Response::new(response_with(200, json!({}))));
         }

@@ -83,7 +83,7 @@ impl Draft {
         fs::rename(&self.path, target)?;
         self.is_renamed = true;
         let durability = self.durability;
-        // A program cannot be started while it is open for writing.
+        // A binary cannot be started while it is open for writing.
         drop(self);
         durability.sync(directory_of(target))
     }

@@ -70,7 +70,7 @@ impl Rule {
             }
             Field::Meta { key, .. } => self.push("meta", list.number(2, key).number(3, REGISTER)),
             Field::Connection { key, .. } => self.push("ct", list.number(2, key).number(4, REGISTER)),
-            // These are answers and not places; the kernel refuses the rule.
+            // These are results and not locations; the kernel refuses the rule.
             Field::Route { .. } | Field::Random { .. } | Field::Hash { .. } => self.push("meta", list),
         }
     }

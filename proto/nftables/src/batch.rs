@@ -176,7 +176,7 @@ impl Batch {
         (buffer, sequence)
     }
 
-    /// What a message was to do, by its place after the one that begins the batch.
+    /// What a message was to do, by its index after the one that begins the batch.
     pub(crate) fn describe(&self, location: u32) -> String {
         let Some(message) = (location as usize).checked_sub(1).and_then(|index| self.messages.get(index)) else {
             return "begin or end a batch".to_owned();

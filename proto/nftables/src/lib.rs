@@ -23,6 +23,8 @@
 //!
 //! The numbers are those of linux/netfilter/nf_tables.h and nfnetlink.h.
 
+#![forbid(unsafe_code)]
+
 mod actions;
 pub mod barriers;
 mod batch;

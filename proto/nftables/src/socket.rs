@@ -66,7 +66,7 @@ pub fn retried<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// All answers to a question, as `read` understands them; nothing where the thing asked for does not exist. A dump that was
+/// All responses to a question, as `read` understands them; nothing where the thing asked for does not exist. A dump that was
 /// not of one moment is asked for again.
 pub fn dump<T>(
     kind: u16,

@@ -210,8 +210,6 @@ impl fmt::Display for FieldError {
 
 impl std::error::Error for FieldError {}
 
-pub type ErrorList = Vec<FieldError>;
-
 /// Several mistakes in one text: the only one as it is, more in brackets, each text once.
 pub fn aggregate(errors: &[FieldError]) -> String {
     let mut texts: Vec<String> = Vec::with_capacity(errors.len());
@@ -251,6 +249,9 @@ pub fn quote(text: &str) -> String {
     quoted.push('"');
     quoted
 }
+
+#[doc(hidden)]
+pub use crate::released::ErrorList;
 
 #[cfg(test)]
 mod tests {

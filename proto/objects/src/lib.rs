@@ -3,6 +3,8 @@
 //! Objects themselves are `serde_json::Value` where they must survive untouched (the API server) and k8s-openapi's
 //! types where a component acts on them. Everything here is pure: no I/O, no clocks except [`time::now`].
 
+#![forbid(unsafe_code)]
+
 pub mod cron;
 pub mod field;
 pub mod go_regex;
@@ -15,6 +17,7 @@ pub mod openapi;
 pub mod patch;
 pub mod pod;
 pub mod protobuf;
+mod released;
 pub mod schema;
 pub mod selector;
 pub mod status;

@@ -127,7 +127,7 @@ impl Status {
         }
     }
 
-    /// What a delete answers when the object is gone: its group, resource, name and uid.
+    /// What a delete returns when the object is gone: its group, resource, name and uid.
     pub fn deleted(resource: &GroupResource<'_>, name: &str, uid: &str) -> Status {
         let details = Details { uid: uid.to_owned(), ..details_of(resource, name) };
         Status { status: "Success".to_owned(), ..Status::failure(200, Reason::Unknown, "", Some(details)) }

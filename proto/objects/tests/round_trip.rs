@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Map, Value, json};
 
-/// A value that fits the schema; deeper places are left out more often, so that it stays small.
+/// A value that fits the schema; deeper nodes are left out more often, so that it stays small.
 fn any_value(schema: SchemaRef<'_>, random: &mut StdRng, depth: u32) -> Value {
     match schema.shape() {
         Shape::Object => {

@@ -57,7 +57,7 @@ fn every_kind_survives_both_ways() {
     println!("{kinds} kinds; not served: {unknown:?}");
 }
 
-/// The first place where two values differ.
+/// The first path where two values differ.
 fn difference(left: &Value, right: &Value) -> String {
     match (left, right) {
         (Value::Object(left), Value::Object(right)) => {

@@ -2,7 +2,7 @@
 //!
 //! A server that has died refuses connections, and whoever meets that [passes on](Choice::pass_on). One that hangs, or is cut off,
 //! says nothing. No time-out tells that from a cluster that is slow as a whole, so a server is left for its silence only when
-//! another one answers the same question and it still does not ([`Choice::look`]).
+//! another one responds to the same probe and it still does not ([`Choice::look`]).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use tokio::time::{sleep, timeout};
 
 /// The others are asked when the current server has been silent for so long.
 const SILENCE: Duration = Duration::from_millis(500);
-/// After an election all answer at about the same time: the current one may be later than another by this much.
+/// After an election all respond at about the same time: the current one may be later than another by this much.
 const LEAD: Duration = Duration::from_millis(250);
 /// When nobody has responded by then, all are asked anew.
 const NOBODY: Duration = Duration::from_secs(2);
-/// What is under way at a server that was left may still be answered within this time.
+/// What is under way at a server that was left may still get its response within this time.
 const PARTING: Duration = Duration::from_millis(200);
-/// The first server is gone back to when it has answered at so many looks in a row.
+/// The first server is gone back to when it has responded at so many probes in a row.
 const STEADY: u32 = 10;
 
 /// Asks the server of a URL something that only a working one responds to.
@@ -152,8 +152,8 @@ mod tests {
         Choice::new(&["0", "1", "2"].map(str::to_owned)).expect("three")
     }
 
-    /// Where the client is after a look at servers that answer after so many milliseconds.
-    async fn after_a_look(choice: &Choice, delays: [u64; 3]) -> Arc<str> {
+    /// Where the client is after a probe of servers that respond after so many milliseconds.
+    async fn after_a_probe(choice: &Choice, delays: [u64; 3]) -> Arc<str> {
         let response = |url: Arc<str>| async move {
             sleep(Duration::from_millis(delays[url.parse::<usize>().expect("a number")])).await;
             true
@@ -168,7 +168,7 @@ mod tests {
     async fn a_server_is_left_when_it_alone_is_silent() {
         let table = [([1, 0, 0], "0"), ([NEVER, NEVER, 1], "2"), ([1500; 3], "0"), ([NEVER; 3], "0")];
         for (delays, expected) in table {
-            assert_eq!(&*after_a_look(&three(), delays).await, expected, "{delays:?}");
+            assert_eq!(&*after_a_probe(&three(), delays).await, expected, "{delays:?}");
         }
     }
 
@@ -180,9 +180,9 @@ mod tests {
         choice.left("0").await;
         for (last, expected) in [(NEVER, "1"), (1, "0")] {
             for _ in 1..STEADY {
-                assert_eq!(&*after_a_look(&choice, [1; 3]).await, "1");
+                assert_eq!(&*after_a_probe(&choice, [1; 3]).await, "1");
             }
-            assert_eq!(&*after_a_look(&choice, [last, 1, 1]).await, expected);
+            assert_eq!(&*after_a_probe(&choice, [last, 1, 1]).await, expected);
         }
     }
 

@@ -1,7 +1,7 @@
 //! A connection over a socket in the file system, of which the runtime hears only what it waits for.
 //!
 //! The kernel tells whoever watches such a socket for room to write each time that the peer has read, and tokio's own
-//! stream always watches for that: a request and its response woke both sides once more for nothing, on processors that
+//! stream always watches for that: a request and its response woke both sides once more for nothing, on CPUs that
 //! others needed (over TCP there is word only if there was no room before). So this one watches for what can be read, and
 //! for room only while a write waits for it.
 
@@ -50,13 +50,13 @@ impl FileStream {
     /// # Errors
     /// Those of recv(2).
     pub async fn first_byte(&self) -> io::Result<Option<u8>> {
-        let look = |stream: &UnixStream| {
+        let peek = |stream: &UnixStream| {
             let mut byte = [MaybeUninit::new(0)];
             let count = SockRef::from(stream).peek(&mut byte)?;
             // SAFETY: it was zero before, if the kernel has written nothing.
             Ok((count > 0).then(|| unsafe { byte[0].assume_init() }))
         };
-        self.stream.async_io(Interest::READABLE, look).await
+        self.stream.async_io(Interest::READABLE, peek).await
     }
 
     /// Writes as much as there is room for; if there is none, the task is woken when there is.
@@ -99,7 +99,7 @@ impl AsyncRead for FileStream {
             let unfilled = unsafe { into.unfilled_mut() };
             match SockRef::from(ready.get_inner()).recv(unfilled) {
                 Ok(count) => {
-                    // Less than there was place for was all that there is: the kernel tells when there is more.
+                    // Less than there was room for was all that there is: the kernel tells when there is more.
                     if 0 < count && count < unfilled.len() {
                         ready.clear_ready();
                     }

@@ -5,8 +5,10 @@
 //! metrics, logs and traces, configuration files, and an orderly end.
 
 pub mod allocator;
+mod backoff;
 pub mod choice;
 pub mod configuration;
+mod delegate;
 pub mod descriptors;
 mod eager;
 mod file_stream;
@@ -22,6 +24,7 @@ pub mod supervision;
 mod task;
 pub mod telemetry;
 pub mod terminal;
+mod token_bucket;
 
 pub use eager::Eagerness;
 pub use file_stream::FileStream;
@@ -31,6 +34,8 @@ pub use shutdown::Shutdown;
 pub use socket_store::SocketStore;
 pub use task::{spawn, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
+#[doc(hidden)]
+pub use {backoff::Backoff, token_bucket::TokenBucket};
 
 /// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

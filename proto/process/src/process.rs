@@ -63,7 +63,7 @@ where
     Failure: Into<BoxError>,
 {
     use_small_pages();
-    identity_provider();
+    keelson_tls::provider();
     let system = actix::System::with_tokio_rt(runtime);
     system.block_on(async {
         let telemetry = match telemetry::start(name, telemetry) {
@@ -111,12 +111,6 @@ fn runtime() -> tokio::runtime::Runtime {
         .enable_all()
         .build()
         .expect("the kernel gives a process its first threads")
-}
-
-/// One crypto provider for the whole process: aws-lc-rs.
-pub(crate) fn identity_provider() {
-    // An error only says that it is installed already.
-    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }
 
 fn listen_for_signals(shutdown: &Shutdown) -> Result<(), BoxError> {

@@ -3,30 +3,14 @@
 //! The store is a datagram socket that is connected to itself. The process sends its sockets into it (`SCM_RIGHTS`, unix(7)), where
 //! they stay open for as long as anybody has the store. The supervisor holds it, and gives it to each new process as standard input.
 
-use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
-use socket2::{Domain, MaybeUninitSlice, MsgHdr, MsgHdrMut, SockAddr, Socket, Type};
+use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 /// The kernel's `SCM_MAX_FD`.
 const CAPACITY: usize = 253;
-
-/// A control message of `SCM_RIGHTS`, as cmsg(3) lays it out.
-#[repr(C)]
-struct Rights {
-    header: libc::cmsghdr,
-    descriptors: [RawFd; CAPACITY],
-}
-
-const HEADER: usize = std::mem::offset_of!(Rights, descriptors);
-
-impl Rights {
-    fn empty() -> Rights {
-        // SAFETY: it consists of integers.
-        unsafe { std::mem::zeroed() }
-    }
-}
 
 pub struct SocketStore(Socket);
 
@@ -66,29 +50,21 @@ impl SocketStore {
     }
 
     fn send(&self, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
-        let (mut rights, length) = (Rights::empty(), HEADER + size_of::<RawFd>() * sockets.len());
-        (rights.header.cmsg_level, rights.header.cmsg_type) = (libc::SOL_SOCKET, libc::SCM_RIGHTS);
-        rights.header.cmsg_len = length as _;
-        rights.descriptors.iter_mut().zip(sockets).for_each(|(slot, socket)| *slot = socket.as_raw_fd());
-        // SAFETY: the bytes lie within `rights`, and are those of integers.
-        let control = unsafe { std::slice::from_raw_parts((&raw const rights).cast::<u8>(), length) };
-        self.0.sendmsg(&MsgHdr::new().with_buffers(&[IoSlice::new(&[0])]).with_control(control), 0).map(drop)
+        let descriptors = Vec::from_iter(sockets.iter().map(AsRawFd::as_raw_fd));
+        let rights = [ControlMessage::ScmRights(&descriptors)];
+        sendmsg::<()>(self.0.as_raw_fd(), &[IoSlice::new(&[0])], &rights, MsgFlags::empty(), None)?;
+        Ok(())
     }
 
     fn receive(&self) -> io::Result<Vec<OwnedFd>> {
-        let (mut rights, mut byte) = (Rights::empty(), [MaybeUninit::uninit()]);
-        // SAFETY: the bytes are those of `rights`, for which any content is valid.
-        let control = unsafe { std::slice::from_raw_parts_mut((&raw mut rights).cast(), size_of::<Rights>()) };
-        let mut buffers = [MaybeUninitSlice::new(&mut byte)];
-        let mut message = MsgHdrMut::new().with_buffers(&mut buffers).with_control(control);
-        self.0.recvmsg(&mut message, libc::MSG_CMSG_CLOEXEC)?;
-        if (rights.header.cmsg_level, rights.header.cmsg_type) != (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
+        let (mut control, mut byte) = (nix::cmsg_space!([RawFd; CAPACITY]), [0]);
+        let mut buffers = [IoSliceMut::new(&mut byte)];
+        let message = recvmsg::<()>(self.0.as_raw_fd(), &mut buffers, Some(&mut control), MsgFlags::MSG_CMSG_CLOEXEC)?;
+        let Some(ControlMessageOwned::ScmRights(descriptors)) = message.cmsgs().into_iter().flatten().next() else {
             return Ok(Vec::new());
-        }
-        let length: usize = rights.header.cmsg_len as _;
-        let received = rights.descriptors.iter().take(length.saturating_sub(HEADER) / size_of::<RawFd>());
+        };
         // SAFETY: the kernel has just made these descriptors for this call.
-        Ok(received.map(|descriptor| unsafe { OwnedFd::from_raw_fd(*descriptor) }).collect())
+        Ok(descriptors.into_iter().map(|descriptor| unsafe { OwnedFd::from_raw_fd(descriptor) }).collect())
     }
 }
 

@@ -1,14 +1,14 @@
-//! Roles that panic, fail, hang and block, under a real actor system.
+//! Actors that panic, fail, hang and block, under a real actor system.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use keelson_process::supervision::{Escalation, Role, Spec, supervise};
+use keelson_process::supervision::{Actor, Escalation, Spec, supervise};
 use keelson_process::{BoxError, Process, Shutdown};
 use tokio::sync::mpsc;
 
-/// What a test asks of the role.
+/// What a test asks of the actor.
 #[derive(Debug)]
 enum Mail {
     Note(u32),
@@ -23,11 +23,11 @@ struct Example {
     seen: mpsc::UnboundedSender<(u32, u32)>,
 }
 
-impl Role for Example {
+impl Actor for Example {
     type Mail = Mail;
 
-    async fn handle(&mut self, mail: Mail) -> Result<(), BoxError> {
-        match mail {
+    async fn handle(&mut self, message: Mail) -> Result<(), BoxError> {
+        match message {
             Mail::Note(number) => self.seen.send((self.life, number))?,
             Mail::Panic => panic!("asked to"),
             Mail::Fail => return Err("asked to".into()),
@@ -64,8 +64,9 @@ fn quick(name: &str) -> Spec {
 fn a_panic_an_error_and_a_hang_each_cost_one_life_and_no_waiting_mail() {
     in_a_system(|process| async move {
         let (inbox, mut notes) = example(&process, quick("example"));
-        for mail in [Mail::Note(1), Mail::Panic, Mail::Note(2), Mail::Fail, Mail::Note(3), Mail::Hang, Mail::Note(4)] {
-            inbox.send(mail).await.expect("taken");
+        for message in [Mail::Note(1), Mail::Panic, Mail::Note(2), Mail::Fail, Mail::Note(3), Mail::Hang, Mail::Note(4)]
+        {
+            inbox.send(message).await.expect("taken");
         }
         let mut seen = Vec::new();
         for _ in 0..4 {

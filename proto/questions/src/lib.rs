@@ -7,6 +7,8 @@
 //!
 //! So the API server needs neither their crates nor a port of theirs.
 
+#![forbid(unsafe_code)]
+
 pub mod controllers;
 pub mod scheduler;
 

@@ -1,40 +1,16 @@
 //! The annotations of ingress-nginx that are understood. Each other one is [reported](crate::unsupported), and none becomes configuration text.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::time::Duration;
 
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderName, HeaderValue, StatusCode};
-use ipnet::IpNet;
-use keelson_client::ObjectKey;
 
-use crate::meta::{Problem, comma_separated};
+use crate::annotation_reader::Reader;
+use crate::meta::Problem;
 use crate::middleware::{COMPRESS, Canary, Middleware};
 use crate::rule::{BasicAuth, Cookie, Edit, Protocol, Redirect, Rewrite, Settings, Timeouts};
 use crate::unsupported::{self, NGINX};
 
-/// An Ingress is closed while one of these is wrong: requests would reach its backend, or a part of it, that are not meant to.
-const PROTECTIONS: [&str; 18] = [
-    "auth-type",
-    "auth-secret",
-    "auth-secret-type",
-    "auth-url",
-    "auth-method",
-    "auth-snippet",
-    "auth-proxy-set-headers",
-    "auth-response-headers",
-    "auth-tls-secret",
-    "auth-tls-verify-client",
-    "auth-tls-verify-depth",
-    "auth-tls-match-cn",
-    "allowlist-source-range",
-    "whitelist-source-range",
-    "denylist-source-range",
-    "permanent-redirect",
-    "temporal-redirect",
-    "rewrite-target",
-];
 /// Charts write an empty value for what is not set. For these it is a mistake.
 const NEVER_EMPTY: [&str; 6] = [
     "auth-type",
@@ -55,7 +31,6 @@ const TUNING: [&str; 8] = [
     "auth-keepalive-requests",
     "auth-keepalive-timeout",
 ];
-const MOST_RANGES: usize = 1000;
 
 #[derive(Default)]
 pub(crate) struct Annotations {
@@ -76,68 +51,7 @@ pub(crate) struct Annotations {
     pub https_redirect: Option<bool>,
 }
 
-/// Takes annotations away as they are read, so that the unknown ones remain.
-pub(crate) struct Reader<'a> {
-    left: BTreeMap<&'a str, &'a str>,
-    problems: &'a mut Vec<Problem>,
-    closed: bool,
-    closes_hosts: bool,
-}
-
 impl Reader<'_> {
-    pub fn has(&self, name: &str) -> bool {
-        self.left.contains_key(name)
-    }
-
-    pub fn take<T>(&mut self, name: &str, expected: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
-        let parsed = parse(self.left.remove(name)?);
-        if parsed.is_none() {
-            let protects = PROTECTIONS.contains(&name);
-            self.closed |= protects;
-            self.closes_hosts |= protects && name.starts_with("auth-tls-");
-            let effect = if protects { "All requests get 503 until that is corrected" } else { "It is ignored" };
-            let message = format!("The annotation {NGINX}{name} is invalid: expected {expected}. {effect}");
-            self.problems.push(Problem::new(if protects { "InvalidProtection" } else { "InvalidAnnotation" }, message));
-        }
-        parsed
-    }
-
-    pub fn one_of(&mut self, name: &str, words: &[&'static str]) -> Option<&'static str> {
-        self.take(name, &words.join(" or "), |text| words.iter().copied().find(|word| *word == text))
-    }
-
-    pub fn number(&mut self, name: &str) -> Option<u32> {
-        self.take(name, "a number", |text| text.parse().ok())
-    }
-
-    pub fn secret(&mut self, name: &str, namespace: &str) -> Option<ObjectKey> {
-        self.take(name, "the name of a Secret in the Ingress's namespace", |name| {
-            let (owner, name) = name.split_once('/').unwrap_or((namespace, name));
-            (owner == namespace && !name.is_empty()).then(|| ObjectKey::new(namespace, name))
-        })
-    }
-
-    pub fn flag(&mut self, name: &str) -> Option<bool> {
-        // As Go's strconv.ParseBool.
-        self.take(name, "true or false", |text| match &*text.to_ascii_lowercase() {
-            "true" | "t" | "1" => Some(true),
-            "false" | "f" | "0" => Some(false),
-            _ => None,
-        })
-    }
-
-    fn seconds(&mut self, name: &str) -> Option<Duration> {
-        let parse = |text: &str| text.trim_end_matches('s').parse::<u32>().ok().filter(|seconds| *seconds > 0);
-        self.take(name, "a number of seconds", parse).map(|seconds| Duration::from_secs(seconds.into()))
-    }
-
-    pub fn ranges(&mut self, name: &str) -> Option<Vec<IpNet>> {
-        let range = |text: &str| text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
-        self.take(name, "up to 1,000 addresses or CIDR ranges, separated by commas", |list| {
-            comma_separated(list).map(range).collect::<Option<Vec<_>>>().filter(|all| all.len() <= MOST_RANGES)
-        })
-    }
-
     fn redirect(&mut self, name: &str, default: StatusCode) -> Option<Redirect> {
         let code = self.take(&format!("{name}-code"), "a code from 300 to 308", |text| {
             text.parse::<StatusCode>().ok().filter(|code| (300..=308).contains(&code.as_u16()))

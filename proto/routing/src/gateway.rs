@@ -12,8 +12,8 @@ use keelson_objects::selector::label::Selector;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::forward::{ListenerPort, Transport};
 use crate::meta::{self, Document, Kind, Meta, Origin, Problem, Status, annotation, items, text};
+use crate::transport::{ListenerPort, Transport};
 use crate::{ACME, CONTROLLER, GATEWAY_GROUP, SERVICE_TYPE, cached, unsupported};
 
 cached!(GatewayClass, Gateway, ReferenceGrant, Namespace);

@@ -5,6 +5,7 @@
 //! status and events, and gives the nodes what they may not read themselves ([`published`]).
 #![forbid(unsafe_code)]
 
+mod annotation_reader;
 mod annotations;
 #[doc(hidden)]
 pub mod backend_tls;
@@ -28,6 +29,7 @@ pub mod rule;
 mod snippets;
 pub mod sources;
 pub mod table;
+mod transport;
 #[doc(hidden)]
 pub mod unsupported;
 

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
-use crate::forward::{ListenerPort, Transport};
 use crate::meta::annotation;
+use crate::transport::{ListenerPort, Transport};
 
 pub const NAMESPACE: &str = "kube-system";
 /// On all that the controller keeps in [`NAMESPACE`].

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use keelson_claims::{Record, Since, names};
 use keelson_client::ObjectKey;
@@ -17,7 +17,7 @@ use crate::meta::{self, Document, Kind, Meta, Origin, Problem, Status, annotatio
 use crate::middleware::{COMPRESS, Cors, Middleware, Mirror};
 use crate::rule::{
     Edit, Filters, Matcher, PathMatch, Port, Protocol, Redirect, Rewrite, Rule, Settings, Target, TextMatch, Timeouts,
-    Weighted,
+    Weighted, may_be_edited,
 };
 use crate::{GATEWAY_GROUP, cached, unsupported};
 
@@ -332,11 +332,6 @@ fn rewrite(path: &Value) -> Result<Option<Rewrite>, String> {
     };
     PathAndQuery::try_from(format!("/{new}")).map_err(|_| format!("{new:?} is not a path"))?;
     Ok(Some(make(new.to_owned())))
-}
-
-/// With the others, a tenant could make the two ends of a connection disagree on where a message ends.
-pub(crate) fn may_be_edited(name: &HeaderName) -> bool {
-    ![header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE].contains(name)
 }
 
 fn edits(modifier: &Value) -> Result<Vec<Edit>, String> {

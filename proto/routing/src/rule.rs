@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use ipnet::IpNet;
 use keelson_client::ObjectKey;
 
@@ -345,6 +345,11 @@ fn expand(template: &str, matcher: &PathMatch, path: &[u8]) -> Option<String> {
         }
     }
     Some(expanded)
+}
+
+/// With the others, a tenant could make the two ends of a connection disagree on where a message ends.
+pub(crate) fn may_be_edited(name: &HeaderName) -> bool {
+    ![header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE].contains(name)
 }
 
 #[cfg(test)]

@@ -9,13 +9,14 @@ use keelson_process::Shutdown;
 
 use crate::GATEWAY_GROUP;
 use crate::backend_tls::Policy;
-use crate::forward::{PortRoute, Transport};
+use crate::forward::PortRoute;
 use crate::gateway::{Gateway, GatewayClass, Namespace, ReferenceGrant};
 use crate::ingress::{Ingress, IngressClass};
 use crate::meta::Kind;
 use crate::plan::Objects;
 use crate::published::{self, Versions};
 use crate::route::Route;
+use crate::transport::Transport;
 
 /// Starts informers that call one function when something has changed.
 #[derive(Clone)]

@@ -1,6 +1,7 @@
 //! The messages that Keelson's processes exchange: generated from the files under `proto/`, and the codec
 //! that their services share.
 
+#![forbid(unsafe_code)]
 // Comments in .proto files are lists in their own form, which the generator does not indent as rustdoc wants.
 #![allow(clippy::doc_lazy_continuation)]
 

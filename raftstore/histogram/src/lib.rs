@@ -5,6 +5,8 @@
 //! raftstore. This crate has the part of its interface that openraft uses: one resolution, four buckets for each power
 //! of two, and no tables.
 
+#![forbid(unsafe_code)]
+
 use std::fmt;
 use std::marker::PhantomData;
 

@@ -42,7 +42,7 @@ struct Description {
     identity: Identity,
     state: u64,
     log: u64,
-    /// A state that is being received. It may be anything; who takes it up looks.
+    /// A state that is being received. It may be anything; whoever uses it checks it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     kept: Option<u64>,
     /// See [`DataDirectory::instance`].

@@ -84,7 +84,7 @@ impl Engine for MemoryStorage {
 
 type State = Bundled<MemoryStorage>;
 
-/// As a data directory has them. Clones are the same place.
+/// As a data directory has them. Clones are the same directory.
 #[derive(Clone)]
 pub struct MemoryStates(Arc<Mutex<Directories>>);
 
@@ -107,7 +107,7 @@ impl Default for MemoryStates {
 }
 
 impl MemoryStates {
-    /// Another place, with the state in use as a crash might leave it.
+    /// Another directory, with the state in use as a crash might leave it.
     pub fn image(&self, random: &mut StdRng) -> Self {
         let image = Self::default();
         image.0.lock().used = opened(self.0.lock().used.inner.survived(random));
@@ -138,7 +138,7 @@ impl States for MemoryStates {
 
     fn adopt(&mut self, next: &NextState) -> Result<()> {
         let mut directories = self.0.lock();
-        // An adopted place that is gone is a directory that is not there: it reads as an empty database.
+        // An adopted directory that is gone is a directory that is not there: it reads as an empty database.
         directories.used = directories.begun.remove(&next.number).unwrap_or_else(|| opened(MemoryStorage::default()));
         directories.kept.take_if(|kept| *kept == next.number);
         Ok(())

@@ -89,7 +89,7 @@ pub fn has_room(directory: &Path, bytes: u64) -> bool {
 }
 
 /// Bytes that are free to us on the file system of this file or directory. It is open, since to find it by its path anew
-/// each time would take longer than the look.
+/// each time would take longer than the lookup.
 pub fn free_space(on: &File) -> io::Result<u64> {
     use std::os::fd::AsRawFd as _;
     // SAFETY: statvfs is plain data for which all zeroes is a value.

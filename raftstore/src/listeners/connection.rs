@@ -1,7 +1,7 @@
 //! What one connection says, written together where it is said together.
 //!
 //! The HTTP/2 layer flushes when it has nothing more to say, and before each frame that it does not copy. When many
-//! streams have something to say at one moment (a change that many watch, answers to one batch of writes), that is a
+//! streams have something to say at one moment (a change that many watch, responses to one batch of writes), that is a
 //! system call for each, which costs more than all that led to it. So what is flushed waits for the connection's next
 //! turn, behind those who are ready to run; what they have to say goes with it.
 

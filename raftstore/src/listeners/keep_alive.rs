@@ -16,7 +16,7 @@ pub struct KeepAlive {
     pings: PingPong,
     /// When it was asked last, if nothing was heard before that.
     asked: Option<Instant>,
-    /// Of the next look.
+    /// Of the next check.
     time: Pin<Box<Sleep>>,
 }
 
@@ -57,7 +57,7 @@ mod tests {
     use super::super::connection::{Connection, Turns};
     use super::*;
 
-    /// Both ends of a connection, the server's looked after by pings. Its task ends with the connection.
+    /// Both ends of a connection, the server's watched by pings. Its task ends with the connection.
     async fn ends(
         wire: (DuplexStream, DuplexStream),
     ) -> (h2::client::Connection<DuplexStream, Bytes>, tokio::task::JoinHandle<bool>) {
@@ -105,8 +105,8 @@ mod tests {
         let mut keep_alive = KeepAlive::new(connection.ping_pong().expect("the first"));
         let mut heard = Instant::now();
         for _ in 0..20 {
-            let look = poll_fn(|context| keep_alive.poll_broken(heard, context));
-            assert!(tokio::time::timeout(INTERVAL + TIMEOUT / 2, look).await.is_err());
+            let check = poll_fn(|context| keep_alive.poll_broken(heard, context));
+            assert!(tokio::time::timeout(INTERVAL + TIMEOUT / 2, check).await.is_err());
             heard = Instant::now();
         }
         let begun = Instant::now();

@@ -12,8 +12,8 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::Requests;
-use super::body::framed;
 use super::serving::MessageReply;
+use super::serving::body::framed;
 use crate::metrics::unary;
 
 pub struct Kv(pub Arc<Requests>);

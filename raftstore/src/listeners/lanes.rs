@@ -1,8 +1,8 @@
-//! The places of a listener's connections, and where each is served: by the threads that do everything else, or by some beside
+//! The slots of a listener's connections, and where each is served: by the threads that do everything else, or by some beside
 //! them.
 //!
 //! A process has a worker for each two cores: what one thread does for itself costs no wake-up of another, and a lone
-//! client is answered soonest. Many clients keep that worker busy while a core is idle. So the first connections are
+//! client is served soonest. Many clients keep that worker busy while a core is idle. So the first connections are
 //! served at home, and of more than those every other one on the side, by as many threads as there are cores left.
 
 use std::io;
@@ -27,7 +27,7 @@ pub struct Lanes {
     side: OnceLock<Option<Runtime>>,
 }
 
-/// One connection's place and lane, for as long as it lives.
+/// One connection's slot and lane, for as long as it lives.
 pub struct Seat {
     lanes: Arc<Lanes>,
     is_home: bool,
@@ -57,7 +57,7 @@ impl Lanes {
         self.side.get_or_init(made).as_ref()
     }
 
-    /// None if all places are taken.
+    /// None if all slots are taken.
     pub fn seat(self: &Arc<Self>) -> Option<Seat> {
         let permit = self.permits.clone().try_acquire_owned().ok()?;
         let (at_home, on_side) = (self.at_home.load(Ordering::Relaxed), self.on_side.load(Ordering::Relaxed));

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Requests;
-use crate::leases::MAX_TTL;
+use crate::raft::leases::MAX_TTL;
 use crate::rejection::Rejection;
 
 pub struct Lease(pub Arc<Requests>);

@@ -1,8 +1,8 @@
 //! Sockets, TLS and who may come in.
 //!
 //! Identities are checked once, when a connection is made: whoever is not on the list never reaches a service. A listener has
-//! so many places; who comes when all are taken is turned away, for the files of the log and of the state need descriptors
-//! too. And who says nothing has no place for long.
+//! so many slots; who comes when all are taken is turned away, for the files of the log and of the state need descriptors
+//! too. And who says nothing has no slot for long.
 
 use std::io;
 use std::net::SocketAddr;

@@ -124,7 +124,8 @@ impl maintenance_server::Maintenance for Maintenance {
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
     async fn snapshot(&self, _request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        Ok(Response::new(crate::backup::stream(self.0.clone())))
+        let requests = self.0.clone();
+        Ok(Response::new(crate::backup::stream(self.0.machine().clone(), move |revision| requests.header(revision))))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>, Status> {

@@ -1,8 +1,8 @@
 //! The listeners of a member: etcd's v3 API and the pipeline for clients, the raft transport for the other members.
 
-mod body;
 mod cluster;
 mod connection;
+mod entrance;
 mod keep_alive;
 mod kv;
 mod lanes;
@@ -16,10 +16,10 @@ mod serving;
 mod socket;
 mod watch;
 
-pub use body::Incoming;
+pub use entrance::Entrance;
 pub use lanes::Lanes;
 pub use listen::{Endpoint, EndpointTls, listen};
 pub use requests::Requests;
 pub use services::Services;
-pub use serving::{Handler, Reply};
+pub use serving::Handler;
 pub use socket::ListenAddress;

@@ -1,6 +1,6 @@
 //! keelson.store.v1: many calls over one stream.
 //!
-//! Each call runs on its own, so a slow one holds up nobody; answers that are ready at one moment go in one message.
+//! Each call runs on its own, so a slow one holds up nobody; responses that are ready at one moment go in one message.
 
 use std::future::ready;
 use std::io;
@@ -30,7 +30,7 @@ use crate::metrics::{Metered, unary};
 
 /// Calls of one stream that are under way.
 const MAX_IN_FLIGHT: usize = 4096;
-/// Answers in one message, in bytes; and what a client may put into one message beyond its largest request.
+/// Responses in one message, in bytes; and what a client may put into one message beyond its largest request.
 pub const MAX_BATCH_BYTES: usize = 1 << 20;
 const MAX_BATCH: usize = 256;
 /// A client that asks one thing after the other has the next call here within this time.
@@ -84,7 +84,7 @@ enum Next<Failed> {
     Asked(Option<Result<PipelineRequest, Failed>>),
 }
 
-/// Runs the calls of one stream; ends when the client has ended it and all is answered, or when the client has gone.
+/// Runs the calls of one stream; ends when the client has ended it and all responses are sent, or when the client has gone.
 async fn converse<Failed>(
     requests: Arc<Requests>,
     incoming: impl Stream<Item = Result<PipelineRequest, Failed>>,
@@ -103,7 +103,7 @@ async fn converse<Failed>(
                 message = incoming.next(), if open && running.len() < MAX_IN_FLIGHT => Next::Asked(message),
             }
         };
-        // What is under way waits for the disk, and whoever brings it needs the processor.
+        // What is under way waits for the disk, and whoever brings it needs the CPU.
         let next = if is_idle { asking.wait(next).await } else { next.await };
         match next {
             Next::Answered(first) => {
@@ -131,7 +131,7 @@ async fn converse<Failed>(
 }
 
 /// The same without HTTP/2 ([`line`]), until the client has ended it or the shutdown begins: then what is under way is
-/// answered still.
+/// still served.
 pub async fn serve_line(
     requests: Arc<Requests>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,

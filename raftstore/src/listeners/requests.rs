@@ -15,10 +15,10 @@ use prost::Message as _;
 use tonic::{Code, Status};
 
 use crate::failpoints::{Bug, planted};
-use crate::leases::Leases;
 use crate::mvcc::{
     self, Limits, State, check_delete_range, check_put, check_range, check_txn, is_read_only, is_serializable, read_txn,
 };
+use crate::raft::leases::Leases;
 use crate::raft::{Consensus, Machine};
 use crate::rejection::Rejection;
 
@@ -72,7 +72,7 @@ impl Requests {
         *header = Some(self.header(revision));
     }
 
-    /// The view that a read is answered from.
+    /// The view that a read is served from.
     async fn view(&self, serializable: bool) -> Result<State, Rejection> {
         if !serializable && !planted(Bug::StaleRead) {
             self.consensus.read_barrier().await?;

@@ -15,7 +15,7 @@ use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::server::{HealthReporter, HealthService};
 use tower::Service as _;
 
-use super::body::Incoming;
+use super::serving::body::Incoming;
 use super::serving::{Handler, MessageMethod, Reply};
 use super::socket::Socket;
 use super::{Requests, cluster, kv, lease, maintenance, pipeline, watch};
@@ -42,7 +42,7 @@ struct All {
 
 impl Services {
     /// The health service says SERVING of the whole server, whose name is empty: the listener opens when the member can
-    /// answer, and is closed when it ends (as etcd).
+    /// response, and is closed when it ends (as etcd).
     pub fn new(requests: &Arc<Requests>, watch_settings: Settings) -> Self {
         let largest = requests.limits().max_request_bytes + MESSAGE_OVERHEAD;
         let largest_batch = largest + pipeline::MAX_BATCH_BYTES;

@@ -46,7 +46,7 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sized + 'static {
     /// None: it has none, or is gone.
     fn peer(&self) -> Option<SocketAddr>;
 
-    /// Waits for the client's first word and looks at it without taking it. None: there is none in time, or not one that this
+    /// Waits for the client's first word and peeks at it without taking it. None: there is none in time, or not one that this
     /// socket's clients may use.
     fn greeting(&self) -> impl Future<Output = Option<Greeting>> + Send;
 }
@@ -111,22 +111,22 @@ impl Socket for FileStream {
     }
 }
 
-/// Looks at what comes first without taking it. With TLS the handshake tells as much.
+/// Peeks at what comes first without taking it. With TLS the handshake tells as much.
 async fn speaks_http2(stream: &TcpStream) -> bool {
     let mut seen = [0; PREFACE.len()];
-    let look = async {
+    let peek = async {
         loop {
             match stream.peek(&mut seen).await {
                 // The client only checked that the port is open.
                 Ok(0) | Err(_) => return None,
                 Ok(count) if seen[..count] != PREFACE[..count] => return Some(false),
                 Ok(PREFACE_LENGTH) => return Some(true),
-                // The rest is on its way, in a packet of its own: rare enough to look again a little later.
+                // The rest is on its way, in a packet of its own: rare enough to peek again a little later.
                 Ok(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
         }
     };
-    let seen = tokio::time::timeout(HANDSHAKE_TIMEOUT, look).await.unwrap_or(Some(false));
+    let seen = tokio::time::timeout(HANDSHAKE_TIMEOUT, peek).await.unwrap_or(Some(false));
     if seen == Some(false) {
         tracing::info!(peer = ?stream.peer_addr().ok(), "a connection that does not speak HTTP/2");
     }

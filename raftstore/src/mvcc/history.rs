@@ -6,7 +6,7 @@
 
 use prost::encoding::{decode_varint, encode_varint};
 
-/// A change's place in the order of all changes: the revision, and the place within its transaction.
+/// A change's position in the order of all changes: the revision, and the position within its transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
     pub main: i64,
@@ -42,7 +42,7 @@ struct Past {
 /// Some revisions, ascending, and what is older than all of them.
 ///
 /// A revision is a number of variable length: how far it is from the one before (the first one: from 0), whether it is a
-/// delete, and whether a second number follows, its place in its transaction, which mostly is 0.
+/// delete, and whether a second number follows, its position in its transaction, which mostly is 0.
 #[derive(Debug)]
 struct Chunk {
     packed: Vec<u8>,

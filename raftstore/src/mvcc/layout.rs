@@ -1,7 +1,7 @@
 //! The keys of the state database. The first byte is the kind; keys of one kind have one length.
 //!
 //! ```text
-//! r <revision: 8> <place in its transaction: 4>   a KeyValue; version 0 marks a delete
+//! r <revision: 8> <position in its transaction: 4>   a KeyValue; version 0 marks a delete
 //! l <lease: 8>                                    a LeaseGrantRequest
 //! a <member: 8> <alarm: 4>                        nothing
 //! n <member: 8>                                   a MemberAttributes

@@ -1,6 +1,6 @@
 //! A key's newest revision, which its readers look at without a lock.
 //!
-//! A range reads thousands of them, from as many places in memory. A lock is a barrier behind which the processor does not
+//! A range reads thousands of them, from as many places in memory. A lock is a barrier behind which the CPU does not
 //! look ahead: with one for each key, each key's memory is waited for alone.
 
 use std::hint::spin_loop;

@@ -1,6 +1,6 @@
 //! What an operator does with a member's files while no member runs on them.
 //!
-//! - `raftstore snapshot status|restore`: a backup is looked at, or becomes the data of a member of a new cluster.
+//! - `raftstore snapshot status|restore`: a backup is inspected, or becomes the data of a member of a new cluster.
 //! - `raftstore recover`: the survivor of a cluster that lost its quorum becomes a cluster of one.
 //!
 //! Both make a cluster with an id that no other has, so that members of the old one are refused by it. Both are made of

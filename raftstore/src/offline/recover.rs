@@ -81,16 +81,16 @@ fn check(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String
         let names = others.iter().filter(|(_, other)| *other == state).map(|(name, _)| name.as_str());
         names.collect::<Vec<_>>().join(", ")
     };
-    let answering = others.iter().filter(|(_, other)| *other == Other::Responds).count();
+    let responding = others.iter().filter(|(_, other)| *other == Other::Responds).count();
     let members = others.len() + 1;
     let quorum = members / 2 + 1;
-    if answering > 0 && answering + 1 >= quorum {
+    if responding > 0 && responding + 1 >= quorum {
         return Err(format!(
             "{} respond(s), and with this member that is a quorum: nothing is lost. Start this member as before",
             named(Other::Responds)
         ));
     }
-    if answering > 0 {
+    if responding > 0 {
         return Err(format!(
             "{} still run(s) for this cluster. Stop it, and recover the one member of all whose raft index is highest",
             named(Other::Responds)
@@ -106,7 +106,7 @@ fn check(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String
     Ok(())
 }
 
-async fn look(dialer: &Dialer, cluster_id: u64, peer: &Peer) -> Other {
+async fn probe(dialer: &Dialer, cluster_id: u64, peer: &Peer) -> Other {
     let Some(address) = peer.urls.first().and_then(|url| url.split("://").nth(1)) else { return Other::Unknown };
     match tokio::time::timeout(TIMEOUT, TcpStream::connect(address.trim_end_matches('/'))).await {
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return Other::Down,
@@ -135,8 +135,8 @@ fn ask(options: &Options, cluster_id: u64, others: &[Peer]) -> Result<(), Error>
     let runtime = runtime.map_err(|error| Error::Options(format!("cannot start: {error}")))?;
     let seen = runtime.block_on(async {
         let dialer = Dialer::new(cluster_id, tls);
-        let looks = others.iter().map(|peer| look(&dialer, cluster_id, peer));
-        futures::future::join_all(looks).await
+        let probes = others.iter().map(|peer| probe(&dialer, cluster_id, peer));
+        futures::future::join_all(probes).await
     });
     let names = others.iter().map(|peer| format!("{} ({})", peer.name, peer.urls.join(",")).trim_start().to_owned());
     check(&names.zip(seen).collect::<Vec<_>>(), options.others_are_gone)

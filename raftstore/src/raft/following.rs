@@ -1,4 +1,4 @@
-//! Whether a leader is followed still: asked of the voters themselves, before reads are answered.
+//! Whether a leader is followed still: asked of the voters themselves, before reads are served.
 //!
 //! A voter that has the leader's vote has voted for nobody after it. When a quorum says so after a read was asked for,
 //! no other leader had a quorum before; so whatever was committed till then, this leader knows of (Ongaro, "Consensus:
@@ -6,7 +6,7 @@
 //!
 //! openraft asks, too, by the acknowledgements of what it sends after the question. It takes those of older entries for
 //! them where they come late (0.10.0-alpha.37, `InflightAppendQueue::drain_acked`): a leader that had been cut off and
-//! replaced answered reads when the cut ended.
+//! replaced served reads when the cut ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

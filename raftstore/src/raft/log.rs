@@ -54,7 +54,7 @@ struct Tail {
     /// The last entries, if they were acknowledged and not given to the writer: see [`renewals`].
     deferred: Vec<Entry>,
     /// The last membership that was appended has other members. It counts before openraft's metrics tell of it.
-    has_company: bool,
+    has_other_writers: bool,
 }
 
 fn runs_of<'a>(entries: impl Iterator<Item = &'a Entry>) -> io::Result<Vec<Run>> {
@@ -347,7 +347,7 @@ impl Tail {
     fn may_defer(&self, entries: &[Entry], written: u64) -> bool {
         let first = self.deferred.first().or(entries.first());
         first.is_some_and(|first| first.index() == written + 1)
-            && !self.has_company
+            && !self.has_other_writers
             && self.deferred.len() + entries.len() <= renewals::MAX_DEFERRED
             && entries.iter().all(renewals::is_renewal)
     }
@@ -358,7 +358,7 @@ impl Tail {
 
     fn push(&mut self, entry: Entry) {
         if let Payload::Membership(membership) = &entry.payload {
-            self.has_company = membership.nodes().count() > 1;
+            self.has_other_writers = membership.nodes().count() > 1;
         }
         self.bytes += weight(&entry);
         self.last = Some(entry.log_id);

@@ -27,8 +27,8 @@ use crate::journal::Journal;
 
 /// More than this in one frame would only make the first of it wait.
 const MAX_FRAME_BYTES: usize = 4 << 20;
-/// Free space is looked at after this time, or after an eighth of the reserve was written.
-const LOOK_AT_SPACE: Duration = Duration::from_millis(20);
+/// Free space is measured after this time, or after an eighth of the reserve was written.
+const CHECK_SPACE_EVERY: Duration = Duration::from_millis(20);
 /// Entries up to this many bytes share a run, which is read as a whole.
 pub const RUN_BYTES: usize = 256 << 10;
 /// A disk that takes longer is not waited for by the thread that serves everybody.
@@ -119,7 +119,7 @@ struct Writer {
     journal: Journal,
     progress: Arc<Progress>,
     space: Option<Space>,
-    looked_at_space: Option<Instant>,
+    space_checked: Option<Instant>,
     /// Bytes written since then.
     unlooked: u64,
     /// When a write last took the disk longer than [`QUICK`].
@@ -128,7 +128,7 @@ struct Writer {
     failed: Option<String>,
 }
 
-/// Where free space is looked for.
+/// Where free space is measured.
 struct Space {
     directory: File,
     path: PathBuf,
@@ -209,7 +209,7 @@ impl LogWriter {
 
 impl Shared {
     fn run(&self, queue: &mpsc::Receiver<Job>) {
-        self.writer.lock().look_at_space();
+        self.writer.lock().check_space();
         let mut waiting = None;
         while let Some(first) = waiting.take().or_else(|| self.next(queue)) {
             let mut writer = self.writer.lock();
@@ -255,8 +255,8 @@ impl Shared {
 
 impl Writer {
     fn new(journal: Journal, progress: Arc<Progress>, space: Option<Space>) -> Self {
-        let (looked_at_space, was_slow) = (None, None);
-        Self { journal, progress, space, looked_at_space, unlooked: 0, was_slow, failed: None }
+        let (space_checked, was_slow) = (None, None);
+        Self { journal, progress, space, space_checked, unlooked: 0, was_slow, failed: None }
     }
 
     fn is_quick(&self) -> bool {
@@ -338,7 +338,7 @@ impl Writer {
             // Whoever asked may have gone.
             let _ = done.send(response());
         }
-        self.look_at_space();
+        self.check_space();
     }
 
     /// Mostly one frame; more if one job brought more than a frame should hold.
@@ -378,13 +378,13 @@ impl Writer {
         Ok(())
     }
 
-    fn look_at_space(&mut self) {
+    fn check_space(&mut self) {
         let Some(Space { directory, path, reserve }) = &self.space else { return };
-        let is_recent = self.looked_at_space.is_some_and(|looked| looked.elapsed() < LOOK_AT_SPACE);
+        let is_recent = self.space_checked.is_some_and(|looked| looked.elapsed() < CHECK_SPACE_EVERY);
         if is_recent && self.unlooked < *reserve / 8 {
             return;
         }
-        self.looked_at_space = Some(Instant::now());
+        self.space_checked = Some(Instant::now());
         self.unlooked = 0;
         let free = free_space(directory).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot tell the free space of the disk");
@@ -513,10 +513,10 @@ mod tests {
         }
         assert_eq!(progress.written.load(Ordering::Acquire), 4);
 
-        // With company, and after the disk was slow, it is always the thread's.
-        let company = [progress.lone_writes.enter(), progress.lone_writes.enter()];
+        // With concurrent writers, and after the disk was slow, it is always the thread's.
+        let others = [progress.lone_writes.enter(), progress.lone_writes.enter()];
         assert!(shared.do_at_once(append(5).0).is_some());
-        drop(company);
+        drop(others);
         shared.writer.lock().was_slow = Some(Instant::now());
         assert!(shared.do_at_once(append(5).0).is_some());
     }

@@ -24,8 +24,8 @@ use super::types::{LogId, Outcome, Payload, Peer, SnapshotMeta, StoredMembership
 use super::watch;
 use crate::disk::{self, Batch, Damage, NextState, States, Storage};
 use crate::failpoints::{Point, reached};
+use crate::hub::Hub;
 use crate::mvcc::{Compaction, State, Verifier, Writer};
-use crate::watch::Hub;
 
 /// Commands that are applied as one batch at most.
 const APPLY_TOGETHER: usize = 256;
@@ -58,9 +58,8 @@ impl WriterPermit<'_> {
         self.writer.state()
     }
 
-    /// From now on events carry the previous value, or no longer do.
-    pub fn set_with_previous(&mut self, with_previous: bool) {
-        self.writer.with_previous = with_previous;
+    pub fn writer(&mut self) -> &mut Writer {
+        &mut self.writer
     }
 
     /// Makes everything that was applied durable-to-be and visible, and wakes whom it concerns.

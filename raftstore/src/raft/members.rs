@@ -15,7 +15,7 @@ use super::types::{Peer, TypeConfig};
 use crate::rejection::Rejection;
 
 /// How long it may take to see what is committed, for one who asks whether it is known.
-const LOOK: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_secs(2);
 
 type Failed = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
@@ -45,7 +45,7 @@ impl Consensus {
             return Some(true);
         }
         // What is committed may not have come here yet.
-        let passed = tokio::time::timeout(LOOK, self.read_barrier()).await;
+        let passed = tokio::time::timeout(POLL, self.read_barrier()).await;
         matches!(passed, Ok(Ok(()))).then(has_taken_part)
     }
 
@@ -163,7 +163,7 @@ impl Consensus {
         let mut changes = Vec::new();
         for (id, peer, is_learner) in &lost {
             let mut client = self.dialer().client(peer)?;
-            let identified = tokio::time::timeout(LOOK, client.identify(wire::IdentifyRequest { asker: 0 })).await;
+            let identified = tokio::time::timeout(POLL, client.identify(wire::IdentifyRequest { asker: 0 })).await;
             if identified.is_ok_and(|response| response.is_ok_and(|response| !response.get_ref().is_young)) {
                 return Err(Status::aborted(format!("a member with data runs at {}", peer.urls.join(","))));
             }

@@ -5,13 +5,10 @@
 
 mod codec;
 mod consensus;
-mod departure;
-mod entrance;
 mod erasure;
 mod following;
-mod forward;
 mod gate;
-mod guards;
+pub(crate) mod leases;
 mod log;
 mod log_writer;
 mod lone_writes;
@@ -33,18 +30,18 @@ use crate::simulation::watch;
 /// simulation has a channel that wakes them in the order of their asking.
 #[cfg(not(test))]
 use tokio::sync::watch;
+pub use types::PeerChannel;
 
 #[cfg(test)]
 pub use codec::{entry_to_wire, vote_to_wire};
 pub use consensus::{Consensus, Settings};
-pub use entrance::Entrance;
 pub use log::Log;
 #[cfg(test)]
 pub use log_writer::LogWriter;
-pub use machine::{Machine, WriterPermit};
+pub use machine::Machine;
 #[cfg(test)]
 pub use network::Connect;
-pub use network::{Dialer, MAX_PEER_MESSAGE, PeerChannel, PeerTls};
+pub use network::{Dialer, MAX_PEER_MESSAGE, PeerTls};
 pub use peer_service::PeerService;
 pub use renewals::skip_revisions;
 pub use snapshot::{FORMAT as SNAPSHOT_FORMAT, Pinned};

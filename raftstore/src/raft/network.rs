@@ -26,19 +26,17 @@ use prost::Message as _;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tonic::body::Body;
-use tonic::codegen::http;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use super::codec::{self, log_id_to_wire, vote_to_wire};
-use super::guards::with_own_commit;
 use super::machine::MachineSnapshot;
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_sender;
-use super::types::{Peer, TypeConfig, Vote};
+use super::types::{Peer, PeerChannel, TypeConfig, Vote};
+use crate::failpoints::{Bug, planted};
 use crate::metrics::{self, PEER_FAILURES, PEER_SENT};
 
 /// A request to a peer is one decoded message; a batch of entries may hold several of the largest requests.
@@ -48,9 +46,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 
 /// What connections to https:// peers are made with.
 pub type PeerTls = Arc<rustls::ClientConfig>;
-
-/// What carries requests to one peer and its responses back.
-pub type PeerChannel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 /// Where peers are found by their URLs: the network, or a simulated one.
 pub trait Connect: Send + Sync + 'static {
@@ -350,8 +345,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             format: snapshot::FORMAT,
             ticket: 0,
         };
-        let picture = self.dialer.transfers.fetch_add(1, Ordering::Relaxed);
-        let sending = snapshot_sender::send(client, head, snapshot.snapshot, picture);
+        let transfer = self.dialer.transfers.fetch_add(1, Ordering::Relaxed);
+        let sending = snapshot_sender::send(client, head, snapshot.snapshot, transfer);
         let response = tokio::select! {
             biased;
             response = sending => response.map_err(unreachable)?,
@@ -382,9 +377,19 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     }
 }
 
+/// The first of the guards that `consensus::guards` describes. A commit of the sender's own term
+/// is an entry of its own log. Earlier ones are committed with its first entry.
+pub(super) fn with_own_commit(mut request: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
+    if !planted(Bug::UnguardedRaft) {
+        request.leader_commit.take_if(|commit| commit.leader_id.term != request.vote.leader_id.term);
+    }
+    request
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::AtomicU32;
+    use tonic::body::Body;
 
     use super::*;
 

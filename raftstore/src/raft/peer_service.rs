@@ -13,13 +13,12 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::codec::{self, log_id_to_wire, vote_to_wire};
 use super::consensus::Consensus;
-use super::guards::with_own_commit;
+use super::leases::Leases;
 use super::machine::MachineSnapshot;
-use super::network::MAX_PEER_MESSAGE;
+use super::network::{MAX_PEER_MESSAGE, with_own_commit};
 use super::snapshot::{self, SnapshotData};
 use super::snapshot_receiver::{SnapshotReceiver, stopped};
 use super::types::{Command, Peer, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::leases::Leases;
 
 pub struct PeerService {
     consensus: Arc<Consensus>,
@@ -149,7 +148,7 @@ impl Raft for PeerService {
         let ask = self.vote_request(request.into_inner())?;
         let response = self.consensus.raft.pre_vote(ask).await.map_err(stopped)?;
         if !response.vote_granted {
-            self.consensus.look_at_the_leader();
+            self.consensus.probe_the_leader();
         }
         Ok(Response::new(vote_response(&response)))
     }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::machine::RaftHandle;
 use super::types::{Command, TypeConfig};
 
-/// What waits at most; who comes then waits for a place.
+/// What waits at most; who comes then waits for a slot.
 const QUEUE: usize = 4096;
 
 pub type Responder = ProgressResponder<TypeConfig, ClientWriteResult<TypeConfig>>;

@@ -113,10 +113,10 @@ impl SnapshotReceiver {
     }
 
     /// Takes the right to send from whoever has it, and tells how many records of this snapshot are here.
-    pub async fn begin(&self, sender: wire::Vote, picture: u64) -> Result<wire::BeginSnapshotResponse, Status> {
+    pub async fn begin(&self, sender: wire::Vote, transfer: u64) -> Result<wire::BeginSnapshotResponse, Status> {
         let mut incoming = self.incoming.lock().await;
         incoming.ticket += 1;
-        let another = incoming.parts.take_if(|parts| snapshot_of(&parts.receipt) != (Some(sender), picture));
+        let another = incoming.parts.take_if(|parts| snapshot_of(&parts.receipt) != (Some(sender), transfer));
         if let Some(another) = another {
             another.give_up();
         }
@@ -128,7 +128,7 @@ impl SnapshotReceiver {
             None => {
                 let next = self.machine.begin_state().map_err(stopped)?;
                 self.machine.keep_state(&next).map_err(stopped)?;
-                let receipt = wire::SnapshotReceipt { vote: Some(sender), picture, ..Default::default() };
+                let receipt = wire::SnapshotReceipt { vote: Some(sender), picture: transfer, ..Default::default() };
                 incoming.parts = Some(Parts { next, receipt });
                 0
             }
@@ -223,8 +223,8 @@ mod tests {
     use super::*;
     use crate::disk::memory::MemoryStates;
     use crate::disk::{DataDirectory, Identity, StateDirectory};
+    use crate::hub::Hub;
     use crate::journal::power::seeded;
-    use crate::watch::Hub;
 
     fn chunk(keys: &[&'static str], end: bool) -> wire::SnapshotChunk {
         let record = |key: &&'static str| wire::Record { key: (*key).into(), value: "v".into() };
@@ -275,8 +275,8 @@ mod tests {
         SnapshotReceiver::new(Arc::new(Machine::open(states, Arc::<Hub>::default()).expect("a machine")))
     }
 
-    async fn received(receiver: &SnapshotReceiver, sender: wire::Vote, picture: u64) -> u64 {
-        receiver.begin(sender, picture).await.expect("begun").records
+    async fn received(receiver: &SnapshotReceiver, sender: wire::Vote, transfer: u64) -> u64 {
+        receiver.begin(sender, transfer).await.expect("begun").records
     }
 
     /// How many states are on the disk: the one in use, and those that were begun.
@@ -308,13 +308,13 @@ mod tests {
     #[tokio::test]
     async fn another_snapshot_begins_anew_after_a_restart_too() {
         let root = tempfile::tempdir().expect("a directory");
-        for (sender, picture) in [(LEADER, 5), (wire::Vote { term: 2, ..LEADER }, 4)] {
+        for (sender, transfer) in [(LEADER, 5), (wire::Vote { term: 2, ..LEADER }, 4)] {
             let receiver = life(root.path());
             received(&receiver, LEADER, 4).await;
             receiver.take(1, chunk(&["a", "b"], false)).await.expect("taken");
             drop(receiver);
             let receiver = life(root.path());
-            assert_eq!(received(&receiver, sender, picture).await, 0);
+            assert_eq!(received(&receiver, sender, transfer).await, 0);
             assert_eq!(states(root.path()), 2, "of the other one nothing is left");
         }
     }

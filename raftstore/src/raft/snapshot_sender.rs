@@ -8,9 +8,9 @@ use keelson_wire::raft::raft_client::RaftClient;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::network::PeerChannel;
 use super::off_thread;
 use super::snapshot::{Pinned, SnapshotData};
+use super::types::PeerChannel;
 
 /// In the tests a small state is many chunks, too.
 const CHUNK: usize = if cfg!(test) { 1 << 10 } else { 512 << 10 };
@@ -22,15 +22,19 @@ const VAIN_ATTEMPTS: u32 = 10;
 /// it is waited for. Another snapshot would begin anew. The snapshot's records stay on this disk meanwhile.
 const AWAY: Duration = Duration::from_secs(60);
 
-/// Sends the snapshot that `head` describes until it is installed. `picture` is its number, once used in this process.
+/// Sends the snapshot that `head` describes until it is installed. `transfer` is its number, once used in this process.
 pub async fn send(
     mut client: RaftClient<PeerChannel>,
     head: wire::SnapshotHead,
     data: SnapshotData,
-    picture: u64,
+    transfer: u64,
 ) -> Result<wire::SnapshotResponse, Status> {
-    let request =
-        wire::BeginSnapshotRequest { cluster_id: head.cluster_id, target: head.target, vote: head.vote, picture };
+    let request = wire::BeginSnapshotRequest {
+        cluster_id: head.cluster_id,
+        target: head.target,
+        vote: head.vote,
+        picture: transfer,
+    };
     let mut reached = 0;
     let mut vain = 0;
     let mut heard = None;
@@ -59,7 +63,7 @@ pub async fn send(
     }
 }
 
-/// Nobody answers there, or nobody who could tell.
+/// Nobody responds there, or nobody who could tell.
 fn is_away(rejection: &Status) -> bool {
     matches!(rejection.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
 }

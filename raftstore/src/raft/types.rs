@@ -7,6 +7,10 @@ use bytes::Bytes;
 use keelson_wire::raft as wire;
 use prost::Message as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http;
+use tower::util::BoxCloneSyncService;
 
 openraft::declare_raft_types!(
     pub TypeConfig:
@@ -104,6 +108,9 @@ impl<'de> Deserialize<'de> for Outcome {
         wire::Outcome::decode(encoded.as_slice()).map(Self).map_err(serde::de::Error::custom)
     }
 }
+
+/// What carries requests to one peer and its responses back.
+pub type PeerChannel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 #[cfg(test)]
 mod tests {

@@ -8,9 +8,9 @@ use keelson_wire::raft as wire;
 
 use super::record::Member;
 use crate::disk::{self, DataDirectory, Identity, NextState, StateDirectory};
+use crate::hub::Hub;
 use crate::journal::Journal;
 use crate::raft::Machine;
-use crate::watch::Hub;
 
 /// Why a member cannot start on its directory.
 #[derive(Debug)]

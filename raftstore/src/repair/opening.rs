@@ -16,9 +16,10 @@ use super::{copy, replacement};
 use crate::Error;
 use crate::bootstrap::{self, Beginning};
 use crate::disk::{DataDirectory, Identity};
+use crate::listeners::Entrance;
 use crate::novelty::{self, Wiped};
 use crate::options::Options;
-use crate::raft::{Dialer, Entrance, Log, Machine, Peer, PeerTls, off_thread};
+use crate::raft::{Dialer, Log, Machine, Peer, PeerTls, off_thread};
 
 /// The process ends after so long without the others. The next one examines the directory anew: its disk may have been mounted.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);

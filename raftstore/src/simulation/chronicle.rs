@@ -39,7 +39,7 @@ fn is_alive(kv: &KeyValue) -> bool {
 
 impl Chronicle {
     /// Takes in what a member has applied that nobody had before it.
-    pub fn look(&mut self, state: &State) -> Result<(), String> {
+    pub fn observe(&mut self, state: &State) -> Result<(), String> {
         self.compacted = self.compacted.max(state.compacted);
         if state.revision <= self.revision {
             return Ok(());

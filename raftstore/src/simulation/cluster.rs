@@ -183,7 +183,7 @@ impl Cluster {
         let requests = process.requests();
         if let Some(requests) = requests.as_ref().filter(|_| member.disk.is_off()) {
             // Nobody else may have seen what it has told its watches.
-            self.evidence.chronicle.look(&requests.machine().state())?;
+            self.evidence.chronicle.observe(&requests.machine().state())?;
         }
         if member.disk.is_off() {
             self.net().say(&format!("the power of member {id} failed at a write"));
@@ -195,17 +195,17 @@ impl Cluster {
             return Err(format!("member {id} does not start: {cause}"));
         }
         match requests {
-            Some(requests) => self.look(&requests, now),
+            Some(requests) => self.observe(&requests, now),
             None => Ok(()),
         }
     }
 
-    /// Looks at a member, and then at what its clients were told.
-    fn look(&mut self, requests: &Requests, now: u64) -> Outcome {
+    /// Observes a member, and then at what its clients were told.
+    fn observe(&mut self, requests: &Requests, now: u64) -> Outcome {
         let Surroundings { history, net, .. } = &self.surroundings;
         let terms = self.evidence.terms();
         // Nothing is waited for but memory.
-        futures::executor::block_on(self.evidence.look(requests.consensus(), now, history))?;
+        futures::executor::block_on(self.evidence.observe(requests.consensus(), now, history))?;
         if self.evidence.terms() > terms {
             net.say(&format!("member {} leads: {:?}", requests.consensus().id(), requests.consensus().leadership()));
         }

@@ -137,8 +137,8 @@ impl Evidence {
         }
     }
 
-    /// Looks at a member; called after each of its steps.
-    pub async fn look(&mut self, consensus: &Consensus, now: u64, history: &SharedHistory) -> Outcome {
+    /// Observes a member; called after each of its steps.
+    pub async fn observe(&mut self, consensus: &Consensus, now: u64, history: &SharedHistory) -> Outcome {
         let id = consensus.id();
         if let Some(cause) = consensus.failure() {
             return Err(format!("member {id} cannot go on: {cause}"));
@@ -158,7 +158,7 @@ impl Evidence {
         self.compare_entries(consensus, compared..applied, now, history).await?;
         self.compared.insert(id, applied);
         let state = consensus.machine().state();
-        self.chronicle.look(&state).map_err(|what| format!("member {id}: {what}"))?;
+        self.chronicle.observe(&state).map_err(|what| format!("member {id}: {what}"))?;
         let digest = state_digest(&state).map_err(|what| format!("member {id}: {what}"))?;
         let at = state.applied_index();
         let (known, other) = *self.states.entry(at).or_insert((digest, id));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use keelson_process::supervision::Role;
+use keelson_process::supervision::Actor;
 use openraft::RaftLogReader as _;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -22,13 +22,13 @@ use super::evidence::{Evidence, SharedHistory};
 use super::net::{Id, Net, Server};
 use crate::disk::memory::MemoryStates;
 use crate::housekeeping::{Housekeeper, Retention};
+use crate::hub::Hub;
 use crate::journal::Journal;
 use crate::journal::power::PowerDirectory;
-use crate::leases::{Expirer, Leases};
 use crate::listeners::Requests;
 use crate::mvcc::Limits;
+use crate::raft::leases::{Expirer, Leases};
 use crate::raft::{Consensus, Dialer, Log, LogWriter, Machine, Peer, PeerService, Settings, vote_to_wire};
-use crate::watch::Hub;
 
 /// Small, so that there are many and they come and go.
 const SEGMENT_BYTES: u64 = 16 << 10;
@@ -36,7 +36,7 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 const KEPT_ENTRIES: u64 = 10;
 /// As few, so that the log is purged again and again.
 const CHECKPOINT_ENTRIES: u64 = 40;
-/// Of the roles: leases are looked after as often as in a member.
+/// Of the actors: leases are checked as often as in a member.
 const TURN: Duration = Duration::from_millis(500);
 const CLUSTER: u64 = 0x5eed;
 const CLIENTS: u64 = 2;
@@ -228,7 +228,7 @@ async fn begin(
 }
 
 /// A role of a member, at its pace.
-async fn play(mut role: impl Role<Mail = ()>) {
+async fn play(mut role: impl Actor<Mail = ()>) {
     loop {
         tokio::time::sleep(TURN).await;
         // What fails here fails the member, and that is looked for.

@@ -126,8 +126,8 @@ impl Net {
         state.trace.say(now, line);
     }
 
-    pub fn trace<T>(&self, look: impl FnOnce(&Trace) -> T) -> T {
-        look(&self.0.lock().trace)
+    pub fn trace<T>(&self, observe: impl FnOnce(&Trace) -> T) -> T {
+        observe(&self.0.lock().trace)
     }
 
     pub fn set_weather(&self, weather: Weather) {

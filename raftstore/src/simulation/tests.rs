@@ -130,7 +130,7 @@ fn what_one_leader_decided_does_not_reach_the_next() {
 #[test]
 fn a_leader_that_was_replaced_behind_a_cut_serves_no_read() {
     let mut replaced = 0;
-    // The first eight did, by openraft's own look at who follows.
+    // The first eight did, by openraft's own check of who follows.
     for seed in [15, 18, 26, 41, 56, 64, 65, 73, 0, 1] {
         seed_chance(seed);
         let mut cluster = Cluster::new(Plan { members: 3, ..Plan::of(seed) });
@@ -208,7 +208,7 @@ fn a_forgotten_vote_is_found() {
     assert!(violation.what.contains("forgot its vote"), "{violation}");
 }
 
-/// Without a look at the votes: by what comes of it.
+/// Without reading the votes: by what comes of it.
 #[test]
 fn what_comes_of_a_forgotten_vote_is_found() {
     let violation = found(Bug::LostVote, false, 8..24).expect("it is found");

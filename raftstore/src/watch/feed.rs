@@ -7,9 +7,9 @@ use keelson_wire::mvccpb::event::EventType;
 use keelson_wire::mvccpb::{Event, KeyValue};
 use prost::Message as _;
 
-use super::hub::{Hub, Taken};
 use crate::disk;
 use crate::failpoints::{Bug, planted};
+use crate::hub::{Hub, Taken};
 use crate::mvcc::{Change, ChangeEvent, Key, KeyRange, State, Values as _, state_records};
 
 /// What a watch asked for, and how far it is.

@@ -6,11 +6,8 @@
 //! the history that it still needs is compacted, or when nobody takes its responses.
 
 mod feed;
-mod hub;
-mod interest;
 mod responses;
 mod stream;
 
-pub use hub::Hub;
 pub use responses::{ResponseStream, channel as response_channel};
 pub use stream::{Settings, WatchStream};

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 use tonic::Status;
 
-/// Answers that wait for the client's HTTP/2 window; the stream waits beyond that.
+/// Responses that wait for the client's HTTP/2 window; the stream waits beyond that.
 const WAITING: usize = 4;
 
 type Delivery = Result<WatchResponse, Status>;
@@ -35,7 +35,7 @@ enum Taken {
     GivenUp(Option<Status>),
 }
 
-/// Nobody takes answers any more.
+/// Nobody takes responses any more.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Closed {
     /// The client has gone.

@@ -16,9 +16,9 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::feed::{Watcher, changes};
-use super::hub::Bell;
-use super::interest::Interest;
 use super::responses::{Closed, Responses};
+use crate::hub::Bell;
+use crate::hub::interest::Interest;
 use crate::mvcc::{KeyRange, MAX_RESPONSE_HINT, State};
 use crate::raft::Machine;
 use crate::rejection::Rejection;
@@ -188,7 +188,7 @@ impl WatchStream {
         watcher.set_filters(request.filters());
         let (now, compacted) = {
             let mut permit = self.machine.permit();
-            self.machine.hub().register(&mut permit, self.id, &watcher.range, watcher.prev_kv);
+            self.machine.hub().register(permit.writer(), self.id, &watcher.range, watcher.prev_kv);
             (permit.state().revision, permit.state().compacted)
         };
         let start = request.start_revision;
@@ -236,7 +236,7 @@ impl WatchStream {
         self.behind.remove(&watch_id);
         self.interest.remove(&watcher.range, watch_id);
         let mut permit = self.machine.permit();
-        self.machine.hub().deregister(&mut permit, self.id, &watcher.range, watcher.prev_kv);
+        self.machine.hub().deregister(permit.writer(), self.id, &watcher.range, watcher.prev_kv);
         true
     }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -155,7 +156,7 @@ async fn a_flood_of_connections_is_turned_away_and_costs_the_store_no_file() {
     for _ in 0..400 {
         let mut stream = TcpStream::connect(client_address(member)).await.expect("the kernel takes it");
         let said = stream.write_all(&[PREFACE, SETTINGS].concat()).await;
-        // Who has a place is answered: by settings.
+        // A connection that has a slot gets SETTINGS.
         let mut heard = [0; 9];
         match (said, stream.read_exact(&mut heard).await) {
             (Ok(()), Ok(_)) => flood.push(stream),
@@ -169,7 +170,7 @@ async fn a_flood_of_connections_is_turned_away_and_costs_the_store_no_file() {
         kv.put(put(&format!("k{number}"), vec![b'v'; 1_000_000])).await.expect("it takes what its clients bring");
     }
     drop(flood);
-    crate::harness_wait(|| async {
+    eventually("a read", async || {
         let channel = tonic::transport::Endpoint::from_shared(member.client_url()).expect("a URL").connect().await;
         match channel {
             Ok(channel) => KvClient::new(channel)

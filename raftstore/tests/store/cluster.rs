@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use raftstore::disk::{SledStorage, Storage as _};
 use tokio::sync::Mutex;
@@ -55,7 +56,7 @@ async fn killed_leaders_lose_nothing_that_was_acknowledged() {
         let leader = cluster.leader().await;
         cluster.members[leader].kill();
         // The two that are left go on.
-        crate::harness_wait(|| async { total(&*acknowledged.lock().await) > before + 20 }).await;
+        eventually("more writes", async || total(&*acknowledged.lock().await) > before + 20).await;
         cluster.members[leader].start();
         cluster.members[leader].kv().await;
     }
@@ -77,7 +78,7 @@ async fn killed_leaders_lose_nothing_that_was_acknowledged() {
 }
 
 /// Entries that a leader sent on before its own disk had them are lost to it and not to the others: it must not use
-/// their places again under the same term.
+/// their positions again under the same term.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_killed_together_agree_again_in_a_new_term() {
     let mut cluster = Cluster::started(3);
@@ -97,7 +98,7 @@ async fn members_killed_together_agree_again_in_a_new_term() {
             let of_round = acknowledged.iter().filter(|(key, _)| key.starts_with(&format!("round{round}")));
             of_round.map(|(_, number)| *number).sum::<u64>()
         };
-        crate::harness_wait(|| async { own(&*acknowledged.lock().await) > 60 }).await;
+        eventually("more writes", async || own(&*acknowledged.lock().await) > 60).await;
         cluster.members.iter_mut().for_each(Member::kill);
         stop.store(true, Ordering::Release);
         for writer in writers {
@@ -166,9 +167,8 @@ async fn leases_survive_a_change_of_leader_and_end_after_it() {
     cluster.members[leader].kill();
     let other = cluster.leader().await;
     let mut kv = cluster.members[other].kv().await;
-    crate::harness_wait(|| {
-        let mut kv = kv.clone();
-        async move { kv.range(get("leased")).await.is_ok_and(|found| found.into_inner().count == 0) }
+    eventually("the lease ends", async || {
+        kv.range(get("leased")).await.is_ok_and(|found| found.into_inner().count == 0)
     })
     .await;
     assert_eq!(kv.range(get("leased")).await.expect("read").into_inner().count, 0);
@@ -190,7 +190,7 @@ async fn adds_one_that_needs_a_snapshot(
     for number in 0..300 {
         kv.put(put(&format!("key{number:03}"), vec![b'v'; bytes])).await.expect("put");
     }
-    crate::harness_wait(|| async {
+    eventually("the joiner is a voter", async || {
         Member::metric(metrics, "keelson_raftstore_log_purged").await.is_some_and(|index| index > 0.0)
     })
     .await;
@@ -207,16 +207,13 @@ async fn adds_one_that_needs_a_snapshot(
 
 /// Waits until the member has the 300 values.
 async fn has_all(joiner: &Member, bytes: usize) {
-    let joined = joiner.kv().await;
+    let mut joined = joiner.kv().await;
     let read = etcd::RangeRequest { serializable: true, ..prefix("key") };
-    crate::harness_wait(|| {
-        let (mut kv, read) = (joined.clone(), read.clone());
-        async move {
-            kv.range(read).await.is_ok_and(|found| {
-                let kvs = found.into_inner().kvs;
-                kvs.len() == 300 && kvs.iter().all(|pair| pair.value.len() == bytes)
-            })
-        }
+    eventually("the joiner has all keys", async || {
+        joined.range(read.clone()).await.is_ok_and(|found| {
+            let kvs = found.into_inner().kvs;
+            kvs.len() == 300 && kvs.iter().all(|pair| pair.value.len() == bytes)
+        })
     })
     .await;
 }
@@ -242,16 +239,12 @@ async fn a_member_joins_by_snapshot_and_a_member_leaves() {
     let mut members = etcd::cluster_client::ClusterClient::new(cluster.members[0].channel().await);
     members.member_promote(etcd::MemberPromoteRequest { id }).await.expect("promoted");
     joiner.kv().await.put(put("from-the-new-one", "x")).await.expect("put");
-    let (list, id_of_joiner) = (members.clone(), id);
     // It tells the others its name when it has been let in.
-    crate::harness_wait(|| {
-        let mut members = list.clone();
-        async move {
-            let listed = members.member_list(etcd::MemberListRequest { linearizable: true }).await.expect("listed");
-            let listed = listed.into_inner().members;
-            assert_eq!(listed.iter().filter(|member| !member.is_learner).count(), 2);
-            listed.iter().any(|member| member.id == id_of_joiner && member.name == "joiner")
-        }
+    eventually("the joiner is a voter", async || {
+        let listed = members.member_list(etcd::MemberListRequest { linearizable: true }).await.expect("listed");
+        let listed = listed.into_inner().members;
+        assert_eq!(listed.iter().filter(|member| !member.is_learner).count(), 2);
+        listed.iter().any(|member| member.id == id && member.name == "joiner")
     })
     .await;
     members.member_remove(etcd::MemberRemoveRequest { id }).await.expect("removed");
@@ -350,7 +343,7 @@ async fn a_snapshot_goes_on_where_its_receiver_was_killed() {
     })
     .await;
     let received = joiner.data_dir.join("state-3");
-    crate::harness_wait(|| async { recoverable_bytes(&received) > Some(3 << 20) }).await;
+    eventually("a part of the snapshot arrives", async || recoverable_bytes(&received) > Some(3 << 20)).await;
     joiner.kill();
     let before = gate.carried.load(Ordering::Acquire);
     // Whoever sends to a member that is away waits for it.
@@ -402,7 +395,8 @@ async fn a_founding_member_that_lost_its_data_is_told_from_one_that_is_late() {
         let list = members.member_list(etcd::MemberListRequest { linearizable: true }).await.expect("a list");
         list.into_inner().members
     };
-    crate::harness_wait(|| async { lists().await.iter().all(|member| !member.client_ur_ls.is_empty()) }).await;
+    eventually("all members are named", async || lists().await.iter().all(|member| !member.client_ur_ls.is_empty()))
+        .await;
 
     cluster.members[2].kill();
     let data = cluster.members[2].data_dir.clone();
@@ -411,7 +405,8 @@ async fn a_founding_member_that_lost_its_data_is_told_from_one_that_is_late() {
     // It knows so by the word of one that has no quorum, and can do nothing without one.
     cluster.members[0].kill();
     cluster.members[2].start();
-    crate::harness_wait(|| async { cluster.members[2].log().contains("has taken part before") }).await;
+    eventually("the member notices its loss", async || cluster.members[2].log().contains("has taken part before"))
+        .await;
     cluster.members[2].kill();
     std::fs::remove_dir_all(&data).expect("its record");
     cluster.members[0].start();
@@ -428,12 +423,13 @@ async fn a_founding_member_that_lost_its_data_is_told_from_one_that_is_late() {
     assert_eq!(kept.kvs[0].value, "v");
 
     // And one that has joined is told from a new one, too.
-    crate::harness_wait(|| async { lists().await.iter().all(|member| !member.client_ur_ls.is_empty()) }).await;
+    eventually("all members are named", async || lists().await.iter().all(|member| !member.client_ur_ls.is_empty()))
+        .await;
     cluster.members[2].kill();
     std::fs::remove_dir_all(&data).expect("its data");
     let before = lists().await.into_iter().find(|member| member.name == "m3").expect("it is listed");
     cluster.members[2].start();
-    crate::harness_wait(|| async { cluster.members[2].log().contains("has repaired itself") }).await;
+    eventually("the repair", async || cluster.members[2].log().contains("has repaired itself")).await;
     assert!(lists().await.iter().all(|member| member.id != before.id));
 }
 

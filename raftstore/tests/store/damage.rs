@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -17,7 +18,6 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::harness::{Cluster, Member, own_port, prefix, put};
-use crate::harness_wait;
 
 const KEYS: usize = 300;
 
@@ -38,12 +38,14 @@ async fn filled(members: usize) -> Cluster {
     let mut kv = cluster.members[0].kv().await;
     let stored = |number: usize| {
         let kv = &kv;
-        harness_wait(move || async move { kv.clone().put(put(&format!("/k{number:03}"), value(number))).await.is_ok() })
+        eventually("a put", async move || kv.clone().put(put(&format!("/k{number:03}"), value(number))).await.is_ok())
     };
     futures::future::join_all((0..KEYS).map(stored)).await;
     for index in 0..members {
-        harness_wait(|| async { Member::metric(metrics(index), "keelson_raftstore_log_purged").await > Some(0.0) })
-            .await;
+        eventually("the log is purged", async || {
+            Member::metric(metrics(index), "keelson_raftstore_log_purged").await > Some(0.0)
+        })
+        .await;
     }
     kv.put(put("last", "acknowledged")).await.expect("put");
     cluster
@@ -51,7 +53,7 @@ async fn filled(members: usize) -> Cluster {
 
 async fn assert_whole(member: &Member) {
     let kv = member.kv().await;
-    harness_wait(|| async { kv.clone().range(prefix("last")).await.is_ok() }).await;
+    eventually("a read", async || kv.clone().range(prefix("last")).await.is_ok()).await;
     let found = kv.clone().range(prefix("/k")).await.expect("read").into_inner().kvs;
     assert!(found.iter().map(|pair| pair.value.to_vec()).eq((0..KEYS).map(value)), "{} keys", found.len());
     assert_eq!(kv.clone().range(prefix("last")).await.expect("read").into_inner().count, 1);
@@ -65,7 +67,7 @@ async fn voters(member: &Member) -> BTreeMap<String, u64> {
 }
 
 async fn repaired(member: &Member) {
-    harness_wait(|| async { member.log().contains("this member has repaired itself") }).await;
+    eventually("the repair", async || member.log().contains("this member has repaired itself")).await;
     assert_whole(member).await;
     member.clear_log();
 }
@@ -218,7 +220,7 @@ async fn damaged_data_stays_until_its_replacement_has_caught_up() {
     let port = member.peer_port;
     (member.proxy, member.peer_port) = (Some(member.peer_address()), own_port());
     member.start();
-    harness_wait(|| async { member.log().contains(" starting ") }).await;
+    eventually("the start", async || member.log().contains(" starting ")).await;
     member.kill();
     for (file, bytes) in found {
         let kept = aside.join(file.strip_prefix(&member.data_dir).expect("below it"));
@@ -267,11 +269,11 @@ async fn a_follower_that_went_back_in_time_with_its_record_catches_up() {
     cluster.members[follower].kill();
     copy(&cluster.members[follower].data_dir, &old_copy);
     let kv = cluster.members[leader].kv().await;
-    harness_wait(|| async { kv.clone().put(put("later", "acknowledged")).await.is_ok() }).await;
+    eventually("a put", async || kv.clone().put(put("later", "acknowledged")).await.is_ok()).await;
     for _ in 0..2 {
         cluster.members[follower].start();
         let kv = cluster.members[follower].kv().await;
-        harness_wait(|| async { kv.clone().range(prefix("later")).await.is_ok_and(|it| it.get_ref().count == 1) })
+        eventually("a read", async || kv.clone().range(prefix("later")).await.is_ok_and(|it| it.get_ref().count == 1))
             .await;
         cluster.members[follower].kill();
         copy(&old_copy, &cluster.members[follower].data_dir);
@@ -304,7 +306,7 @@ async fn a_member_that_lost_its_log_comes_back_under_a_new_id() {
         damage(&cluster.members[2]);
         cluster.members[2].start();
         repaired(&cluster.members[2]).await;
-        harness_wait(|| async {
+        eventually("other voters", async || {
             let now = voters(&cluster.members[2]).await;
             now.len() == 3 && now["m3"] != before["m3"] && now["m1"] == before["m1"]
         })
@@ -320,7 +322,7 @@ async fn without_a_quorum_of_the_others_it_waits_and_keeps_its_files() {
     cluster.members[1..].iter_mut().for_each(Member::kill);
     empty_the_file(&cluster.members[2], ".journal");
     cluster.members[2].start();
-    harness_wait(|| async { cluster.members[2].log().contains("repairs itself from the others") }).await;
+    eventually("the repair", async || cluster.members[2].log().contains("repairs itself from the others")).await;
     let mut kv = cluster.members[0].kv().await;
     kv.put(put("unsafe", "write")).await.expect_err("a member without its log makes no quorum");
     assert!(files(&cluster.members[2].data_dir).iter().any(|file| file.ends_with("db")));
@@ -334,7 +336,7 @@ async fn a_removed_member_does_not_repair_itself_back_in() {
     let id = voters(&cluster.members[0]).await["m3"];
     cluster.members[2].kill();
     let members = ClusterClient::new(cluster.members[0].channel().await);
-    harness_wait(|| async {
+    eventually("other voters", async || {
         let _ = members.clone().member_remove(etcd::MemberRemoveRequest { id }).await;
         voters(&cluster.members[0]).await.len() == 2
     })
@@ -433,8 +435,10 @@ async fn a_member_whose_keys_differ_is_outvoted_and_a_tie_stops_all() {
     lose_a_key_unnoticed(&cluster.members[0]);
     cluster.members[..2].iter_mut().for_each(Member::start);
     let kv = cluster.members[1].kv().await;
-    harness_wait(|| async { kv.clone().range(prefix("/k")).await.is_err_and(|it| it.code() == tonic::Code::DataLoss) })
-        .await;
+    eventually("the damage is reported", async || {
+        kv.clone().range(prefix("/k")).await.is_err_and(|it| it.code() == tonic::Code::DataLoss)
+    })
+    .await;
     cluster.members[2].start();
     assert!(cluster.members[0].fails().await.contains("differ from the"));
     cluster.members[0].start();

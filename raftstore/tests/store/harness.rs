@@ -5,8 +5,9 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use tempfile::TempDir;
@@ -126,14 +127,7 @@ impl Member {
     /// Waits until the member ends by itself, which must be with an error, and gives its log.
     pub async fn fails(&mut self) -> String {
         let mut process = self.process.take().expect("it was started");
-        let started = Instant::now();
-        let status = loop {
-            if let Some(status) = process.try_wait().expect("a child") {
-                break status;
-            }
-            assert!(started.elapsed() < TIMEOUT, "{} does not end", self.name);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        };
+        let status = eventually(&format!("{} ends", self.name), async || process.try_wait().expect("a child")).await;
         assert!(!status.success(), "{} ended well", self.name);
         self.log()
     }
@@ -148,16 +142,15 @@ impl Member {
 
     /// Waits until it is ready for clients, or has ended.
     pub async fn serves(&mut self) -> bool {
-        let started = Instant::now();
-        while !self.log().contains("ready for clients") {
-            if self.process.as_mut().expect("it was started").try_wait().expect("a child").is_some() {
+        eventually(&format!("{} serves or ends", self.name), async || match self.log() {
+            log if log.contains("ready for clients") => Ok(true),
+            log if self.process.as_mut().expect("it was started").try_wait().expect("a child").is_none() => Err(log),
+            _ => {
                 self.process = None;
-                return false;
+                Ok(false)
             }
-            assert!(started.elapsed() < TIMEOUT, "{} neither serves nor ends\n{}", self.name, self.log());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        true
+        })
+        .await
     }
 
     pub async fn kv(&self) -> KvClient<Channel> {
@@ -174,16 +167,8 @@ impl Member {
     /// Connects as soon as the port is open.
     pub async fn channel(&self) -> Channel {
         let endpoint = Channel::from_shared(self.client_url()).expect("a URL");
-        let started = Instant::now();
-        loop {
-            match endpoint.connect().await {
-                Ok(channel) => return channel,
-                Err(error) => {
-                    assert!(started.elapsed() < TIMEOUT, "{} does not answer: {error}\n{}", self.name, self.log());
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            }
-        }
+        let connect = async || endpoint.connect().await.map_err(|error| format!("{error}\n{}", self.log()));
+        eventually(&format!("{} listens", self.name), connect).await
     }
 }
 
@@ -227,11 +212,10 @@ impl Cluster {
         }
     }
 
-    /// The member that the others follow, by its place.
+    /// The member that the others follow, by its index.
     pub async fn leader(&self) -> usize {
         self.ready().await;
-        let started = Instant::now();
-        loop {
+        eventually("a member leads", async || {
             for (index, member) in self.members.iter().enumerate() {
                 if member.process.is_none() {
                     continue;
@@ -241,13 +225,13 @@ impl Cluster {
                 if let Ok(status) = maintenance.status(etcd::StatusRequest {}).await {
                     let status = status.into_inner();
                     if status.header.is_some_and(|header| header.member_id == status.leader) {
-                        return index;
+                        return Some(index);
                     }
                 }
             }
-            assert!(started.elapsed() < TIMEOUT, "nobody leads");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            None
+        })
+        .await
     }
 }
 

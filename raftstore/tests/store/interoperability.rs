@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 
 use crate::harness::{Cluster, Member, own_loopback, prefix};
@@ -148,15 +149,15 @@ async fn election(program: &str) {
         (found.len(), found.first().map(|first| first.value.clone()).unwrap_or_default())
     };
     let mut first = campaign("first");
-    crate::harness_wait(|| async { holder().await.0 == 1 }).await;
+    eventually("the election", async || holder().await.0 == 1).await;
     let mut second = campaign("second");
-    crate::harness_wait(|| async { holder().await.0 == 2 }).await;
+    eventually("the election", async || holder().await.0 == 2).await;
     assert_eq!(holder().await.1, "first");
     // It resigns when it is told to end.
     let asked = Command::new("kill").args(["-INT", &first.id().to_string()]).status().expect("kill runs");
     assert!(asked.success());
     first.wait().expect("it ends");
-    crate::harness_wait(|| async { holder().await.1 == "second" }).await;
+    eventually("the election", async || holder().await.1 == "second").await;
     second.kill().expect("it runs");
     second.wait().expect("it ends");
 }

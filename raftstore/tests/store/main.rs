@@ -16,12 +16,3 @@ mod socket;
 mod space;
 mod tls;
 mod watching;
-
-/// Waits until the condition holds.
-async fn harness_wait<Holds: Future<Output = bool>>(mut holds: impl FnMut() -> Holds) {
-    let started = std::time::Instant::now();
-    while !holds().await {
-        assert!(started.elapsed() < harness::TIMEOUT, "the condition does not come to hold");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-}

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use futures::StreamExt as _;
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -182,10 +183,9 @@ async fn the_survivor_of_a_lost_quorum_keeps_everything_and_cannot_become_a_seco
     joiner.flags = ["--initial-cluster", &initial, "--initial-cluster-state", "existing"].map(str::to_owned).to_vec();
     joiner.start();
     let read = etcd::RangeRequest { serializable: true, ..prefix("key") };
-    let joined = joiner.kv().await;
-    crate::harness_wait(|| {
-        let (mut kv, read) = (joined.clone(), read.clone());
-        async move { kv.range(read).await.is_ok_and(|found| found.into_inner().count == 100) }
+    let mut joined = joiner.kv().await;
+    eventually("the joiner has all keys", async || {
+        joined.range(read.clone()).await.is_ok_and(|found| found.into_inner().count == 100)
     })
     .await;
     cluster.members[leader].kill();

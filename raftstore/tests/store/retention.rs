@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
@@ -46,16 +47,12 @@ async fn a_number_of_revisions_is_kept_and_older_ones_go() {
     for member in &cluster.members {
         let mut kv = member.kv().await;
         // In steps of a tenth of what is kept: of six more than that, one at least has gone.
-        crate::harness_wait(|| {
-            let mut kv = kv.clone();
-            async move { !is_there(&mut kv, newest - 56).await }
-        })
-        .await;
+        eventually("a compaction", async || !is_there(&mut kv, newest - 56).await).await;
         for revision in newest - 50..=newest {
             assert!(is_there(&mut kv, revision).await, "{} has not kept revision {revision}", member.name);
         }
         // And from the disk: of 2 MB half a megabyte is left, and what a step takes.
-        crate::harness_wait(|| async {
+        eventually("the disk is freed", async || {
             let mut maintenance = etcd::maintenance_client::MaintenanceClient::new(member.channel().await);
             let status = maintenance.status(etcd::StatusRequest {}).await.expect("a status").into_inner();
             status.db_size_in_use < 600_000
@@ -131,7 +128,7 @@ async fn the_logs_files_go_behind_a_checkpoint_and_all_is_there() {
     }
     // Less than 24 entries that are not checkpointed and four that may stay behind them, and the spare file.
     let is_small = async |member: &Member| {
-        crate::harness_wait(|| async { files_of_the_log(&member.data_dir) <= 6 }).await;
+        eventually("the log shrinks", async || files_of_the_log(&member.data_dir) <= 6).await;
     };
     is_small(member).await;
     // Each life alone writes too little for a checkpoint, and each is ended while files may go.
@@ -175,20 +172,17 @@ async fn the_log_keeps_what_one_needs_that_was_away_shortly() {
         last
     };
     let purged = async |member: usize, index: f64| {
-        crate::harness_wait(|| async {
+        eventually("the log is purged", async || {
             Member::metric(metrics[member], "keelson_raftstore_log_purged").await.is_some_and(|purged| purged >= index)
         })
         .await;
     };
     let catches_up = async |member: &Member, revision: i64| {
-        let kv = member.kv().await;
-        crate::harness_wait(|| {
-            let mut kv = kv.clone();
-            async move {
-                let read = etcd::RangeRequest { serializable: true, limit: 1, ..prefix("key") };
-                let read = kv.range(read).await.expect("read").into_inner();
-                read.header.expect("a header").revision >= revision
-            }
+        let mut kv = member.kv().await;
+        eventually("the member catches up", async || {
+            let read = etcd::RangeRequest { serializable: true, limit: 1, ..prefix("key") };
+            let read = kv.range(read).await.expect("read").into_inner();
+            read.header.expect("a header").revision >= revision
         })
         .await;
         let log = std::fs::read_to_string(member.data_dir.with_extension("log")).expect("its log");

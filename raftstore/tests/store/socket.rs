@@ -2,9 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use futures::{SinkExt as _, StreamExt as _};
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb::MemberListRequest;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio_util::codec::Framed;
 use tonic::transport::Endpoint;
 
-use crate::harness::{Cluster, TIMEOUT, get, put};
+use crate::harness::{Cluster, get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_socket_is_its_owners_and_is_taken_over_from_a_member_that_was_killed() {
@@ -24,16 +24,8 @@ async fn a_socket_is_its_owners_and_is_taken_over_from_a_member_that_was_killed(
     let url = format!("unix://{}", socket.display());
     let member = &mut cluster.members[0];
     member.flags.push(format!("--listen-client-urls={url},{}", member.client_url()));
-    let connected = async || {
-        let started = Instant::now();
-        loop {
-            match Endpoint::from_shared(url.clone()).expect("a URL").connect().await {
-                Ok(channel) => return KvClient::new(channel),
-                Err(error) => assert!(started.elapsed() < TIMEOUT, "{error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
+    let endpoint = Endpoint::from_shared(url.clone()).expect("a URL");
+    let connected = async || KvClient::new(eventually("the socket", async || endpoint.connect().await).await);
     member.start();
     let mut near = connected().await;
     let written = near.put(put("a", "1")).await.expect("written").into_inner();

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -66,13 +67,9 @@ async fn a_full_disk_refuses_puts_and_lets_the_rest_go_on() {
 
     // With space again and the alarm disarmed it takes writes as before; a restart changes nothing.
     std::fs::remove_file(&filler).expect("removed");
-    crate::harness_wait(|| {
-        let mut kv = kv.clone();
-        let cluster = &cluster;
-        async move {
-            disarm(cluster).await;
-            kv.put(put("again", "value")).await.is_ok()
-        }
+    eventually("writes are taken again", async || {
+        disarm(&cluster).await;
+        kv.put(put("again", "value")).await.is_ok()
     })
     .await;
     cluster.members[0].kill();

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use keelson_wire::raft::raft_client::RaftClient;
 use keelson_wire::raft::{AppendRequest, IdentifyRequest, ProposeRequest, Vote, VoteRequest};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
 
-use crate::harness::{Cluster, Member, TIMEOUT, get, own_loopback, put};
+use crate::harness::{Cluster, Member, get, own_loopback, put};
 
 struct Authority {
     pem: String,
@@ -65,11 +66,7 @@ fn secure(member: &mut Member, clients: &[String; 3], peers: &[String; 3]) -> (S
 
 /// As soon as the port is open.
 async fn first_put(kv: &mut KvClient<Channel>) {
-    let started = std::time::Instant::now();
-    while let Err(status) = kv.put(put("a", "1")).await {
-        assert!(started.elapsed() < TIMEOUT, "{status}");
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
+    eventually("a put", async || kv.put(put("a", "1")).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

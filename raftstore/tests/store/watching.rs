@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::watch_client::WatchClient;
 use keelson_wire::etcdserverpb::watch_request::RequestUnion;
@@ -221,9 +222,8 @@ async fn who_takes_no_responses_is_given_up_with_a_reason_and_can_go_on_behind_t
             seen = lively.next().await.events.len();
         }
     }
-    let log = member.data_dir.with_extension("log");
-    let given_up = || async { std::fs::read_to_string(&log).is_ok_and(|log| log.contains("reads no responses")) };
-    crate::harness_wait(given_up).await;
+    let given_up = async || member.log().contains("reads no responses");
+    eventually("the watch is given up", given_up).await;
     // It reads on: what was on its way, then the reason.
     let mut last = 1;
     let reason = loop {

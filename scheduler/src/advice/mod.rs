@@ -2,7 +2,7 @@
 //! the actor and without it, so a scheduler that does not lead replies as well.
 
 mod simulation;
-mod verdicts;
+pub(crate) mod verdicts;
 
 use keelson_client::{Client, ObjectKey, questions};
 use keelson_process::Shutdown;

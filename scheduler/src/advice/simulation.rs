@@ -18,7 +18,7 @@ use crate::filters::volumes;
 use crate::preempt::make_room;
 use crate::profile::Profiles;
 
-/// Of the pods that wait in the real cluster, the first so many compete in the simulation. Each costs a look at every node.
+/// Of the pods that wait in the real cluster, the first so many compete in the simulation. Each costs an evaluation of every node.
 const MOST_COMPETITORS: usize = 100;
 const LONGEST_ROUND: Duration = Duration::from_secs(20);
 

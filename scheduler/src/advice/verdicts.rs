@@ -7,11 +7,11 @@ use keelson_questions::scheduler::{Verdict, Verdicts};
 
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::decide::{Rejections, survey};
-use crate::filters::{Plugin, Rejection, devices, tolerates};
+use crate::filters::{Plugin, Rejection, has_room, tolerates};
 
 const MOST_NODES: usize = 10;
 
-pub(super) fn of(cluster: &ClusterState, pod: &PodInfo) -> Verdicts {
+pub(crate) fn of(cluster: &ClusterState, pod: &PodInfo) -> Verdicts {
     let Err(Rejections::ByNodes(mut all)) = survey(cluster, pod, 0) else { return Verdicts::default() };
     // Filters run in the order of their plugins, so a later one has seen a node that comes closer.
     all.sort_by_key(|(node, refused)| (Reverse(refused.plugin), node.requested.milli_cpu - node.allocatable.milli_cpu));
@@ -64,7 +64,8 @@ fn verdict(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> Verdict {
                 "use another hostPort or a Service, or add a node".to_owned(),
             )
         }
-        _ if devices::is_own(rejection) => (
+        // With room for the pod, it is the devices that are lacking.
+        Plugin::NodeResourcesFit if has_room(pod, node) => (
             recorded(),
             "compare the pod's ResourceClaims with the devices in: kubectl get resourceslices -o yaml".to_owned(),
         ),

@@ -7,7 +7,6 @@ mod affinity;
 mod budget;
 mod census;
 mod change;
-mod claim_fields;
 mod devices;
 mod drivers;
 mod labels;

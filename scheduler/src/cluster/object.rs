@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, ContainerPort, ObjectReference, PersistentVolumeClaimVolumeSource, PodCondition, PodSchedulingGate,
-    ResourceRequirements, Toleration, TopologySpreadConstraint,
+    Affinity, ContainerPort, ObjectReference, PersistentVolumeClaimVolumeSource, PodCondition, PodResourceClaim,
+    PodResourceClaimStatus, PodSchedulingGate, ResourceRequirements, Toleration, TopologySpreadConstraint,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -17,7 +17,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::Resources;
-use super::claim_fields::ReadPod;
 use super::labels::{self, Labels};
 use super::resources::pod_requests;
 
@@ -29,43 +28,83 @@ pub struct Pod {
     pub status: PodStatus,
     /// Its `spec.resourceClaims`, until it has its node.
     pub(super) resource_claims: Box<[Reference]>,
-    /// Of a bound pod in the cache, in the place of its containers' resources: what [`Pod::requests`] answers.
+    /// Of a bound pod in the cache, in the place of its containers' resources: what [`Pod::requests`] returns.
     summed: Option<[Resources; 2]>,
-    /// In the scheduler's cache, in the place of those in `metadata`: what [`Pod::labels`] answers.
+    /// In the scheduler's cache, in the place of those in `metadata`: what [`Pod::labels`] returns.
     shared_labels: Option<Arc<Labels>>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ReadPod {
+    #[serde(deserialize_with = "keelson_client::slim_metadata")]
+    metadata: ObjectMeta,
+    spec: ReadSpec,
+    status: ReadStatus,
+}
+
 impl From<ReadPod> for Pod {
-    fn from(read: ReadPod) -> Pod {
-        let resource_claims = read.resource_claims();
-        Pod {
-            metadata: read.metadata,
-            spec: read.spec.rest,
-            status: read.status.rest,
-            resource_claims,
-            ..Pod::default()
-        }
+    fn from(ReadPod { metadata, spec, status }: ReadPod) -> Pod {
+        let ((spec, claims), (status, statuses)) = (spec.split(), status.split());
+        let is_bound = spec.node_name.as_ref().is_some_and(|name| !name.is_empty());
+        let resource_claims = claims.iter().filter(|_| !is_bound).map(|it| Reference::of(it, &statuses)).collect();
+        Pod { metadata, spec, status, resource_claims, ..Pod::default() }
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PodSpec {
-    pub node_name: Option<String>,
-    pub scheduler_name: Option<String>,
-    pub priority: Option<i32>,
-    pub preemption_policy: Option<String>,
-    pub node_selector: Option<BTreeMap<String, String>>,
-    pub affinity: Option<Box<Affinity>>,
-    pub tolerations: Option<Vec<Toleration>>,
-    pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
-    pub scheduling_gates: Option<Vec<PodSchedulingGate>>,
-    pub containers: Vec<Container>,
-    pub init_containers: Option<Vec<Container>>,
-    pub overhead: Option<BTreeMap<String, Quantity>>,
-    pub resources: Option<ResourceRequirements>,
-    /// Once in the cache, only those with a claim behind them.
-    pub volumes: Vec<Volume>,
+/// Declares a part of a pod, and a reader of that part with its list of claims, which is not kept. serde's `flatten` would copy
+/// every pod before it is read.
+macro_rules! with_claims {
+    ($reader:ident reads $claims:ident: $claim:ty; pub struct $part:ident { $($(#[$doc:meta])* pub $field:ident: $type:ty,)* }) => {
+        #[derive(Clone, Debug, Default, Deserialize)]
+        #[serde(rename_all = "camelCase", default)]
+        pub struct $part { $($(#[$doc])* pub $field: $type,)* }
+
+        #[derive(Default, Deserialize)]
+        #[serde(rename_all = "camelCase", default)]
+        struct $reader { $($field: $type,)* $claims: Option<Vec<$claim>> }
+
+        impl $reader {
+            fn split(self) -> ($part, Vec<$claim>) {
+                ($part { $($field: self.$field,)* }, self.$claims.unwrap_or_default())
+            }
+        }
+    };
+}
+
+with_claims! {
+    ReadSpec reads resource_claims: PodResourceClaim;
+    pub struct PodSpec {
+        pub node_name: Option<String>,
+        pub scheduler_name: Option<String>,
+        pub priority: Option<i32>,
+        pub preemption_policy: Option<String>,
+        pub node_selector: Option<BTreeMap<String, String>>,
+        pub affinity: Option<Box<Affinity>>,
+        pub tolerations: Option<Vec<Toleration>>,
+        pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
+        pub scheduling_gates: Option<Vec<PodSchedulingGate>>,
+        pub containers: Vec<Container>,
+        pub init_containers: Option<Vec<Container>>,
+        pub overhead: Option<BTreeMap<String, Quantity>>,
+        pub resources: Option<ResourceRequirements>,
+        /// Once in the cache, only those with a claim behind them.
+        pub volumes: Vec<Volume>,
+    }
+}
+
+with_claims! {
+    ReadStatus reads resource_claim_statuses: PodResourceClaimStatus;
+    pub struct PodStatus {
+        pub phase: Option<String>,
+        pub conditions: Option<Vec<PodCondition>>,
+        pub nominated_node_name: Option<String>,
+        pub start_time: Option<Time>,
+        /// Once in the cache, what they say stands in the spec.
+        pub container_statuses: Option<Vec<ContainerStatus>>,
+        pub init_container_statuses: Option<Vec<ContainerStatus>>,
+        pub resources: Option<Box<ResourceRequirements>>,
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -85,19 +124,6 @@ pub struct Container {
     pub ports: Option<Vec<ContainerPort>>,
     pub resources: Option<ResourceRequirements>,
     pub restart_policy: Option<String>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PodStatus {
-    pub phase: Option<String>,
-    pub conditions: Option<Vec<PodCondition>>,
-    pub nominated_node_name: Option<String>,
-    pub start_time: Option<Time>,
-    /// Once in the cache, what they say stands in the spec.
-    pub container_statuses: Option<Vec<ContainerStatus>>,
-    pub init_container_statuses: Option<Vec<ContainerStatus>>,
-    pub resources: Option<Box<ResourceRequirements>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

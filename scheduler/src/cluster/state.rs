@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use keelson_client::{Cached, ObjectKey};
+use keelson_client::{Cached as _, ObjectKey};
 
 use super::budget;
 use super::census::Census;
@@ -114,17 +114,6 @@ impl ClusterState {
         before.iter().for_each(|before| uncount(&mut self.priorities, before.priority));
         self.pod_changes.extend(PodChange::between(before.clone(), Some(pod)));
         before
-    }
-
-    /// The node with the pods that are nominated to it and go before `pod`; `None` if there are none.
-    pub fn with_nominated(&self, node: &NodeInfo, pod: &PodInfo) -> Option<NodeInfo> {
-        let mut before = self.nodes.get(node.name())?.nominated_before(pod);
-        let first = before.next()?;
-        let mut copy = node.without([]);
-        for other in std::iter::once(first).chain(before) {
-            copy.add_pod(other.clone());
-        }
-        Some(copy)
     }
 
     /// Nodes that exist, by name.

@@ -9,7 +9,7 @@ use crate::filters::{Plugin, Rejection, SharedRejection};
 /// Why a pod has no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfit {
-    /// The nodes that were looked at, with what they lack.
+    /// The nodes that were evaluated, with what they lack.
     pub rejections: Vec<(String, Rejection)>,
     pub nodes: usize,
 }
@@ -31,7 +31,7 @@ const NO_NODES: &str = "no nodes available to schedule pods";
 /// What an [`Unfit`] says, with nothing copied for each node.
 #[derive(Debug)]
 pub(crate) enum Rejections<'a> {
-    /// No node was looked at.
+    /// No node was evaluated.
     Everywhere(Rejection),
     ByNodes(Vec<(&'a NodeInfo, SharedRejection)>),
 }

@@ -13,7 +13,7 @@ pub type CounterId<'a> = (&'a str, &'a str, &'a str);
 
 #[derive(Default)]
 pub struct Offers<'a> {
-    /// In the order of their pools, slices and places in those, which is the order of preference.
+    /// In the order of their pools, slices and positions in those, which is the order of preference.
     pub devices: Vec<Offer<'a>>,
     /// What the devices in use have left.
     pub counters: HashMap<CounterId<'a>, Quantity>,
@@ -24,7 +24,7 @@ pub struct Offers<'a> {
 pub struct Offer<'a> {
     pub pool: &'a str,
     pub slice: &'a Slice,
-    /// Its place in the slice.
+    /// Its index in the slice.
     pub index: usize,
     /// None if no claim has it.
     pub usage: Option<&'a Usage>,

@@ -4,7 +4,6 @@ use tokio::time::Instant;
 use super::*;
 use crate::cluster::Write;
 use crate::decide::decide;
-use crate::filters::devices::is_own;
 use crate::testing::{self, object, pod};
 
 /// The nodes a and b, and the class `gpu`.
@@ -281,8 +280,8 @@ fn a_pod_is_told_what_it_waits_for() {
     assert!(message(&cluster, &classless).contains("request r: device class tpu does not exist"));
     let wanting = claim(&mut cluster, "w", json!({"requests": [request("r", json!({}))]}));
     assert_eq!(message(&cluster, &wanting), "0/2 nodes are available: 2 cannot allocate all claims.");
-    let is_for_devices = |pod: &PodInfo| is_own(&decide(&cluster, pod, 0, |_| 0).expect_err("unfit").rejections[0].1);
-    assert_eq!([is_for_devices(&wanting), is_for_devices(&testing::asking("large", "9"))], [true, false]);
+    let change = |pod: &PodInfo| crate::advice::verdicts::of(&cluster, pod).nodes[0].change.contains("ResourceClaims");
+    assert_eq!([change(&wanting), change(&testing::asking("large", "9"))], [true, false]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Extenders: servers beside the scheduler that have a say in where pods go, asked by HTTP as upstream asks them
 //! (`k8s.io/kube-scheduler/extender/v1`).
 //!
-//! They are asked about the nodes that do and their responses come as mail, so that no decision waits for them.
+//! They are asked about the nodes that do and their responses come as messages, so that no decision waits for them.
 
 mod preemption;
 mod wire;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::Client;
+use keelson_formats::durations;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -121,7 +122,7 @@ impl Extender {
 
     async fn ask(&self, verb: &str, arguments: &Value) -> Result<Value, String> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
-        let timeout = crate::options::duration(&self.http_timeout).unwrap_or(TIMEOUT);
+        let timeout = durations::parse(&self.http_timeout).ok().filter(|it| !it.is_zero()).unwrap_or(TIMEOUT);
         let asking = wire::post(&url, &self.tls_config, self.enable_https, arguments);
         let response =
             tokio::time::timeout(timeout, asking).await.unwrap_or_else(|_| Err("the request timed out".into()));
@@ -226,7 +227,7 @@ mod tests {
     use crate::testing::{node, pod};
     use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 
-    /// Answers each request in turn, and says what was asked.
+    /// Responds to each request in turn, and says what was asked.
     async fn server(responses: Vec<Value>) -> (u16, tokio::task::JoinHandle<Vec<String>>) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a socket");
         let port = listener.local_addr().expect("an address").port();

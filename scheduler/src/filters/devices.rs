@@ -4,7 +4,7 @@ use super::{Plugin, Rejection};
 use crate::cluster::{ClusterState, NodeInfo, PodInfo};
 use crate::devices::Demand;
 
-/// The enum is released and cannot get a variant. Like a lack of other resources, a lack of devices may end when a node changes.
+/// [`Plugin`] is exhaustive. Like a lack of other resources, a lack of devices may end when a node changes.
 pub(crate) const PLUGIN: Plugin = Plugin::NodeResourcesFit;
 
 pub(super) type Prepared = Result<Option<Demand>, Rejection>;
@@ -12,12 +12,6 @@ pub(super) type Prepared = Result<Option<Demand>, Rejection>;
 /// As upstream, no pod is preempted for its devices.
 fn reject(why: String) -> Rejection {
     Rejection::new(PLUGIN, why, false)
-}
-
-/// Tells this filter's rejections from those for other resources, which have the same plugin.
-pub(crate) fn is_own(rejection: &Rejection) -> bool {
-    let is_of_fit = |reason: &String| reason.starts_with("Insufficient ") || reason == "Too many pods";
-    rejection.plugin == PLUGIN && !rejection.reasons.iter().any(is_of_fit)
 }
 
 pub(super) fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Prepared {

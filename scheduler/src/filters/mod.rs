@@ -15,8 +15,9 @@ mod volume_limits;
 mod volume_restrictions;
 pub mod volumes;
 
+pub use crate::plugin::Plugin;
 pub use node_affinity::matches_term;
-pub use rejection::{Plugin, Rejection};
+pub use rejection::Rejection;
 pub(crate) use rejection::{SharedRejection, Verdict};
 pub use taints::tolerates;
 pub(crate) use trial::Trial;
@@ -31,7 +32,7 @@ use keelson_client::ObjectKey;
 use crate::cluster::{ClusterState, NodeInfo, PodChange, PodInfo};
 use rejection::refuse;
 
-/// What is computed once for a pod before nodes are looked at.
+/// What is computed once for a pod before nodes are evaluated.
 pub struct Prepared {
     local: Vec<Local>,
     rivals: BTreeSet<ObjectKey>,
@@ -55,7 +56,7 @@ impl Prepared {
 }
 
 /// The filters that count other pods.
-pub(crate) fn company(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Verdict {
+pub(crate) fn by_other_pods(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Verdict {
     let is_used = |plugin| pod.profile().uses(plugin);
     if !pod.spread.is_empty() && is_used(Plugin::PodTopologySpread) {
         topology_spread::filter(&prepared.spread, node)?;
@@ -81,7 +82,7 @@ pub fn prepare(cluster: &ClusterState, pod: &PodInfo) -> Prepared {
 /// The first plugin that rejects the node, leaving volumes and nominated pods aside.
 pub fn filter(prepared: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     local(pod, node)?;
-    company(prepared, pod, node).map_err(Cow::into_owned)
+    by_other_pods(prepared, pod, node).map_err(Cow::into_owned)
 }
 
 /// The first of all plugins that rejects the node.
@@ -90,7 +91,7 @@ pub(crate) fn evaluate(cluster: &ClusterState, prepared: &Prepared, pod: &PodInf
     if !pod.claims.is_empty() {
         storage(cluster, prepared, pod, node).map_err(Cow::Owned)?;
     }
-    company(prepared, pod, node)?;
+    by_other_pods(prepared, pod, node)?;
     claimed_devices(cluster, prepared, node)
 }
 

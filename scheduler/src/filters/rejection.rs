@@ -2,23 +2,7 @@
 
 use std::borrow::Cow;
 
-/// The plugins, in the order in which they filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Plugin {
-    NodeUnschedulable,
-    NodeName,
-    TaintToleration,
-    NodeAffinity,
-    NodePorts,
-    NodeResourcesFit,
-    VolumeRestrictions,
-    NodeVolumeLimits,
-    VolumeBinding,
-    PodTopologySpread,
-    InterPodAffinity,
-    /// A server beside the scheduler.
-    Extender,
-}
+use crate::plugin::Plugin;
 
 /// Why a node does not do.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::placing::{Failure, dice};
-use super::{Mail, Scheduler};
+use super::{Message, Scheduler};
 use crate::cluster::PodInfo;
 use crate::decide::{Rejections, best, rejections_with, still_does, survey};
 use crate::extenders::Advice;
@@ -23,7 +23,7 @@ pub(super) struct Line {
     waiting: BTreeMap<(Reverse<i32>, u64), (Arc<PodInfo>, u32)>,
     arrivals: u64,
     is_asking: bool,
-    /// The cluster has changed since the pod whose turn it is was looked at.
+    /// The cluster has changed since the pod whose turn it is was evaluated.
     pub is_outdated: bool,
 }
 
@@ -89,7 +89,7 @@ impl Scheduler {
             // All other pods of extenders wait for this message.
             let response = keelson_process::supervision::caught("extender-call", asking).await.flatten();
             // A closed channel means that the process ends.
-            let _ = news.send(Mail::Answered { pod, attempts, response });
+            let _ = news.send(Message::Responded { pod, attempts, response });
         });
     }
 
@@ -127,7 +127,7 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn answered(
+    pub(super) fn responded(
         &mut self,
         pod: &PodInfo,
         attempts: u32,
@@ -150,7 +150,7 @@ impl Scheduler {
     fn advised(&mut self, pod: Arc<PodInfo>, attempts: u32, advice: Advice, changes: &mut Changes) {
         let Advice { mut choices, rejections } = advice;
         if choices.is_empty() {
-            // While room is kept for it on a node, no other is looked at.
+            // While room is kept for it on a node, no other is evaluated.
             let promised = self.cluster.promised(&pod);
             if promised.is_some_and(|promised| rejections.iter().any(|(node, _)| node == promised.name())) {
                 changes.nodes.extend(self.cluster.end_nomination(&pod.key));

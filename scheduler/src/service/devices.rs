@@ -11,7 +11,7 @@ use keelson_process::Shutdown;
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::{Mail, Scheduler};
+use super::{Message, Scheduler};
 use crate::cluster::{Devices, PodInfo};
 use crate::devices::{self, Demand};
 use crate::filters;
@@ -107,7 +107,7 @@ impl Scheduler {
         tokio::spawn(async move {
             let writes = outcomes.write_claims(&pod, plan).await;
             // A closed channel means that the process ends.
-            let _ = news.send(Mail::Allocated { pod, attempts, writes });
+            let _ = news.send(Message::Allocated { pod, attempts, writes });
         });
         Ok(())
     }

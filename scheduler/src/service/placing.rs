@@ -7,7 +7,7 @@ use rand::Rng;
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::{Mail, Scheduler};
+use super::{Message, Scheduler};
 use crate::cluster::{ClusterState, PodInfo};
 use crate::decide::{Rejections, best, enough_by, survey};
 use crate::filters::{Plugin, volumes};
@@ -92,7 +92,7 @@ impl Scheduler {
             let Err(error) = result else { return metrics::bound(&bound, attempts) };
             tracing::warn!(pod = %bound.key, %error, "cannot bind");
             // A closed channel means that the process ends.
-            let _ = news.send(Mail::Unbound { pod: bound, attempts });
+            let _ = news.send(Message::Unbound { pod: bound, attempts });
         });
     }
 

@@ -7,7 +7,7 @@ use keelson_client::{Error, ObjectKey};
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::{Mail, Scheduler};
+use super::{Message, Scheduler};
 use crate::cluster::PodInfo;
 use crate::filters::volumes::Plan;
 use crate::hints::Changes;
@@ -50,14 +50,14 @@ impl Scheduler {
         self.go_on(Some(key), changes);
     }
 
-    /// Looks at the pods that wait for the claim's volume.
+    /// Evaluates the pods that wait for the claim's volume.
     fn go_on(&mut self, claim: Option<&ObjectKey>, changes: &mut Changes) {
         for pod in claim.map(|claim| self.reservations.of_claim(claim)).unwrap_or_default() {
-            self.look_at_volumes(&pod, changes);
+            self.sync_volumes(&pod, changes);
         }
     }
 
-    pub(super) fn look_at_volumes(&mut self, pod: &ObjectKey, changes: &mut Changes) {
+    pub(super) fn sync_volumes(&mut self, pod: &ObjectKey, changes: &mut Changes) {
         let Some(reservation) = self.reservations.get(pod) else { return };
         let progress = reservation.progress(&self.cluster, Instant::now());
         if progress == Progress::Waits {
@@ -79,7 +79,7 @@ impl Scheduler {
         match outcome {
             Ok(written) => {
                 reservation.written = Some(written);
-                self.look_at_volumes(&pod.key, changes);
+                self.sync_volumes(&pod.key, changes);
             }
             Err(error) => {
                 tracing::warn!(pod = %pod.key, %error, "cannot ask for volumes");
@@ -96,7 +96,7 @@ impl Scheduler {
     pub(super) fn reserve(&mut self, pod: Arc<PodInfo>, node: String, attempts: u32, span: Span, plan: Plan) {
         let (news, asking) = (self.turns.news.clone(), pod.clone());
         self.outcomes.ask_for_volumes(pod.clone(), node.clone(), plan.clone(), move |outcome| {
-            let _ = news.send(Mail::Asked { pod: asking, outcome });
+            let _ = news.send(Message::Asked { pod: asking, outcome });
         });
         let reservation = Reservation { pod, node, attempts, span, since: Instant::now(), plan, written: None };
         self.reservations.add(reservation, &mut self.cluster.storage);

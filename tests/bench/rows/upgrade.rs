@@ -1,4 +1,4 @@
-//! Three servers get new programs one after the other, while a client writes.
+//! Three servers get new binaries one after the other, while a client writes.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The API server's rows on upstream's programs, so that both are of one machine and one minute.
+//! The API server's rows on upstream's binaries, so that both are of one machine and one minute.
 
 use std::net::TcpListener;
 

@@ -11,7 +11,7 @@
 //!
 //! Three real raftstore processes, each in a network namespace and a directory of its own, are killed, stopped, cut off,
 //! filled up, wiped and replaced, by a plan that follows from a seed. Meanwhile clients of all members put, delete, swap,
-//! read and watch, a compactor is at their heels, and every request and answer is written down ([`history`]). At the end
+//! read and watch, a compactor is at their heels, and every request and response is written down ([`history`]). At the end
 //! of a round all faults are taken back, the store must be whole again, and [`checker`] weighs what was written down.
 //!
 //! With `--failpoints` the members are `raftstore-failpoints` (`cargo build --release -p raftstore --features failpoints --bin

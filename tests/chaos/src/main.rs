@@ -1,4 +1,4 @@
-//! The program: flags, isolation, one run, its summary.
+//! The binary: flags, isolation, one run, its summary.
 
 use std::process::ExitCode;
 

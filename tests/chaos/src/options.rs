@@ -35,7 +35,7 @@ pub struct Options {
     /// Operations a second, of all clients together, at most
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     pub rate: u32,
-    /// The raftstore program; without it, raftstore or raftstore-failpoints beside this program
+    /// The raftstore binary; without it, raftstore or raftstore-failpoints beside this binary
     #[arg(long)]
     pub raftstore: Option<PathBuf>,
     /// Where the members' directories and logs go; without it, a temporary directory that goes with the run if all was well

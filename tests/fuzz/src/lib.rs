@@ -2,6 +2,8 @@
 //!
 //! A target must not panic, hang or take much memory, and checks what else must hold of anything that its parser accepts.
 
+#![forbid(unsafe_code)]
+
 mod documents;
 mod expressions;
 mod messages;

@@ -27,7 +27,7 @@ pub fn now() -> Duration {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(_clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let now = now();
-    // SAFETY: the caller gives a place for a timespec.
+    // SAFETY: the caller gives a buffer for a timespec.
     unsafe { time.write(libc::timespec { tv_sec: (EPOCH + now.as_secs()) as _, tv_nsec: now.subsec_nanos().into() }) };
     0
 }
@@ -55,7 +55,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: c_uint) -
         let mut bits = RANDOM.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed);
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        // SAFETY: the caller gives a place for `length` bytes.
+        // SAFETY: the caller gives a buffer for `length` bytes.
         unsafe { buffer.add(index).write((bits ^ (bits >> 31)) as u8) };
     }
     length as isize

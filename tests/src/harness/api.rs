@@ -1,4 +1,4 @@
-//! Requests to the API server as the admin, without a program that starts for each: for what tests prepare, and for what
+//! Requests to the API server as the admin, without a binary that starts for each: for what tests prepare, and for what
 //! they ask again and again while they wait.
 
 use std::io::Read;

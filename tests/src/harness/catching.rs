@@ -11,7 +11,7 @@ thread_local! {
     static SAID: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Makes an error of a panic of this thread. It says what the panic would have printed, place and all, which would else
+/// Makes an error of a panic of this thread. It says what the panic would have printed, location and all, which would else
 /// stand apart from the rest of the failure.
 pub fn catching<Seen>(work: impl FnOnce() -> Result<Seen>) -> Result<Seen> {
     static HOOK: Once = Once::new();

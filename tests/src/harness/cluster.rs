@@ -41,7 +41,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A place for a cluster; nothing runs yet.
+    /// A directory for a cluster; nothing runs yet.
     pub fn at(root: &Path) -> Result<Self> {
         Ok(Self { root: root.to_owned(), keelson: program("keelson")?, purged: false })
     }

@@ -27,7 +27,7 @@ impl Output {
     }
 }
 
-/// A program of ours, which was built beside the one that runs.
+/// A binary of ours, which was built beside the one that runs.
 pub fn program(name: &str) -> Result<PathBuf> {
     let program = std::env::current_exe()?.with_file_name(name);
     if program.exists() {
@@ -37,7 +37,7 @@ pub fn program(name: &str) -> Result<PathBuf> {
     }
 }
 
-/// Runs a program to its end; any exit code is a response.
+/// Runs a binary to its end; any exit code is a response.
 pub fn run<Word: AsRef<OsStr>>(program: impl AsRef<OsStr>, arguments: &[Word], input: Option<&str>) -> Result<Output> {
     run_within(TIMEOUT, program.as_ref(), arguments, input)
 }
@@ -61,7 +61,7 @@ fn run_within<Word: AsRef<OsStr>>(
     let (sender, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
-            // A program that does not read to the end says why itself.
+            // A binary that does not read to the end says why itself.
             let _ = stdin.write_all(input.as_bytes());
         }
         sender.send(child.wait_with_output())

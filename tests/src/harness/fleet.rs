@@ -174,7 +174,7 @@ impl Machine {
         self.namespaces.as_ref().ok_or("the machine is off")?.within(work)
     }
 
-    /// Runs a keelson subcommand on the machine and demands success; answers what it printed.
+    /// Runs a keelson subcommand on the machine and demands success; returns what it printed.
     pub fn keelson(&self, action: &str, arguments: &[&str]) -> Result<String> {
         let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
         self.within(|| Ok(self.cluster.keelson(action, &arguments)?.stdout))

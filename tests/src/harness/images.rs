@@ -1,4 +1,4 @@
-//! Images made of what Debian installed: a program, the libraries that it loads, and a configuration.
+//! Images made of what Debian installed: a binary, the libraries that it loads, and a configuration.
 
 use std::path::Path;
 
@@ -89,7 +89,7 @@ pub fn self_checking(text: &str) -> Result<Image> {
     Image::new(root.finish()?, json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }))
 }
 
-/// The program [`peer`](../../bin/peer.rs) beside a busybox: it tells who responds, and whom it saw.
+/// The binary [`peer`](../../bin/peer.rs) beside a busybox: it tells who responds, and whom it saw.
 pub fn peer() -> Result<Image> {
     let mut root = Root::new();
     root.busybox()?;

@@ -1,4 +1,4 @@
-//! The programs once more, in other files: what a new package is to a machine.
+//! The binaries once more, in other files: what a new package is to a machine.
 
 use std::path::Path;
 

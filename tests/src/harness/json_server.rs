@@ -1,4 +1,4 @@
-//! An HTTPS server on loopback that answers JSON with JSON, as extenders do.
+//! An HTTPS server on loopback that responds to JSON with JSON, as extenders do.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned, crypto};
 
 use super::Result;
 
-/// Listens until the test program ends.
+/// Listens until the test process ends.
 pub struct JsonServer {
     pub address: SocketAddr,
     /// Its certificate, as PEM in Base64.

@@ -25,7 +25,7 @@ impl Kubectl {
         Ok(Self { program, first: Vec::new(), kubeconfig: kubeconfig.to_owned(), namespace: "default".to_owned(), api })
     }
 
-    /// Every kubectl that sessions are to be held with: the programs that KUBECTLS names, separated by colons, or the
+    /// Every kubectl that sessions are to be held with: the binaries that KUBECTLS names, separated by colons, or the
     /// one that [`find`](Self::find) would take.
     pub fn programs() -> Vec<PathBuf> {
         match std::env::var_os("KUBECTLS") {
@@ -34,7 +34,7 @@ impl Kubectl {
         }
     }
 
-    /// The same cluster and namespace, by another program.
+    /// The same cluster and namespace, by another binary.
     pub fn by(&self, program: &Path) -> Self {
         Self { program: program.to_owned(), ..self.clone() }
     }

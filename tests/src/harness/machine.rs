@@ -1,6 +1,6 @@
 //! A machine of a test's own, as far as the network goes: a namespace with loopback, one link and a default route.
 //!
-//! What a program there does to the network (bridges, routes, nft tables, sysctls) touches nothing outside, and is gone
+//! What a binary there does to the network (bridges, routes, nft tables, sysctls) touches nothing outside, and is gone
 //! with the last process in it. Namespaces belong to threads: the work runs on a thread of its own, and every process
 //! that it starts is born in there.
 

@@ -68,7 +68,7 @@ impl Root {
         Ok(())
     }
 
-    /// A program of this machine at a place of its own, with every library that the loader would load for it.
+    /// A binary of this machine at a path of its own, with every library that the loader would load for it.
     pub fn program(&mut self, path: &Path, location: &str) -> Result<()> {
         self.file(location, &fs::read(path)?, 0o755)?;
         let listed = run("ldd", &[path], None)?.stdout;
@@ -78,7 +78,7 @@ impl Root {
         Ok(())
     }
 
-    /// A library of this machine, at the same place; several programs may want it.
+    /// A library of this machine, at the same path; several binaries may want it.
     fn copy(&mut self, path: &Path) -> Result<()> {
         let location = path.strip_prefix("/")?;
         if self.made.insert(location.to_owned()) {

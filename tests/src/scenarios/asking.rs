@@ -1,4 +1,4 @@
-//! Who asks, and what is answered: the program `peer` on every side of a cluster.
+//! Clients and servers: the binary `peer` on every side of a cluster.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::harness::{Kubectl, Output, Result, eventually, program, run};
 const REFUSED: [&str; 2] = ["Connection refused", "Operation not permitted"];
 
 pub enum Asker<'a> {
-    /// A container that has the program, by its pod's name.
+    /// A container that has the binary, by its pod's name.
     Pod(&'a Kubectl, &'a str),
     /// A node's own network, by the node's number.
     Node(u8),
@@ -18,7 +18,7 @@ pub enum Asker<'a> {
 
 #[derive(Debug)]
 pub struct Reply {
-    /// The host name of the pod that answered.
+    /// The host name of the pod that responded.
     pub who: String,
     /// The address that it saw the question come from.
     pub client: String,
@@ -56,7 +56,7 @@ impl World {
         })
     }
 
-    /// Runs the program where the asker stands.
+    /// Runs the binary where the asker stands.
     pub fn peer(&self, asker: &Asker, words: &[&str]) -> Result<Output> {
         let program = program("peer")?.display().to_string();
         match asker {
@@ -70,7 +70,7 @@ impl World {
     }
 }
 
-/// The address of each node, by its place.
+/// The address of each node, by its index.
 pub fn nodes(kubectl: &Kubectl) -> Result<Vec<String>> {
     let addresses = kubectl.run(
         "get nodes --sort-by=.metadata.name --output=jsonpath={.items[*].status.addresses[?(@.type==\"InternalIP\")].address}",

@@ -56,7 +56,7 @@ fn story(world: &mut World) -> Result<()> {
         Ok(())
     })?;
 
-    // One pod on each machine, and each answers the other's machine.
+    // One pod on each machine, and each responds the other's machine.
     for node in ["node-1", "second"] {
         let overrides = format!(r#"{{"spec":{{"nodeName":"{node}"}}}}"#);
         let image = format!("--image={}", world.image("nginx:1")?);

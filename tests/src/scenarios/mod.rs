@@ -22,6 +22,7 @@ mod kubectl;
 mod leaving;
 mod life_cycle;
 mod lost_quorum;
+mod machines;
 mod marks;
 mod names;
 mod network;

@@ -167,7 +167,7 @@ fn reached(peers: &[Peer], case: &Case) -> Result<()> {
     })
 }
 
-/// All peers are asked at once, for those that are denied answer by silence.
+/// All peers are asked at once, for those that are denied never respond.
 fn row(from: &Peer, peers: &[Peer], case: &Case) -> Result<String> {
     let ask = |to: &Peer| {
         // On a busy machine some of the 81 requests are late, and that must not pass for a denial.

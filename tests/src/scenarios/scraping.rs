@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::World;
-use super::servers::means::until;
+use super::machines::until;
 use crate::harness::{Result, Scenario, eventually, run};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("components-are-scraped", scraped)];

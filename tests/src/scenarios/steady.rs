@@ -9,8 +9,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
 
-use super::servers::means::{self, until};
-use super::{World, names};
+use super::machines::until;
+use super::{World, machines, names};
 use crate::harness::{
     Attempt, Background, Kubectl, Load, MemoryCap, Network, Result, Scenario, Shape, catching, eventually,
     eventually_within, on_a_machine_of_its_own, program, run,
@@ -159,7 +159,7 @@ fn hold_up_a_crd_deletion(kubectl: &Kubectl) -> Result<()> {
 
 /// The Deployment `before`, whose pod is ready while it has the file /tmp/ready.
 fn deploy_probed(world: &World, kubectl: &Kubectl) -> Result<()> {
-    let mut before = means::deployment(1);
+    let mut before = machines::deployment(1);
     before["metadata"]["name"] = "before".into();
     let container = &mut before["spec"]["template"]["spec"]["containers"][0];
     (container["image"], container["imagePullPolicy"]) = (world.image("busybox:1")?.into(), "IfNotPresent".into());

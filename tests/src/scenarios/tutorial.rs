@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::World;
-use super::servers::means::on_machines;
+use super::machines::on_machines;
 use crate::harness::{Fleet, Kubectl, Machine, Pebble, Result, Scenario, WIRE, eventually, nginx, program, run};
 
 pub const SCENARIO: Scenario<World> = Scenario::apart("tutorial", || on_machines(["alpha", "beta", "gamma"], tutorial));

@@ -29,7 +29,7 @@ pub struct World {
 }
 
 impl World {
-    /// A place for a cluster; the scenario `up` makes it.
+    /// A directory for a cluster; the scenario `up` makes it.
     pub fn prepare() -> Result<Self> {
         Self::of(THREE_NODES)
     }
@@ -108,15 +108,6 @@ impl World {
     pub fn stop_servers(&mut self) {
         self.registry = None;
         self.names = None;
-    }
-
-    /// The name of [`start_servers`](Self::start_servers) in the first release.
-    pub fn start_registry(&mut self) -> Result<()> {
-        self.start_servers()
-    }
-
-    pub fn stop_registry(&mut self) {
-        self.stop_servers();
     }
 
     /// The reference of an image in the registry.

@@ -1,7 +1,7 @@
 //! gRPC calls on HTTP/2 with as little as possible, so that the machine is the servers': frames are put together and
 //! taken apart in two buffers, headers are encoded once, and many calls share one write and one read.
 //!
-//! As other clients do, it spells a call's headers out once a connection and names them by their places in the server's
+//! As other clients do, it spells a call's headers out once a connection and names them by their positions in the server's
 //! table from then on. Headers of responses are not looked at. A call went well if a whole message came before its end: a gRPC server that refuses sends none (gRPC over HTTP/2,
 //! "Trailers-Only").
 
@@ -56,7 +56,7 @@ pub struct Headers {
     spelled_out: Rc<[u8]>,
 }
 
-/// Those that were spelled out last, by their places: fields of the static table, then the newest of the server's own.
+/// Those that were spelled out last, by their positions: fields of the static table, then the newest of the server's own.
 const AGAIN: &[u8] = &[0x83, 0x86, 0x80 | 65, 0x80 | 64, 0x80 | 63, 0x80 | 62];
 
 impl Headers {

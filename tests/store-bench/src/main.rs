@@ -3,8 +3,8 @@
 //!     store-bench [--rows put,read,range,txn,watch,members,data,failover] [--servers raftstore,etcd] [--seconds 3]
 //!     store-bench --rows put --only "1 client"
 //!
-//! Client and servers share the machine, so each rate stands beside the processor time that the servers took for an
-//! operation: that does not depend on who had the processors. It asserts nothing.
+//! Client and servers share the machine, so each rate stands beside the CPU time that the servers took for an
+//! operation: that does not depend on who had the CPUs. It asserts nothing.
 
 mod client;
 mod failover;
@@ -48,7 +48,7 @@ pub struct Options {
 
 fn main() -> Result<()> {
     let options = Options::parse();
-    // One thread: the client must leave the processors to the servers.
+    // One thread: the client must leave the CPUs to the servers.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     println!("| row | server | rate | median | p99 | server's processor time | |\n|---|---|---|---|---|---|---|");
     runtime.block_on(rows::measure(&options))

@@ -106,9 +106,9 @@ async fn group_of_rows(options: &Options, group: &str, server: &str, binary: &Pa
         "data" => data(options, server, &mut cluster).await?,
         "watch" => {
             for (title, count) in WATCHERS {
-                let before = cluster.processor_time();
+                let before = cluster.cpu_time();
                 let times = watchers::measure(address, count, length).await?;
-                print(title, server, &times, cluster.processor_time() - before);
+                print(title, server, &times, cluster.cpu_time() - before);
             }
         }
         _ => {
@@ -116,17 +116,17 @@ async fn group_of_rows(options: &Options, group: &str, server: &str, binary: &Pa
                 load(address, messages::put(256), FILLERS, Until::Calls(FILL), |turn| turn).await?;
             }
             for row in ROWS.iter().filter(|row| row.group == group && row.title.contains(&options.only)) {
-                let before = cluster.processor_time();
+                let before = cluster.cpu_time();
                 let times = load(address, (row.template)(), row.clients, Until::Elapsed(length), row.number).await?;
-                print(row.title, server, &times, cluster.processor_time() - before);
+                print(row.title, server, &times, cluster.cpu_time() - before);
             }
         }
     }
     Ok(())
 }
 
-fn print(title: &str, server: &str, times: &Times, processor_time: u64) {
-    let each = processor_time as f64 / times.sorted.len().max(1) as f64;
+fn print(title: &str, server: &str, times: &Times, cpu_time: u64) {
+    let each = cpu_time as f64 / times.sorted.len().max(1) as f64;
     println!(
         "| {title} | {server} | {:.0}/s | {:.2} ms | {:.2} ms | {each:.0} µs | |",
         times.rate(),
@@ -139,14 +139,14 @@ fn print(title: &str, server: &str, times: &Times, processor_time: u64) {
 async fn data(options: &Options, server: &str, cluster: &mut Cluster) -> Result<()> {
     let (idle, _) = cluster.memory();
     let address = cluster.members[0].address;
-    let before = cluster.processor_time();
+    let before = cluster.cpu_time();
     let number: fn(u64) -> u64 = scattered;
     let times = load(address, messages::put(256), FILLERS, Until::Calls(options.puts), number).await?;
     print(
         &format!("{} puts over {KEYS} keys, {FILLERS} clients", options.puts),
         server,
         &times,
-        cluster.processor_time() - before,
+        cluster.cpu_time() - before,
     );
     tokio::time::sleep(SETTLE).await;
     let (after, highest) = cluster.memory();

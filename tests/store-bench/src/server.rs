@@ -1,4 +1,4 @@
-//! One cluster of real members, their processor time, memory and disk.
+//! One cluster of real members, their CPU time, memory and disk.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The leader's place, as soon as there is one that all know.
+    /// The leader's index, as soon as there is one that all know.
     pub async fn leader(&self) -> Result<usize> {
         for _ in 0..3_000 {
             let mut leaders = Vec::new();
@@ -84,7 +84,7 @@ impl Cluster {
     }
 
     /// Of all members, in microseconds.
-    pub fn processor_time(&self) -> u64 {
+    pub fn cpu_time(&self) -> u64 {
         self.sum(|id| {
             let text = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
             let fields: Vec<&str> = text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();

@@ -70,7 +70,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 12] = [
+    let allowed: [(&str, &[&str]); 13] = [
         ("keelson-claims", &[]),
         ("keelson-files", &[]),
         ("keelson-formats", &[]),
@@ -78,7 +78,8 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-nftables", &["keelson-files"]),
         ("keelson-wire", &[]),
         ("keelson-objects", &["keelson-formats"]),
-        ("keelson-process", &["keelson-files", "keelson-formats"]),
+        ("keelson-tls", &[]),
+        ("keelson-process", &["keelson-files", "keelson-formats", "keelson-tls"]),
         ("keelson-questions", &[]),
         (
             "keelson-client",
@@ -140,4 +141,17 @@ fn every_dependency_is_declared_once_in_the_workspace() {
 fn nothing_depends_on_the_old_h2() {
     let lock = std::fs::read_to_string(top().join("Cargo.lock")).expect("the lock file");
     assert!(lock.contains("name = \"h2\"\n") && !lock.contains("name = \"h2\"\nversion = \"0.3."));
+}
+
+#[test]
+fn a_library_without_unsafe_code_forbids_it() {
+    let files = tracked_files();
+    let read = |file: &String| std::fs::read_to_string(top().join(file)).expect("a source is UTF-8");
+    let is_unsafe = |text: String| ["unsafe {", "unsafe impl", "unsafe("].iter().any(|it| text.contains(it));
+    for library in
+        files.iter().filter(|file| file.ends_with("/src/lib.rs") && !read(file).contains("forbid(unsafe_code)"))
+    {
+        let is_source = |file: &&String| file.starts_with(library.trim_end_matches("lib.rs")) && file.ends_with(".rs");
+        assert!(files.iter().filter(is_source).map(read).any(is_unsafe), "{library} lacks #![forbid(unsafe_code)]");
+    }
 }

@@ -3,6 +3,7 @@
 mod commands;
 mod layout;
 mod links;
+mod modules;
 mod public_api;
 mod sandbox;
 mod words;

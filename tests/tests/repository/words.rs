@@ -21,7 +21,7 @@ const PRIVATE: [(&str, &str); 13] = [
 
 /// Fields, variants, trait methods and texts that were released with such a word, and where they are used.
 const RELEASED: [(&str, &str); 13] = [
-    ("Door", "deploy/keelson/src/firewall.rs"),
+    ("Door", "deploy/supervisor/src/machine/firewall.rs"),
     ("Door", "nodeagent/proxy/src/firewall.rs"),
     ("Door", "nodeagent/src/run.rs"),
     ("Door", "proto/nftables"),
@@ -31,7 +31,7 @@ const RELEASED: [(&str, &str); 13] = [
     ("judge_update", "apiserver"),
     ("keeper", "raftstore/src/member.rs"),
     ("patience", "apiserver/handlers/src/aggregation"),
-    ("patience", "apiserver/listeners/src/relay.rs"),
+    ("patience", "apiserver/listeners/src/grpc/relay.rs"),
     ("patience", "tests/chaos"),
     ("refusal", "nodeagent/src/pods"),
 ];

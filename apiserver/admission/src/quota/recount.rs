@@ -26,7 +26,7 @@ const SETTLE: Duration = Duration::from_millis(50);
 const REST: u32 = 9;
 const BEFORE_NEXT_WATCH: Duration = Duration::from_secs(1);
 /// Upstream's interval: the time of pods that should have ended passes without a change.
-const LOOK_EVERY: Duration = Duration::from_secs(5 * 60);
+const POLL_EVERY: Duration = Duration::from_secs(5 * 60);
 
 /// Namespaces in which something has changed that their quotas may count.
 #[derive(Default)]
@@ -65,7 +65,7 @@ pub async fn keep(cluster: &Cluster) {
             Some(()) = followers.next() => {}
             // A quota may be older than the kind that it counts.
             Ok(()) = served.changed() => changed.add_all(cluster),
-            () = tokio::time::sleep(LOOK_EVERY) => changed.add_all(cluster),
+            () = tokio::time::sleep(POLL_EVERY) => changed.add_all(cluster),
         }
         tokio::time::sleep(SETTLE).await;
         let namespaces = std::mem::take(&mut *changed.namespaces.lock());

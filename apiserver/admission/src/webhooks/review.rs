@@ -10,7 +10,7 @@ use crate::pipeline::Attributes;
 use crate::reach::Webhook;
 use crate::registry::Kind;
 
-/// What a webhook that answered in order has said.
+/// What a webhook that responded in order has said.
 #[derive(Debug, PartialEq)]
 pub struct Reply {
     pub warnings: Vec<String>,

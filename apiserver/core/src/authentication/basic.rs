@@ -35,7 +35,7 @@ struct Account {
     user: Arc<User>,
     hash: Option<String>,
     digest: OnceLock<hmac::Tag>,
-    /// Requests queue here first, so that guesses at one account hold only one place in the common queue.
+    /// Requests queue here first, so that guesses at one account hold only one slot in the common queue.
     queue: Mutex<()>,
 }
 

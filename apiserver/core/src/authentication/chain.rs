@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Authenticator, Failure, User, bootstrap, x509::ClientCertificate};
-use crate::{cache::Cache, cluster::Ground, registry::Registry, storage::Store};
+use crate::{cache::Cache, cluster::Shared, registry::Registry, storage::Store};
 
 const INVALID_TOKEN: &str = "invalid bearer token";
 
@@ -30,8 +30,8 @@ pub struct Sources<'a> {
 }
 
 impl<'a> Sources<'a> {
-    pub fn of(ground: &'a Ground) -> Sources<'a> {
-        let Ground { registry, cache, store, settings, .. } = ground;
+    pub fn of(ground: &'a Shared) -> Sources<'a> {
+        let Shared { registry, cache, store, settings, .. } = ground;
         Sources { registry, cache, store, audiences: &settings.api_audiences }
     }
 }

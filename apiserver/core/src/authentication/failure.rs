@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use keelson_objects::status::StatusError;
-
-use super::rate_limit::RateLimit;
+use keelson_process::TokenBucket;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// Reasons quote tokens' claims and webhooks' responses.
 const LONGEST_REASON: usize = 1024;
@@ -73,19 +74,19 @@ impl fmt::Display for Failure {
 
 /// Logs failures at a bounded rate, since anybody can cause them.
 pub struct Log {
-    rate: RateLimit,
+    rate: Mutex<TokenBucket<Instant>>,
     omitted: AtomicU64,
 }
 
 impl Default for Log {
     fn default() -> Log {
-        Log { rate: RateLimit::new(LINES_AT_ONCE, LINE_EVERY), omitted: AtomicU64::new(0) }
+        Log { rate: Mutex::default(), omitted: AtomicU64::new(0) }
     }
 }
 
 impl Log {
     pub fn record(&self, failure: &Failure, client: Option<SocketAddr>) {
-        if !self.rate.allows() {
+        if !self.rate.lock().take(LINES_AT_ONCE, LINE_EVERY, Instant::now()) {
             self.omitted.fetch_add(1, Ordering::Relaxed);
             return;
         }

@@ -13,7 +13,6 @@ pub mod flags;
 mod issuer;
 mod legacy;
 mod oidc;
-mod rate_limit;
 mod revocation;
 mod service_account;
 mod token_file;
@@ -21,8 +20,6 @@ mod webhook;
 pub mod x509;
 
 use std::{collections::HashMap, path::PathBuf, sync::Arc};
-
-use keelson_process::identity::Identity;
 
 pub use chain::{Presented, Sources};
 pub use failure::Failure;
@@ -100,11 +97,6 @@ impl Authenticator {
         tokio::join!(revocations, bootstrap_tokens, oidc);
     }
 
-    /// The user of a verified client certificate: CN is the name, O are the groups.
-    pub fn certificate_user(identity: Identity) -> Arc<User> {
-        authenticated(User { name: identity.common_name, groups: identity.organizations, ..User::default() })
-    }
-
     /// None: the token is not valid. A request without credentials is anonymous, and a certificate is enough on its own.
     pub async fn authenticate(
         &self,
@@ -137,7 +129,7 @@ impl Authenticator {
 }
 
 /// Adds `system:authenticated`, as upstream's AuthenticatedGroupAdder does.
-fn authenticated(mut user: User) -> Arc<User> {
+pub(crate) fn authenticated(mut user: User) -> Arc<User> {
     if user.name != User::ANONYMOUS && !user.in_group(User::AUTHENTICATED) && !user.in_group(User::UNAUTHENTICATED) {
         user.groups.push(User::AUTHENTICATED.to_owned());
     }

@@ -13,7 +13,12 @@ use super::flags::Config;
 use super::node::NodeAuthorizer;
 use super::rbac::Rbac;
 use super::{Attributes, Authorizer, Decision, Outcome, Rights, Rule, Verdict};
-use crate::{cache::Cache, caller, registry::Registry, request_info::RequestInfo, user::User};
+use crate::{
+    cache::Cache,
+    registry::Registry,
+    request_info::{PREFIX, RequestInfo},
+    user::User,
+};
 
 /// Open to all in every mode, because a load balancer has no identity (upstream's `--authorization-always-allow-paths`).
 const OPEN: [&str; 3] = ["/healthz", "/livez", "/readyz"];
@@ -76,7 +81,7 @@ impl Modes {
         if user.in_group(User::MASTERS)
             || OPEN.contains(&info.path)
             // Their handlers authorize every object that they read.
-            || (info.path.starts_with(caller::PREFIX) && user.in_group(User::AUTHENTICATED))
+            || (info.path.starts_with(PREFIX) && user.in_group(User::AUTHENTICATED))
             || self.components.authorize(&attributes).is_allowed()
         {
             return Some(Outcome::new(Verdict::Allow, ""));

@@ -97,7 +97,7 @@ pub(super) async fn items(
     Ok(items.into_iter().filter_map(seen).collect())
 }
 
-/// An object that is to be written: as its writer is answered, and as it is stored.
+/// An object that is to be written: as its writer gets it back, and as it is stored.
 pub async fn written(kind: &Kind, object: &Value, traceparent: Option<&str>) -> Result<(Bytes, Bytes), StatusError> {
     let json = super::encode::encode_traced(object, traceparent);
     let Some(form) = kind.form.as_ref().filter(|form| !form.is_stored()) else { return Ok((json.clone(), json)) };

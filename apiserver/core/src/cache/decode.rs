@@ -110,7 +110,7 @@ fn selectable(kind: &Kind, stored: &[u8]) -> Result<(Metadata, Texts), Malformed
     Ok((Shell::deserialize(&object)?.metadata, fields))
 }
 
-/// The place behind the brace that opens `metadata`.
+/// The position behind the brace that opens `metadata`.
 fn inside_metadata(stored: &[u8]) -> Option<usize> {
     locate::member(stored, 0, "metadata").filter(|start| stored.get(*start) == Some(&b'{')).map(|start| start + 1)
 }
@@ -154,7 +154,7 @@ fn splice(stored: &[u8], brace: usize, revision: i64) -> (Bytes, (u32, u32)) {
     (json.freeze(), (from, to))
 }
 
-/// The bytes of an object that was just stored, as its writer answers them.
+/// The bytes of an object that was just stored, as its writer returns them.
 pub fn with_version(stored: &Bytes, revision: i64) -> Option<Bytes> {
     Some(splice(stored, inside_metadata(stored)?, revision).0)
 }

@@ -77,7 +77,7 @@ impl Entry {
         self.json.length()
     }
 
-    /// The value of a field that selectors of its kind may name, without a look at the object.
+    /// The value of a field that selectors of its kind may name, without parsing the object.
     pub fn field(&self, kind: &Kind, name: &str) -> Option<&str> {
         let index = kind.selectable_fields.iter().position(|field| field.name == name)?;
         self.fields.get(index)

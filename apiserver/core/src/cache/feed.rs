@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use keelson_process::Backoff;
 use keelson_process::health::HealthCheck;
 use keelson_wire::{
     KNOWS_OWN_CHANGES,
@@ -25,8 +26,7 @@ use crate::storage::{Connection, Error, Store};
 const ROOT: &str = "/registry/";
 /// '0' is the character after '/'.
 const ROOT_END: &str = "/registry0";
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How often the store is asked how far it is when nothing happens, so that bookmarks and consistent reads get on.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 const MESSAGE_LIMIT: usize = 256 << 20;
@@ -45,11 +45,11 @@ pub(super) async fn run(cache: Arc<Cache>, store: Store, check: HealthCheck, rea
 /// Begins with a list, since a life before it may have left a change half applied.
 async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mut Option<impl FnOnce()>) {
     cache.feed.lock().is_filled = false;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = BACKOFF;
     loop {
         match fill(cache, store).await {
             Ok(()) => {
-                pause = FIRST_PAUSE;
+                backoff.reset();
                 if let Some(ready) = ready.take() {
                     ready();
                 }
@@ -63,8 +63,7 @@ async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mu
             Err(error) => {
                 check.set_failed(error.to_string());
                 tracing::warn!(%error, "the watch cache cannot be filled");
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                tokio::time::sleep(backoff.fail()).await;
             }
         }
     }
@@ -103,7 +102,7 @@ async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
 
 /// Follows the store until it has compacted past our position.
 async fn follow(cache: &Cache, store: &Store, check: &HealthCheck) {
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = BACKOFF;
     loop {
         let before = cache.revision();
         match watch(cache, store, check, before).await {
@@ -113,10 +112,9 @@ async fn follow(cache: &Cache, store: &Store, check: &HealthCheck) {
                 check.set_failed(error.to_string());
                 tracing::warn!(%error, revision, "the store's watch is interrupted");
                 if revision > before {
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                tokio::time::sleep(backoff.fail()).await;
             }
         }
     }

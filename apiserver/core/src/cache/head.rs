@@ -5,10 +5,10 @@
 //! has a relay, which is woken from outside and then tells the worker's watchers from within: most by a call
 //! ([`Listener`]), the others by waking their tasks.
 //!
-//! It tells them in groups. Whoever reads what is written to a group may wait for this very processor, and with hundreds of
+//! It tells them in groups. Whoever reads what is written to a group may wait for this very CPU, and with hundreds of
 //! watchers it would wait until all are written to; between two groups it has its turn, and so have the worker's requests.
 //!
-//! With few processors it matters, too, who is woken first: others that are woken with the workers take the processor on
+//! With few CPUs it matters, too, who is woken first: others that are woken with the workers take the CPU on
 //! which the second of them would have begun. So whoever has made a change that was alone wakes the workers alone, and the
 //! first of them that is through with its watchers wakes the others.
 
@@ -64,7 +64,7 @@ impl Default for Heads {
 impl Heads {
     /// All learn of it now.
     pub fn publish(&self, head: u64) {
-        // The first who is woken gets the processor that is idle, and the workers have most to do.
+        // The first who is woken gets the CPU that is idle, and the workers have most to do.
         self.ahead.send_replace(head);
         self.settle();
     }
@@ -142,7 +142,7 @@ impl Relay {
     }
 }
 
-/// The tasks that the last group has woken, and then whoever waits for this processor.
+/// The tasks that the last group has woken, and then whoever waits for this CPU.
 async fn let_others_run() {
     tokio::task::yield_now().await;
     yielding::give_way(Duration::ZERO);

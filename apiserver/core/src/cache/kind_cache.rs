@@ -70,7 +70,7 @@ struct Ring {
 
 struct Kept {
     snapshot: Arc<Snapshot>,
-    /// The revision that the list was answered with.
+    /// The revision of the list in the response.
     revision: i64,
     since: Instant,
 }
@@ -193,7 +193,7 @@ impl KindCache {
     }
 
     /// Begins anew from a full list, by who holds [`Cache::feed`](super::Cache). Watchers that stand before it get [`TooOld`]. The
-    /// answer is what came while it was not filled.
+    /// response is what came while it was not filled.
     pub fn reset(&self, snapshot: Snapshot, floor: i64) -> Vec<Missed> {
         let before = std::mem::replace(&mut *self.filling.lock(), Filling::Done(floor));
         if snapshot.slots.len() > RING_EVENTS {

@@ -10,7 +10,7 @@ use crate::registry::Kind;
 pub(super) struct Kinds {
     /// Ordered by the kinds' numbers.
     all: Vec<Arc<KindCache>>,
-    /// From the beginning of a key to places in `all`.
+    /// From the beginning of a key to indexes in `all`.
     by_prefix: HashMap<String, Vec<usize>>,
 }
 

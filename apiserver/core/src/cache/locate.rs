@@ -1,6 +1,6 @@
 //! Finds a value in JSON text without reading what stands behind it, and without building anything of what stands before it.
 //!
-//! It does not check the syntax. Text that is no JSON gives a wrong place or none, and never a panic.
+//! It does not check the syntax. Text that is no JSON gives a wrong position or none, and never a panic.
 
 /// Where the value of a member begins. `object` is where its object does.
 pub(super) fn member(json: &[u8], object: usize, name: &str) -> Option<usize> {
@@ -30,7 +30,7 @@ pub(super) fn parts(json: &[u8], container: usize) -> impl Iterator<Item = (Opti
     })
 }
 
-/// The place just behind the value that begins at `start`.
+/// The position just behind the value that begins at `start`.
 pub(super) fn end(json: &[u8], start: usize) -> Option<usize> {
     let (mut at, mut depth) = (start, 0_usize);
     loop {

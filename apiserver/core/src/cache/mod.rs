@@ -91,7 +91,7 @@ pub struct Cache {
     own_writes: OwnWrites,
     read_index: ReadIndex,
     tap: tap::Tap,
-    /// Places for watches.
+    /// Slots for watches.
     watches: Arc<Semaphore>,
     metrics: Metrics,
 }

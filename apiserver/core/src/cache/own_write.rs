@@ -1,4 +1,4 @@
-//! A write of this process that is alone is seen as soon as the store has answered it.
+//! A write of this process that is alone is seen as soon as the store has responded.
 //!
 //! The store's watch brings it, too, but that is a message to another thread, which takes longer than all else between
 //! the response and the first watcher. Among many writes their events come together in large batches; there the feed's way

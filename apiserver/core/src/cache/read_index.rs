@@ -42,7 +42,7 @@ impl ReadIndex {
         ReadIndex { readers }
     }
 
-    /// Answers when the cache holds everything that was committed before the call.
+    /// Returns when the cache holds everything that was committed before the call.
     pub async fn confirmed(&self) -> Result<(), Error> {
         let (reader, confirmed) = oneshot::channel();
         self.readers.get().0.send(reader).await.map_err(|_| Error::Stopped)?;

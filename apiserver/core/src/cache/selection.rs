@@ -27,7 +27,7 @@ struct FieldTerm {
 enum Source {
     Name,
     Namespace,
-    /// The place in the kind's list.
+    /// The index in the kind's list.
     Field(usize),
 }
 
@@ -69,7 +69,7 @@ impl Selection {
         self.fields.is_empty() && self.labels.is_everything()
     }
 
-    /// Leaves only what an object's key tells, and answers the selection as it was.
+    /// Leaves only what an object's key tells, and returns the selection as it was.
     pub(super) fn widen(&mut self) -> Selection {
         let narrow = self.clone();
         self.labels = label::Selector::everything();

@@ -135,7 +135,7 @@ impl Timer {
     }
 }
 
-/// One of the places for watches, counted while it is taken.
+/// One of the slots for watches, counted while it is taken.
 struct Slot {
     _permit: OwnedSemaphorePermit,
     open: Gauge,

@@ -13,12 +13,10 @@ use crate::authorization;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::registry::Kind;
+pub use crate::request_info::PREFIX;
 use crate::request_info::{RequestInfo, namespace_of};
 use crate::user::User;
 pub use parameters::Parameters;
-
-/// Where Keelson's own API begins.
-pub const PREFIX: &str = "/keelson/v1/";
 
 #[derive(Clone)]
 pub struct Caller {

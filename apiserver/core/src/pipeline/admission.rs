@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::MutexGuard;
 
 use super::{Request, delete_options::delete_options, rounds::Rounds};
-use crate::{cluster::Cluster, metrics::admission::Step, registry::Kind, storage::Companion, user::User};
+use crate::{cluster::Cluster, metrics::admission::Step, registry::Kind, storage::ExtraOperation, user::User};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
@@ -174,8 +174,8 @@ impl<'a> Attributes<'a> {
 
 /// What is stored together with an object, or not at all.
 #[derive(Default)]
-pub struct Company {
-    pub companions: Vec<Companion>,
+pub struct Extras {
+    pub companions: Vec<ExtraOperation>,
     /// Held until the object is stored.
     pub turns: Vec<MutexGuard<'static, ()>>,
 }
@@ -208,8 +208,8 @@ pub trait Plugin: Send + Sync + 'static {
     }
 
     /// Called when everybody has agreed, just before the object is stored; and again if others were faster.
-    async fn company(&self, _attributes: &Attributes<'_>) -> Result<Company, StatusError> {
-        Ok(Company::default())
+    async fn company(&self, _attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
+        Ok(Extras::default())
     }
 }
 
@@ -251,8 +251,8 @@ impl Chain {
     }
 
     /// Everybody takes turns in chain order, so nobody waits for who waits for him.
-    pub async fn company(&self, attributes: &Attributes<'_>) -> Result<Company, StatusError> {
-        let mut all = Company::default();
+    pub async fn company(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
+        let mut all = Extras::default();
         for plugin in self.plugins.iter().filter(|plugin| plugin.has_company()) {
             if is_concerned(plugin.as_ref(), attributes) {
                 let company = plugin.company(attributes).await?;
@@ -277,3 +277,7 @@ impl Chain {
 fn is_concerned(plugin: &dyn Plugin, attributes: &Attributes<'_>) -> bool {
     plugin.handles(attributes.operation, attributes.kind, attributes.subresource) && !plugin.is_idle(attributes.cluster)
 }
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Extras as Company;

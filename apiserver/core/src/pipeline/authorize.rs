@@ -40,11 +40,6 @@ impl Pipeline {
         self.permit(&RequestInfo::of(request).attributes(&request.user))
     }
 
-    /// May the user do this with a path that is no resource? See [`permit`](Pipeline::permit) for webhooks.
-    pub fn authorize_path(&self, user: &User, method: &str, path: &str) -> Result<(), StatusError> {
-        self.permit(&RequestInfo::of_path(method, path).attributes(user))
-    }
-
     /// Asks the authorizer; a denial is a Status in upstream's words. This cannot wait, so a request that reaches an authorization
     /// webhook is denied.
     pub fn permit(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {

@@ -126,7 +126,7 @@ impl<'a> Expected<'a> {
     }
 }
 
-/// Checks kind and schema, drops unknown fields, and answers warnings (or, when strict, refuses).
+/// Checks kind and schema, drops unknown fields, and returns warnings (or, when strict, refuses).
 pub(super) fn check(
     value: &mut Value,
     duplicates: Vec<String>,

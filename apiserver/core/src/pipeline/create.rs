@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{
     Attributes, Pipeline, Reply, Request,
-    admission::{Company, Subject, Warnings},
+    admission::{Extras, Subject, Warnings},
     codec, metadata, ownership, refused, validation,
     write::Written,
 };
@@ -17,13 +17,13 @@ use crate::{
     cluster::Cluster,
     fields::FieldsMut,
     registry::{Context, Verb},
-    storage::Companion,
+    storage::ExtraOperation,
 };
 
 /// How many names generateName tries before it gives up (upstream's number).
 const NAME_ATTEMPTS: usize = 8;
 /// How often an allocation that somebody else took first is made anew.
-const COMPANION_ATTEMPTS: usize = 8;
+const EXTRA_OPERATION_ATTEMPTS: usize = 8;
 
 impl Pipeline {
     pub(super) async fn create(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
@@ -119,7 +119,7 @@ impl Pipeline {
         let resource = kind.as_group_resource();
         let mut names = if generated { NAME_ATTEMPTS } else { 1 };
         let mut validated = kind.strategy.allocates().then(|| object.clone());
-        for _ in 0..COMPANION_ATTEMPTS {
+        for _ in 0..EXTRA_OPERATION_ATTEMPTS {
             if let Some(validated) = &validated {
                 object = validated.clone();
             }
@@ -157,20 +157,20 @@ impl Pipeline {
                     }
                 }
                 // The allocator chose from a cache that did not know of another's choice: let it catch up.
-                Written::Changed(None) | Written::Companion => self.cache.caught_up(&self.store).await?,
+                Written::Changed(None) | Written::ExtraOperation => self.cache.caught_up(&self.store).await?,
             }
         }
         Err(StatusError::server_timeout(&resource, "create", 1))
     }
 
-    /// The companions of a write. A rejection may come from a cache that does not know yet what was released a moment ago,
+    /// The extra operations of a write. A rejection may come from a cache that does not know yet what was released a moment ago,
     /// so it only counts once the cache has caught up.
     pub(super) async fn companions(
         &self,
         context: &Context<'_>,
         object: &mut Value,
         old: Option<&Value>,
-    ) -> Result<Vec<Companion>, StatusError> {
+    ) -> Result<Vec<ExtraOperation>, StatusError> {
         if !context.kind.strategy.allocates() {
             return Ok(Vec::new());
         }
@@ -238,7 +238,7 @@ impl Pipeline {
         request: &Request,
         subject: Subject<'_>,
         context: &Context<'_>,
-    ) -> Result<Company, StatusError> {
+    ) -> Result<Extras, StatusError> {
         let nobody = Warnings::default();
         self.admission.company(&Attributes::new(request, subject, context.cluster, &nobody, context.now)).await
     }

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::registry::{DeleteOptions, Kind, Termination};
 
-/// Upstream answers a delete of these with their last state, and of the rest with a Status.
+/// Upstream returns a delete of these with their last state, and of the rest with a Status.
 const SHOWN_WHEN_GONE: &[&str] = &[
     "CSIDriver",
     "CSINode",
@@ -164,7 +164,7 @@ impl Pipeline {
                 Written::Done { .. } => return Ok(removed(kind, name, &current)),
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
-                Written::Companion => {}
+                Written::ExtraOperation => {}
             }
         }
         Err(StatusError::stale(&resource, name))

@@ -21,7 +21,7 @@ impl Pipeline {
         };
         let key = kind.storage_key(&guard.namespace, &guard.name);
         if !fresh && let Some(entry) = self.cache.get(&kind, &guard.namespace, &guard.name) {
-            // A stale Lease only costs a second look.
+            // A stale Lease only costs a second read.
             if is_held(&entry.to_json(), guard) {
                 return Ok(Some(Condition { key, revision: entry.revision() }));
             }

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::batching::Batches;
 use crate::registry::Verb;
 
-/// Requests that wait for a place, of each class.
+/// Requests that wait for a slot, of each class.
 const WAITING: usize = 8192;
 
 struct Class {
@@ -41,7 +41,7 @@ impl Limits {
         self.seats
     }
 
-    /// A place for the request, held until it is dropped. A watch takes none here: it lives on after its response began.
+    /// A slot for the request, held until it is dropped. A watch takes none here: it lives on after its response began.
     pub async fn enter(&self, verb: Verb) -> Result<Option<OwnedSemaphorePermit>, StatusError> {
         let class = match verb {
             Verb::Watch => return Ok(None),

@@ -64,7 +64,7 @@ pub(super) fn fill_namespace(object: &mut Value, request: &Request) -> Result<()
     }
 }
 
-/// Takes out the trace context, which is the server's to set, and owner references that stand twice. Answers a warning of those.
+/// Takes out the trace context, which is the server's to set, and owner references that stand twice. Returns a warning of those.
 pub(super) fn tidy(object: &mut Value, request: &Request) -> Option<String> {
     if request.kind.traced {
         meta::remove_annotation(object, meta::TRACEPARENT);

@@ -39,13 +39,13 @@ use std::{ops::Deref, sync::Arc, time::Instant};
 use futures::future::BoxFuture;
 use keelson_objects::status::StatusError;
 
-pub use admission::{Attributes, Chain, Company, Operation, Plugin};
+pub use admission::{Attributes, Chain, Extras, Operation, Plugin};
 pub use codec::{BODY_LIMIT, DEPTH_LIMIT, PATCH_TYPES, conform, schema_node_of};
 pub use limits::Limits;
 
 use crate::{
     audit,
-    cluster::{Cluster, Ground},
+    cluster::{Cluster, Shared},
     metrics::Metrics,
     registry::{Action, Kind, Verb},
     request_info::RequestInfo,
@@ -56,7 +56,7 @@ pub use crate::{
 };
 
 pub struct Pipeline {
-    pub ground: Ground,
+    pub ground: Shared,
     pub admission: Chain,
     pub limits: Limits,
     pub metrics: Metrics,
@@ -64,9 +64,9 @@ pub struct Pipeline {
 
 /// The registry, the cache and what else it stands on are the pipeline's own.
 impl Deref for Pipeline {
-    type Target = Ground;
+    type Target = Shared;
 
-    fn deref(&self) -> &Ground {
+    fn deref(&self) -> &Shared {
         &self.ground
     }
 }
@@ -231,6 +231,6 @@ fn not_supported(kind: &Kind, verb: Verb) -> StatusError {
 
 // Their names in earlier releases.
 #[doc(hidden)]
-pub use Reply as Answer;
-#[doc(hidden)]
 pub use schema_node_of as place_of;
+#[doc(hidden)]
+pub use {Extras as Company, Reply as Answer};

@@ -75,7 +75,7 @@ impl Pipeline {
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
-                Written::Companion => {
+                Written::ExtraOperation => {
                     current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?
                 }
             }

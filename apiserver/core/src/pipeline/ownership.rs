@@ -30,7 +30,7 @@ pub(super) fn identity(request: &Request, operation: Operation) -> Identity {
     Identity { manager, operation, api_version, subresource: request.subresource.clone() }
 }
 
-/// The cluster's own components name no program. Tools know them by upstream's names.
+/// The cluster's own components name no user agent. Tools know them by upstream's names.
 fn component(user: &User) -> &'static str {
     match user.name.as_str() {
         "system:kube-controller-manager" => "kube-controller-manager",

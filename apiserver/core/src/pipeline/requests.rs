@@ -14,7 +14,7 @@ use super::{
     metadata,
 };
 use crate::{
-    cluster::{Change, Cluster, Ground, Requests},
+    cluster::{Change, Cluster, Requests, Shared},
     registry::{Action, Kind},
 };
 
@@ -29,7 +29,7 @@ impl Cluster {
 
 #[async_trait]
 impl Requests for Pipeline {
-    fn ground(&self) -> &Ground {
+    fn ground(&self) -> &Shared {
         &self.ground
     }
 

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     cluster::Cluster,
     registry::{Action, Context, Kind, ScaleFields, Variant},
-    storage::Companion,
+    storage::ExtraOperation,
 };
 
 /// How often a write without a resourceVersion begins again when others are faster: as good as always, as upstream.
@@ -154,7 +154,7 @@ impl Pipeline {
                 Written::Done { json } => return Ok((json, warnings)),
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
-                Written::Companion => {
+                Written::ExtraOperation => {
                     self.cache.caught_up(&self.store).await?;
                     current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 }
@@ -250,7 +250,7 @@ impl Pipeline {
         style: Style<'_>,
         current: &Current,
         object: &mut Value,
-        mut companions: Vec<Companion>,
+        mut companions: Vec<ExtraOperation>,
     ) -> Result<Written, StatusError> {
         let kind = &request.kind;
         let key = (request.namespace.as_str(), request.name.as_str());

@@ -10,7 +10,7 @@ use super::{Pipeline, Request, author, essential::is_essential, trace};
 use crate::{
     cache::{self, Entry, converted, node_view},
     registry::{Kind, Verb},
-    storage::{Companion, Outcome, Stored, Write, author::Author},
+    storage::{ExtraOperation, Outcome, Stored, Write, author::Author},
     user::User,
 };
 
@@ -39,8 +39,8 @@ pub(super) enum Written {
     Done { json: Bytes },
     /// Somebody else was faster; this is what is there now.
     Changed(Option<Current>),
-    /// A key of a companion was not as expected.
-    Companion,
+    /// A key of an extra operation was not as expected.
+    ExtraOperation,
 }
 
 /// How the store treats a write.
@@ -93,7 +93,7 @@ impl Pipeline {
         (namespace, name): (&str, &str),
         before: Option<&Current>,
         value: Option<&Value>,
-        companions: Vec<Companion>,
+        companions: Vec<ExtraOperation>,
     ) -> Result<Written, StatusError> {
         before.map_or(Ok(()), |before| before.require_whole(request))?;
         let expected = before.map_or(0, |before| before.revision);
@@ -144,7 +144,7 @@ impl Pipeline {
                     if guard_failed {
                         write.guard = self.guard_condition(request.guard.as_ref(), true).await?;
                     } else if companion_failed {
-                        return Ok(Written::Companion);
+                        return Ok(Written::ExtraOperation);
                     }
                     // Nothing differs any more: what stood in the way is gone again, so try again.
                 }

@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 
 /// Clients that are kept. One that goes is made again when it is needed.
 const CLIENTS: usize = 256;
-/// Connections to one place that wait for their next request, and for how long.
+/// Connections to one destination that wait for their next request, and for how long.
 const IDLE: usize = 32;
 const IDLE_TIME: Duration = Duration::from_secs(90);
 

@@ -1,6 +1,6 @@
 //! How the API server speaks HTTP with servers that it is told of: webhooks, extension API servers, what people reach by a proxy.
 //!
-//! - [`Destination`]: a Service is answered by the cluster's own data, since this process may stand where the addresses of
+//! - [`Destination`]: a Service is served by the cluster's own data, since this process may stand where the addresses of
 //!   Services lead nowhere.
 //! - A pod is reached through its node's agent, as exec and port-forward are ([`tunnel`]); everybody else directly.
 //! - Connections are kept and used again. There is one [`Client`] for each way in which a server is known ([`Access`]).

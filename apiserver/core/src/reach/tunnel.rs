@@ -33,7 +33,7 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Comes back when the agent has taken the request. Whether the port answers is seen with the first read.
+    /// Comes back when the agent has taken the request. Whether the port responds is seen with the first read.
     pub async fn open(cluster: &Cluster, namespace: &str, name: &str, port: u16) -> io::Result<Tunnel> {
         let found = cluster.find("", "pods", namespace, name).await.map_err(io::Error::other)?;
         let entry = found.ok_or_else(|| io::Error::other(format!("pods {name:?} not found")))?;

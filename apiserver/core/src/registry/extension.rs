@@ -1,4 +1,4 @@
-//! A version of a group that an extension API server answers for, as that server last described it.
+//! A version of a group that an extension API server serves, as that server last described it.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -9,7 +9,7 @@ pub struct Extension {
     pub version: String,
     pub group_priority: i64,
     pub version_priority: i64,
-    /// The server answered when it was last asked.
+    /// The server responded when it was last asked.
     pub is_current: bool,
     /// Each an APIResourceDiscovery of `apidiscovery.k8s.io`.
     pub resources: Vec<Value>,

@@ -1,4 +1,4 @@
-//! One kind as data: its names, scope, verbs, storage place, subresources, columns and strategy.
+//! One kind as data: its names, scope, verbs, storage location, subresources, columns and strategy.
 
 use std::{
     sync::{
@@ -81,7 +81,7 @@ pub struct Kind {
     pub answered_by: Option<Arc<dyn Exchange>>,
     /// Objects are stored as those of another kind.
     pub translation: Option<Translation>,
-    /// The kind's number, which no other has or had: its place in the watch cache. Set by the registry.
+    /// The kind's number, which no other has or had: its index in the watch cache. Set by the registry.
     pub index: usize,
 }
 

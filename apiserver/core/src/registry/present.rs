@@ -83,7 +83,7 @@ impl Registry {
         self.present.load().iter().any(|kind| kind.group == group && kind.version == version)
     }
 
-    /// Prepares a kind that is to be served beside the built-in ones: it has a place in the watch cache from here on.
+    /// Prepares a kind that is to be served beside the built-in ones: it has a index in the watch cache from here on.
     pub fn number(&self, kind: Kind) -> Arc<Kind> {
         numbered(&self.count, kind)
     }
@@ -97,7 +97,7 @@ impl Registry {
         });
     }
 
-    /// From now on other servers answer for these.
+    /// From now on other servers serve these.
     pub fn extend(&self, extensions: Vec<Arc<Extension>>) {
         self.changes.send_if_modified(|number| {
             let present = self.present();

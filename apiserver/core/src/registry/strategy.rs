@@ -15,7 +15,7 @@ use keelson_objects::{field::FieldError, names, status::StatusError};
 use serde_json::Value;
 
 use super::Kind;
-use crate::{cluster::Cluster, storage::Companion, user::User};
+use crate::{cluster::Cluster, storage::ExtraOperation, user::User};
 
 /// What a strategy may know about the request beside the objects.
 pub struct Context<'a> {
@@ -149,25 +149,25 @@ pub trait Strategy: Send + Sync + 'static {
     /// Further changes when the object is marked as deleting (a Namespace's phase becomes Terminating).
     fn on_mark_deleting(&self, _object: &mut Value) {}
 
-    /// The kind has companions. `companions` may change the object, so each attempt begins with what was validated.
+    /// The kind has extra operations. `companions` may change the object, so each attempt begins with what was validated.
     fn allocates(&self) -> bool {
         false
     }
 
     /// Writes and conditions that go into the same store transaction as the create or update (a Service's claim on
-    /// its cluster IP). Answering `Err` refuses the request. Called again when a companion's condition failed, at
+    /// its cluster IP). Returning `Err` refuses the request. Called again when an extra operation's condition failed, at
     /// most a few times, so an allocator may choose anew; it may change the object.
     fn companions(
         &self,
         _context: &Context<'_>,
         _object: &mut Value,
         _old: Option<&Value>,
-    ) -> Result<Vec<Companion>, StatusError> {
+    ) -> Result<Vec<ExtraOperation>, StatusError> {
         Ok(Vec::new())
     }
 
     /// The same for the transaction that removes the object.
-    fn companions_of_delete(&self, _object: &Value) -> Vec<Companion> {
+    fn companions_of_delete(&self, _object: &Value) -> Vec<ExtraOperation> {
         Vec::new()
     }
 }

@@ -19,7 +19,7 @@ type ByName<T> = HashMap<String, T>;
 pub struct Kinds {
     /// Tells this moment from all others.
     pub number: u64,
-    /// What other servers answer for, also in the place of kinds of this one.
+    /// What other servers serve, also in the place of kinds of this one.
     pub extensions: Vec<Arc<Extension>>,
     all: Vec<Arc<Kind>>,
     /// By group, version and resource.
@@ -27,7 +27,7 @@ pub struct Kinds {
 }
 
 impl Kinds {
-    /// Where two kinds have the same place in the API, the first one is served.
+    /// Where two kinds have the same path in the API, the first one is served.
     pub fn new(number: u64, all: Vec<Arc<Kind>>, extensions: Vec<Arc<Extension>>) -> Kinds {
         let mut by_resource: ByName<ByName<ByName<usize>>> = HashMap::new();
         for (index, kind) in all.iter().enumerate() {

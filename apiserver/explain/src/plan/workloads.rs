@@ -13,7 +13,7 @@ use crate::view::{View, parsed};
 
 pub struct Tracked {
     pub workload: Workload,
-    /// Its controller has something to look at.
+    /// Its controller has something to sync.
     pub is_due: bool,
     /// It has more to do than to replace pods, so each pod that becomes ready is news.
     pub is_rolling: bool,

@@ -129,7 +129,7 @@ impl<'a> World<'a> {
         self.changes.extend(is_scheduled_by(object).then_some(Change::Remove { kind, namespace, name }));
     }
 
-    /// Has the controller of a pod or a ReplicaSet look at it in the next round.
+    /// Has the controller of a pod or a ReplicaSet sync it in the next round.
     pub fn track_owner_of(&mut self, object: &Value) -> Option<&mut Tracked> {
         let is_owner_gone = meta::controller(object).is_some_and(|owner| self.gone.contains(owner.text("uid")));
         let owner = owner_of(self.view, object).filter(|owner| !self.gone.contains(meta::uid(owner)));

@@ -20,7 +20,7 @@ const LINES: i64 = 5;
 const MOST_BYTES: usize = 16 << 10;
 const LONGEST_LINE: usize = 300;
 
-fn may_look_inside(view: &View, pod: &Value) -> bool {
+fn may_exec(view: &View, pod: &Value) -> bool {
     view.require(RequestInfo {
         subresource: "log",
         ..RequestInfo::get("", "pods", meta::namespace(pod), meta::name(pod))
@@ -30,7 +30,7 @@ fn may_look_inside(view: &View, pod: &Value) -> bool {
 
 /// The last lines of a container's log, or of that of its instance before.
 pub fn last_lines(view: &View, pod: &Value, container: &str, previous: bool) -> Option<Vec<String>> {
-    if !may_look_inside(view, pod) {
+    if !may_exec(view, pod) {
         return None;
     }
     let request = LogsRequest {
@@ -59,7 +59,7 @@ pub fn last_lines(view: &View, pod: &Value, container: &str, previous: bool) -> 
 
 /// None where it cannot be known.
 pub fn listeners(view: &View, pod: &Value) -> Option<Vec<Listener>> {
-    if !may_look_inside(view, pod) {
+    if !may_exec(view, pod) {
         return None;
     }
     let request = ListenersRequest { pod_uid: meta::uid(pod).to_owned() };

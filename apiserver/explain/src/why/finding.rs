@@ -1,4 +1,4 @@
-//! What a look at one object comes to.
+//! The result of examining one object.
 
 use std::collections::{BTreeSet, HashMap};
 

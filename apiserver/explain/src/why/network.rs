@@ -38,7 +38,7 @@ pub fn service(inquiry: &Inquiry, service: &Value) -> Finding {
     if spec.entries("selector").next().is_none() {
         return without_selector(inquiry, this);
     }
-    if !inquiry.may_look(PODS, &this.namespace) {
+    if !inquiry.may_list_or_note(PODS, &this.namespace) {
         return Finding::fine("selects pods");
     }
     let selected = inquiry.selected(PODS, &this.namespace, &selector_of(service));
@@ -226,7 +226,7 @@ pub fn ingress(inquiry: &Inquiry, ingress: &Value) -> Finding {
                 _ => causes.extend(inquiry.follow(&service).causes),
             },
             Lookup::Missing => causes.push(absent(SERVICES, "Service", &this.namespace, name)),
-            Lookup::Hidden => drop(inquiry.may_look(SERVICES, &this.namespace)),
+            Lookup::Hidden => drop(inquiry.may_list_or_note(SERVICES, &this.namespace)),
         }
     }
     for name in spec.items("tls").iter().map(|tls| tls.text("secretName")).filter(|name| !name.is_empty()) {

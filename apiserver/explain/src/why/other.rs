@@ -36,7 +36,7 @@ pub fn autoscaler(inquiry: &Inquiry, autoscaler: &Value) -> Finding {
         }
     }
     let failing = ["AbleToScale", "ScalingActive"].into_iter().find_map(|kind| condition_if(autoscaler, kind, "False"));
-    // The target may have been created since the controller last looked.
+    // The target may have been created since the controller last synced.
     let is_outdated =
         |it: &Value| has_target && it.text("reason") == "FailedGetScale" && it.text("message").ends_with("not found");
     if let Some(failing) =

@@ -10,7 +10,7 @@ use crate::fields::Fields;
 use crate::validation::{Errors, Path};
 
 const RULES: &str = "x-kubernetes-validations";
-/// What one rule may cost at all its places, and what all rules of a schema may cost together.
+/// What one rule may cost at all its nodes, and what all rules of a schema may cost together.
 const MOST_OF_ONE: u64 = 10_000_000;
 const MOST_OF_ALL: u64 = 100_000_000;
 /// How many of the most expensive rules are named when all are too expensive.
@@ -115,7 +115,7 @@ struct Subject<'p> {
 
 struct Checker<'e> {
     total: u64,
-    /// Costs, and the places of the rules.
+    /// Costs, and the nodes of the rules.
     most_expensive: Vec<(u64, String)>,
     errors: &'e mut Errors,
 }

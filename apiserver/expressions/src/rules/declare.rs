@@ -1,4 +1,4 @@
-//! How expressions see the places of a structural schema, and how large what stands there can get in one request.
+//! How expressions see the nodes of a structural schema, and how large what stands there can get in one request.
 
 use keelson_cel::{ListKind, ListSchema, Schema, Shape};
 use keelson_objects::structural::{ListType, Schema as Structural, Type};

@@ -42,7 +42,7 @@ impl Rules {
     }
 }
 
-/// What the rules at and below a place have against its default. All defaults of a schema share one budget.
+/// What the rules at and below a node have against its default. All defaults of a schema share one budget.
 pub fn evaluate_default(structure: &Structural, default: &Json, path: &Path<'_>, budget: &mut u64) -> Vec<FieldError> {
     let node = declare(structure, structure.is_embedded).and_then(|declared| compile(structure, &declared.schema));
     let Some(node) = node.filter(|_| *budget > 0) else { return Vec::new() };

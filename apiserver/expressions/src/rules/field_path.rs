@@ -1,4 +1,4 @@
-//! `fieldPath`: where the error of a rule is said to be, below the rule's own place.
+//! `fieldPath`: where the error of a rule is said to be, below the rule's own node.
 
 use keelson_objects::structural::{Additional, Schema};
 

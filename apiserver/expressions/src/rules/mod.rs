@@ -23,11 +23,11 @@ use rule::Rule;
 #[derive(Debug, Default)]
 pub struct Rules(OnceLock<Option<Node>>);
 
-/// The rules at one place, and those below it.
+/// The rules at one node, and those below it.
 #[derive(Debug)]
 struct Node {
     rules: Vec<Rule>,
-    /// How expressions see the place.
+    /// How expressions see the node.
     schema: Schema,
     /// What errors call its type.
     of: &'static str,
@@ -38,7 +38,7 @@ struct Node {
     each: Option<Box<Node>>,
 }
 
-/// None: there are no rules at or below this place.
+/// None: there are no rules at or below this node.
 fn compile(node: &Structural, schema: &Schema) -> Option<Node> {
     let rules = node.expressions.as_deref().and_then(serde_json::Value::as_array);
     let rules: Vec<Rule> = rules.into_iter().flatten().map(|rule| Rule::compile(rule, node, schema)).collect();

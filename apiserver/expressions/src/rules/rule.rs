@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::field_path;
 use crate::fields::Fields;
 
-/// The places of `self` and `oldSelf` among the variables.
+/// The nodes of `self` and `oldSelf` among the variables.
 const OLD_SELF: u32 = 1;
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct Rule {
     /// It may be asked where nothing was: `optionalOldSelf`.
     pub is_old_optional: bool,
     pub reason: Reason,
-    /// As errors write it; empty for the rule's own place.
+    /// As errors write it; empty for the rule's own node.
     pub field_path: Box<str>,
 }
 
@@ -44,7 +44,7 @@ pub const REASONS: [(&str, Reason); 4] = [
 ];
 
 impl Rule {
-    /// `schema` is how expressions see the place of the rule.
+    /// `schema` is how expressions see the node of the rule.
     pub fn compile(rule: &Value, node: &Structural, schema: &Schema) -> Rule {
         let is_old_optional = rule.flag("optionalOldSelf") == Some(true);
         let environment = Environment::new().json("self", schema.clone());

@@ -1,4 +1,4 @@
-//! What goes on beside requests: APIServices for this server's own versions, and a look at the other servers.
+//! What goes on beside requests: APIServices for this server's own versions, and a probe of the other servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use crate::fields::{Fields, FieldsMut};
 use crate::registry::Extension;
 use crate::request::Request;
 
-/// Upstream's interval: a server may stop to answer without a change in the cluster.
+/// Upstream's interval: a server may stop responding without a change in the cluster.
 const ASK_EVERY: Duration = Duration::from_secs(30);
 /// One that does not respond is mostly about to.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
-/// Between two looks at what has changed.
+/// Between two polls of what has changed.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Servers that are asked at once.
 const AT_ONCE: usize = 16;
@@ -68,22 +68,22 @@ async fn keep_own(cluster: &Cluster) {
     }
 }
 
-/// Another server, between two looks at it.
+/// Another server, between two probes.
 struct Other {
     extension: Arc<Extension>,
-    /// Its APIService at the last look, and what the cluster's data said then.
+    /// Its APIService at the last probe, and what the cluster's data said then.
     seen: Option<(Arc<Remote>, Option<Verdict>)>,
-    /// None: it is being looked at.
+    /// None: it is being probed.
     next: Option<Instant>,
 }
 
-/// A server that keeps its look waiting holds up no other's.
+/// A server that keeps its probe waiting holds up no other's.
 async fn keep_others(cluster: &Cluster) {
     let mut changes =
         changes_of(cluster, &[(GROUP, RESOURCE), ("", "services"), ("discovery.k8s.io", "endpointslices")]);
     let registered = Remotes::default();
     let mut others: BTreeMap<String, Other> = BTreeMap::new();
-    let mut looks = FuturesUnordered::new();
+    let mut probes = FuturesUnordered::new();
     loop {
         let mut last = std::mem::take(&mut others);
         for remote in registered.all(cluster) {
@@ -91,9 +91,9 @@ async fn keep_others(cluster: &Cluster) {
             let new = || Other { extension: Arc::new(describe::silent(&remote)), seen: None, next: Some(now) };
             let mut other = last.remove(&remote.name).unwrap_or_else(new);
             let seen = Some((remote.clone(), known(cluster, &remote)));
-            if looks.len() < AT_ONCE && other.next.is_some_and(|next| next <= now || other.seen != seen) {
+            if probes.len() < AT_ONCE && other.next.is_some_and(|next| next <= now || other.seen != seen) {
                 (other.seen, other.next) = (seen, None);
-                looks.push(look(cluster, remote.clone()));
+                probes.push(probe(cluster, remote.clone()));
             }
             others.insert(remote.name.clone(), other);
         }
@@ -101,7 +101,7 @@ async fn keep_others(cluster: &Cluster) {
         // Without other servers, Services are of no interest.
         let (watched, at_most) = if others.is_empty() { (1, ASK_EVERY) } else { (changes.len(), ASK_AGAIN) };
         let (name, verdict, extension) = tokio::select! {
-            Some(found) = looks.next() => found,
+            Some(found) = probes.next() => found,
             () = next_change(&mut changes[..watched], at_most) => continue,
         };
         let Some(other) = others.get_mut(&name) else { continue };
@@ -119,8 +119,8 @@ fn publish(cluster: &Cluster, others: &BTreeMap<String, Other>) {
     cluster.registry().extend(others.values().map(|other| other.extension.clone()).collect());
 }
 
-async fn look(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Extension) {
-    // API servers that see it differently answer each other's conditions, but not at full speed.
+async fn probe(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Extension) {
+    // API servers that see it differently overwrite each other's conditions, but not at full speed.
     tokio::time::sleep(PAUSE).await;
     let verdict = available::verdict(cluster, &remote).await;
     if remote.is_available && verdict != Verdict::passed() {

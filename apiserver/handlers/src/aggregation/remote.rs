@@ -14,7 +14,7 @@ use crate::reach::{Access, Client};
 
 const HTTPS: u16 = 443;
 
-/// One version of a group that another server answers for.
+/// One version of a group that another server serves.
 #[derive(PartialEq)]
 pub struct Remote {
     /// The APIService's.
@@ -32,7 +32,7 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// None: this server answers itself.
+    /// None: this server responds itself.
     pub fn of(object: &Value) -> Option<Remote> {
         let spec = object.sub("spec");
         let service = Some(spec.sub("service")).filter(|service| !service.is_null())?;

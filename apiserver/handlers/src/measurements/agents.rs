@@ -42,7 +42,7 @@ type Slot = Arc<Mutex<Option<Known>>>;
 pub struct Agents(parking_lot::Mutex<HashMap<String, Slot>>);
 
 impl Agents {
-    /// What these nodes answer; those that do not are left out.
+    /// What these nodes respond; those that do not are left out.
     pub async fn ask(self: &Arc<Agents>, cluster: &Cluster, nodes: Vec<String>) -> HashMap<String, Arc<Reading>> {
         let asked = stream::iter(nodes).map(|node| async move {
             let response = tokio::time::timeout(TIMEOUT, self.ask_one(cluster, &node)).await;
@@ -77,7 +77,7 @@ impl Agents {
         Ok(reading)
     }
 
-    /// The first place begins the watch over idle ones, which ends with the last.
+    /// The first slot begins the watch over idle ones, which ends with the last.
     fn slot(self: &Arc<Agents>, node: &str) -> Slot {
         let mut slots = self.0.lock();
         if slots.is_empty() {
@@ -91,7 +91,7 @@ impl Agents {
         loop {
             tokio::time::sleep(IDLE).await;
             let mut slots = self.0.lock();
-            // Whoever holds a place is asking just now.
+            // Whoever holds a slot is asking just now.
             slots.retain(|_, slot| {
                 slot.try_lock().map_or(true, |known| known.as_ref().is_some_and(|known| known.asked.elapsed() < IDLE))
             });

@@ -42,7 +42,7 @@ pub fn kinds() -> Vec<Kind> {
 /// What a reading says of an object, without metadata; None if it says nothing.
 type Shown = fn(&Value, &Reading) -> Option<Value>;
 
-/// Answers for nodes or pods, whichever the resource of the same name in the core group is.
+/// Serves nodes or pods, whichever the resource of the same name in the core group is.
 struct Measure {
     agents: Arc<Agents>,
     shown: Shown,

@@ -12,7 +12,7 @@ use keelson_wire::node::port_forward_output::Output;
 use super::forwarder::Action;
 use super::session::framed;
 
-/// One connection to each port, whose number among the agent's connections is its place here.
+/// One connection to each port, whose number among the agent's connections is its index here.
 pub struct Channels {
     ports: Vec<u16>,
     ended: HashSet<u32>,

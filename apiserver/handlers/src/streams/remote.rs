@@ -131,7 +131,7 @@ async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Cli
     let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
     let is_attach = start.command.is_empty();
     let container = start.container.clone();
-    // the start goes first: the agent answers only after it
+    // the start goes first: the agent responds only after it
     if to_agent.try_send(ExecInput { input: Some(Input::Start(start)) }).is_err() {
         return;
     }

@@ -11,9 +11,13 @@ use parking_lot::Mutex;
 
 use super::block::{Draft, Head, Record};
 use super::segment::{Block, Body, EXTENSION, NewSegment, Segment, Start, UNFINISHED};
-use super::shares::{self, Namespaces};
 use super::timeline::Summary;
 use super::{Keys, View, key_files};
+use super::{
+    paths,
+    shares::{self, Namespaces},
+    with_extension,
+};
 
 /// Each is an open file.
 const MOST_SEGMENTS: usize = 256;
@@ -343,16 +347,6 @@ fn size(blocks: &[Block]) -> (u64, u64) {
 /// An empty draft behind a block.
 fn following(head: &Head) -> Draft {
     Draft { head: Head { through: head.through, until: head.until, ..Head::default() }, ..Draft::default() }
-}
-
-fn paths(directory: &Path, is_wanted: impl Fn(&PathBuf) -> bool) -> io::Result<Vec<PathBuf>> {
-    let paths: Vec<PathBuf> =
-        std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
-    Ok(paths.into_iter().filter(is_wanted).collect())
-}
-
-pub(super) fn with_extension(directory: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
-    paths(directory, |path| path.extension().is_some_and(|own| own == extension))
 }
 
 fn drafts(directory: &Path) -> io::Result<Vec<PathBuf>> {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use super::Keys;
-use super::archive::with_extension;
+use super::with_extension;
 
 pub(super) const EXTENSION: &str = "keys";
 /// A key under another one: that one's ID, a nonce, the key and a tag.

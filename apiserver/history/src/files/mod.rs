@@ -7,6 +7,9 @@
 //!
 //! Times are microseconds since the epoch.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
 mod archive;
 mod block;
 mod cipher;
@@ -35,4 +38,14 @@ pub(super) fn now() -> i64 {
 /// RFC 3339, with microseconds.
 pub(super) fn time_text(time: i64) -> String {
     format!("{:.6}", jiff::Timestamp::from_microsecond(time).unwrap_or_default())
+}
+
+fn paths(directory: &Path, is_wanted: impl Fn(&PathBuf) -> bool) -> io::Result<Vec<PathBuf>> {
+    let paths: Vec<PathBuf> =
+        std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+    Ok(paths.into_iter().filter(is_wanted).collect())
+}
+
+fn with_extension(directory: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
+    paths(directory, |path| path.extension().is_some_and(|own| own == extension))
 }

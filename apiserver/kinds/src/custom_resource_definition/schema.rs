@@ -77,7 +77,7 @@ pub fn check(schema: &Value, path: &Path, errors: &mut Errors) {
     walk(schema, path, Around { is_root: true, ..Around::default() }, errors);
 }
 
-/// What holds at a place because of what is around it.
+/// What holds at a node because of what is around it.
 #[derive(Clone, Copy, Default)]
 struct Around<'a> {
     is_root: bool,

@@ -171,7 +171,7 @@ fn check_nested(schema: &Value, skips_any_of: bool, path: &Path, errors: &mut Er
     }
 }
 
-/// Whatever alternatives speak of has its place in the structure. `paths`: of the structure, and of who speaks of it.
+/// Whatever alternatives speak of has its node in the structure. `paths`: of the structure, and of who speaks of it.
 fn check_complete(rules: &Value, structure: &Value, (path, speaker): (&Path, &Path), errors: &mut Errors) {
     if rules.sub("not").is_object() {
         check_spoken_of(rules.sub("not"), structure, (path, &speaker.child("not")), errors);

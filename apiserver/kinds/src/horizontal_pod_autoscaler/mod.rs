@@ -40,10 +40,10 @@ pub(super) fn of_version(version: &'static str) -> Kind {
         .subresource(Subresource::status())
 }
 
-/// Of the processor time that pods ask for: the target of an autoscaler that names none.
+/// Of the CPU time that pods ask for: the target of an autoscaler that names none.
 pub(super) const USUAL_PERCENT: u8 = 80;
 
-pub(super) fn processor_time(percent: Value) -> Value {
+pub(super) fn cpu_time(percent: Value) -> Value {
     let target = json!({ "type": "Utilization", "averageUtilization": percent });
     json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
 }
@@ -54,7 +54,7 @@ impl Strategy for ScalerStrategy {
     fn default(&self, scaler: &mut Value) {
         let spec = scaler.object("spec");
         if spec.items("metrics").is_empty() {
-            spec.put("metrics", vec![processor_time(USUAL_PERCENT.into())]);
+            spec.put("metrics", vec![cpu_time(USUAL_PERCENT.into())]);
         }
         if spec.present("behavior") {
             behavior::default(spec.object("behavior"));
@@ -66,9 +66,7 @@ impl Strategy for ScalerStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, scaler: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        validate(scaler.sub("spec"), &Path::root("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| validate(scaler.sub("spec"), &Path::root("spec"), errors))
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, scaler: &Value, _old: &Value) -> Vec<FieldError> {

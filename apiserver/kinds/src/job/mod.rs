@@ -85,15 +85,11 @@ impl Strategy for JobStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, job: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        update::validate(job, old, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| update::validate(job, old, errors))
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, job: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        status::validate(job, old, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| status::validate(job, old, errors))
     }
 
     fn warnings(&self, _context: &Context<'_>, job: &Value, old: Option<&Value>) -> Vec<String> {

@@ -13,7 +13,7 @@ pub fn annotation(container: &str) -> String {
     format!("container.apparmor.security.beta.kubernetes.io/{container}")
 }
 
-/// Gives the containers of a new pod the profiles that only annotations name. Answers a warning for each.
+/// Gives the containers of a new pod the profiles that only annotations name. Returns a warning for each.
 pub fn adopt(pod: &mut Value) -> Vec<String> {
     let mut warnings = Vec::new();
     if meta::annotations(pod).is_none() || pod.at(&["spec", "os"]).text("name") == "windows" {

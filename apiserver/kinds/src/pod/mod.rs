@@ -1,4 +1,4 @@
-//! Pod (core/v1): its place in the API, and what it takes for one to be accepted, changed and deleted.
+//! Pod (core/v1): its path in the API, and what it takes for one to be accepted, changed and deleted.
 
 pub mod annotations;
 mod app_armor;
@@ -9,7 +9,6 @@ mod downward;
 mod env;
 mod ephemeral;
 mod label_keys;
-mod legacy_volumes;
 mod mounts;
 mod os;
 pub mod placement;

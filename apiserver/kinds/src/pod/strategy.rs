@@ -82,9 +82,7 @@ impl Strategy for PodStrategy {
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, pod: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        update::validate_status(pod, old, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| update::validate_status(pod, old, errors))
     }
 
     /// Of an update nothing is said: it can mend next to nothing.

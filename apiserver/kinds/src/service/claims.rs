@@ -16,7 +16,7 @@ use super::holdings::{Held, gets_node_ports, has_cluster_ip, is_headless};
 use super::{addresses, families, lifecycle, node_ports};
 use crate::fields::{Fields, FieldsMut};
 use crate::registry::Context;
-use crate::storage::Companion;
+use crate::storage::ExtraOperation;
 use crate::validation::{Errors, Path};
 use crate::{ip_address, node};
 
@@ -25,7 +25,7 @@ pub fn of_write(
     context: &Context<'_>,
     service: &mut Value,
     old: Option<&Value>,
-) -> Result<Vec<Companion>, StatusError> {
+) -> Result<Vec<ExtraOperation>, StatusError> {
     let before = old.map(Held::of).unwrap_or_default();
     let mut errors = Errors::new();
     let chosen = Held::of(service);
@@ -45,27 +45,27 @@ pub fn of_write(
     for address in after.addresses.iter().filter(|address| !before.addresses.contains(address)) {
         let name = service.sub("metadata").text("name");
         let value = ip_address::of_service(address, context.namespace, name, context.now).to_string().into();
-        companions.push(Companion::Create { key: format!("{}{address}", ip_address::PREFIX), value });
+        companions.push(ExtraOperation::Create { key: format!("{}{address}", ip_address::PREFIX), value });
     }
     for port in after.ports.iter().filter(|port| !before.ports.contains(port)) {
         let value = node_ports::claim(context.namespace, service.sub("metadata").text("name")).to_string().into();
-        companions.push(Companion::Create { key: format!("{}{port}", node_ports::PREFIX), value });
+        companions.push(ExtraOperation::Create { key: format!("{}{port}", node_ports::PREFIX), value });
     }
     companions.extend(releases(&before, &after));
     Ok(companions)
 }
 
-pub fn of_delete(service: &Value) -> Vec<Companion> {
+pub fn of_delete(service: &Value) -> Vec<ExtraOperation> {
     releases(&Held::of(service), &Held::default())
 }
 
-fn releases(before: &Held, after: &Held) -> Vec<Companion> {
+fn releases(before: &Held, after: &Held) -> Vec<ExtraOperation> {
     let addresses = before.addresses.iter().filter(|address| !after.addresses.contains(address));
     let ports = before.ports.iter().filter(|port| !after.ports.contains(port));
     addresses
         .map(|address| format!("{}{address}", ip_address::PREFIX))
         .chain(ports.map(|port| format!("{}{port}", node_ports::PREFIX)))
-        .map(|key| Companion::Delete { key })
+        .map(|key| ExtraOperation::Delete { key })
         .collect()
 }
 
@@ -93,7 +93,7 @@ fn check_chosen(
             errors.invalid(&path, shown, format!("failed to allocate IP {address}: provided IP is already allocated"));
         }
     }
-    let range = context.cluster.registry().node_ports;
+    let range = context.cluster.node_port_range();
     // A Service keeps a port that it had before the range was changed.
     let mut check = |number: Option<i64>, path: Path| {
         let Some(number) = number.filter(|number| *number > 0 && !before.ports.contains(number)) else { return };
@@ -134,7 +134,7 @@ fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i
             spec.put("clusterIPs", ips);
         }
     }
-    let port_range = context.cluster.registry().node_ports;
+    let port_range = context.cluster.node_port_range();
     let mut drawn = Held::of(service).ports;
     let ports = if gets_node_ports(service.sub("spec")) { service.sub("spec").items("ports").len() } else { 0 };
     for index in 0..ports {
@@ -198,7 +198,7 @@ fn ports_at_nodes(context: &Context<'_>) -> HashSet<i64> {
         let all = nodes.iter().filter_map(|entry| entry.value().ok());
         all.flat_map(|it| node::ip_addresses(&it)).collect::<HashSet<_>>()
     });
-    let (range, mut ports) = (context.cluster.registry().node_ports, HashSet::new());
+    let (range, mut ports) = (context.cluster.node_port_range(), HashSet::new());
     let has_addresses = |json: &[u8]| mentions(json, b"\"externalIPs\"") || mentions(json, b"\"ingress\"");
     let others = services.iter().filter(|entry| entry.namespace() != context.namespace && has_addresses(entry.json()));
     for service in others.filter_map(|entry| entry.value().ok()) {
@@ -246,8 +246,8 @@ mod tests {
             "ports": [{"nodePort": 30001}, {"nodePort": 30001}, {"nodePort": 30002}]}});
         let keys: Vec<String> = of_delete(&service)
             .into_iter()
-            .map(|companion| match companion {
-                Companion::Delete { key } => key,
+            .map(|extra| match extra {
+                ExtraOperation::Delete { key } => key,
                 other => panic!("{other:?}"),
             })
             .collect();

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::fields::{Fields, FieldsMut};
 use crate::proxy::OfService;
 use crate::registry::{Context, Kind, Strategy, Subresource, Verb};
-use crate::storage::Companion;
+use crate::storage::ExtraOperation;
 use crate::validation::{Errors, names};
 
 pub fn kind() -> Kind {
@@ -110,15 +110,11 @@ impl Strategy for ServiceStrategy {
     }
 
     fn validate_update(&self, _context: &Context<'_>, service: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        update::validate(service.sub("spec"), old.sub("spec"), &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| update::validate(service.sub("spec"), old.sub("spec"), errors))
     }
 
     fn validate_status_update(&self, _context: &Context<'_>, service: &Value, _old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors::new();
-        update::validate_load_balancer(service, &mut errors);
-        errors.into_vec()
+        Errors::of(|errors| update::validate_load_balancer(service, errors))
     }
 
     fn warnings(&self, _context: &Context<'_>, service: &Value, _old: Option<&Value>) -> Vec<String> {
@@ -139,11 +135,11 @@ impl Strategy for ServiceStrategy {
         context: &Context<'_>,
         service: &mut Value,
         old: Option<&Value>,
-    ) -> Result<Vec<Companion>, StatusError> {
+    ) -> Result<Vec<ExtraOperation>, StatusError> {
         claims::of_write(context, service, old)
     }
 
-    fn companions_of_delete(&self, service: &Value) -> Vec<Companion> {
+    fn companions_of_delete(&self, service: &Value) -> Vec<ExtraOperation> {
         claims::of_delete(service)
     }
 }

@@ -16,9 +16,9 @@ use serde_json::Value;
 use crate::{cache::Entry, certificates, cluster::Cluster, options::Options, registry::Verb, request::Request};
 
 /// Time passes and files change without a change of objects.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_EVERY: Duration = Duration::from_secs(60);
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// After a look, so many times as long there is none, within these bounds.
+/// After a sync, so many times as long there is none, within these bounds.
 const REST: (u32, Duration, Duration) = (9, Duration::from_millis(20), Duration::from_secs(2));
 
 /// Does what one object needs. The request is about that object.
@@ -65,14 +65,14 @@ impl Duty {
         loop {
             changes.iter_mut().for_each(|changes| changes.mark_unchanged());
             let other_authorities = certificates::bundle::changed(cluster, certificates::bundle::agreed);
-            let (since, mut pause) = (Instant::now(), LOOK_EVERY);
+            let (since, mut pause) = (Instant::now(), POLL_EVERY);
             let meant: Vec<_> =
                 cluster.cache().snapshot(&kind).iter().filter(|entry| is_meant(entry)).cloned().collect();
             let is_idle = meant.is_empty();
             for entry in meant {
                 let about = Request::own(Verb::Update, &kind, entry.namespace(), entry.name());
                 let tended = async { (self.tend)(cluster, options, about, entry.value()?).await };
-                // What was changed or deleted meanwhile is looked at again anyway.
+                // What was changed or deleted meanwhile is synced again anyway.
                 if let Some(error) = tended.await.err().filter(|error| !error.is_conflict() && !error.is_not_found()) {
                     tracing::warn!(%error, resource = self.resources[0], key = entry.key(), "a credential is not kept");
                     pause = AFTER_FAILURE;

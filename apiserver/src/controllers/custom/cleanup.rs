@@ -17,7 +17,7 @@ use crate::request::{Body, Request};
 
 /// Deletes that are under way at once.
 const CONCURRENT: usize = 32;
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_secs(5);
 /// After so long people are told that something holds the objects.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -36,7 +36,7 @@ pub async fn run(cluster: Cluster, definitions: Arc<Kind>, known: Arc<Known>) ->
     while let Err(error) = keelson_process::supervised!("custom-resource-cleanup", cleanup.try_run()).await {
         let name = &cleanup.known.definition.metadata.name;
         tracing::warn!(%error, name, "the objects of a deleted kind cannot be deleted yet");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     cleanup.known.definition.metadata.uid.clone()
 }
@@ -101,7 +101,7 @@ impl Cleanup {
                     "could not confirm zero CustomResources remaining: timed out waiting for the condition".to_owned();
                 self.tell(Progress { status: "True", reason: "InstanceDeletionCheck", message }, false).await?;
             }
-            let _ = tokio::time::timeout(LOOK_EVERY, changes.changed()).await;
+            let _ = tokio::time::timeout(POLL_EVERY, changes.changed()).await;
         }
     }
 

@@ -52,7 +52,7 @@ async fn write(
     let request = Request::for_status(kind, name);
     let now = time::now_seconds();
     let written = cluster.modify(&request, kind, "", name, |object| {
-        // Somebody asks for other names meanwhile: the next look is at those.
+        // Somebody asks for other names meanwhile: the next sync is of those.
         if Names::deserialize(object.sub("spec").sub("names")).is_ok_and(|names| names == definition.spec.names) {
             object.object("status").put("acceptedNames", json!(naming.accepted));
             for condition in &naming.conditions {

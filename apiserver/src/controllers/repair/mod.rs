@@ -26,19 +26,19 @@ use plan::{Claim, Holder, Mistake, mistakes};
 use things::{Addresses, NodePorts, Things};
 
 /// Upstream's interval.
-const LOOK_EVERY: Duration = Duration::from_secs(3 * 60);
+const POLL_EVERY: Duration = Duration::from_secs(3 * 60);
 
-/// Looks now and then until the future is dropped.
+/// Syncs now and then until the future is dropped.
 pub async fn keep(cluster: &Cluster) {
     loop {
-        if let Err(error) = look(cluster).await {
+        if let Err(error) = sync(cluster).await {
             tracing::warn!(%error, "the claims on cluster addresses and node ports could not be checked");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
-async fn look(cluster: &Cluster) -> Result<(), StatusError> {
+async fn sync(cluster: &Cluster) -> Result<(), StatusError> {
     // the claims first: then one that is missing or too many is so for a Service that is seen
     let Some(addresses) = cluster.snapshot("networking.k8s.io", "ipaddresses") else { return Ok(()) };
     let ports = port_claims(cluster).await?;
@@ -48,7 +48,7 @@ async fn look(cluster: &Cluster) -> Result<(), StatusError> {
     let read = tokio::task::spawn_blocking(move || (holders(&services), address_claims(&addresses))).await;
     let ((with_addresses, with_ports), addresses) = read.map_err(StatusError::internal)?;
     put_right(cluster, &Addresses(cluster.service_cidrs()), &with_addresses, &addresses).await?;
-    put_right(cluster, &NodePorts(cluster.registry().node_ports), &with_ports, &ports).await
+    put_right(cluster, &NodePorts(cluster.node_port_range()), &with_ports, &ports).await
 }
 
 fn address_claims(addresses: &Snapshot) -> Vec<Claim> {

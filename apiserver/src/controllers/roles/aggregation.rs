@@ -15,7 +15,7 @@ use crate::{
     request::Request,
 };
 
-/// Changes that come within this time are looked at together.
+/// Changes that come within this time are synced together.
 const PAUSE: Duration = Duration::from_millis(50);
 /// A role may consist of roles that consist of others; so deep this may go.
 const DEPTH: usize = 16;

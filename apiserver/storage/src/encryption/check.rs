@@ -5,9 +5,8 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::configuration::Configuration;
-use super::{Rules, StoredResource};
+use super::{Rules, StoredResource, undecryptable};
 use crate::config_file::Error;
-use crate::encrypted::undecryptable;
 
 /// How the values of a KMS plugin begin.
 const KMS: &[u8] = b"k8s:enc:kms:";

@@ -119,3 +119,16 @@ impl Controller {
         }
     }
 }
+
+/// Begins as an encrypted value does, so that one comparison tells both from an object.
+pub(crate) const MARKER: &str = "k8s:enc:undecryptable:";
+
+/// Why a value that came from [`Store`](super::Store) is no object, if that is because of its encryption.
+#[doc(hidden)]
+pub fn undecryptable(value: &[u8]) -> Option<&str> {
+    if !value.starts_with(ENCRYPTED.as_bytes()) {
+        return None;
+    }
+    let reason = value.strip_prefix(MARKER.as_bytes()).and_then(|reason| std::str::from_utf8(reason).ok());
+    Some(reason.unwrap_or("the value is encrypted, and --encryption-provider-config does not name its resource"))
+}

@@ -1,7 +1,6 @@
 //! What admission adds to audit events.
 
-use std::time::{Duration, Instant};
-
+use keelson_wait::eventually;
 use serde_json::{Value, json};
 
 use crate::authorization::support::*;
@@ -9,16 +8,12 @@ use crate::harness::Cluster;
 
 /// The annotations of the event for creating this pod.
 async fn annotations(cluster: &Cluster, pod: &str) -> Value {
-    let since = Instant::now();
-    loop {
+    eventually(&format!("an event for {pod}"), async || {
         let log = std::fs::read_to_string(cluster.directory.path().join("audit.log")).unwrap_or_default();
         let mut events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        if let Some(mut event) = events.rfind(|event| event["objectRef"]["name"] == pod) {
-            return event["annotations"].take();
-        }
-        assert!(since.elapsed() < Duration::from_secs(60), "no event for {pod} in {log}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        events.rfind(|event| event["objectRef"]["name"] == pod).map(|mut event| event["annotations"].take()).ok_or(log)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,7 +39,7 @@ async fn plugins_webhooks_and_policies_annotate_the_audit_event() {
         "auditAnnotations": [{"key": "where", "valueExpression": "request.namespace"}]});
     admission_policy(&mut admin, "pods", policy, "Audit").await;
 
-    create(&mut admin, PODS, pod("web", json!({"hostPID": true}))).await;
+    admin.create(PODS, pod("web", json!({"hostPID": true}))).await;
     let found = annotations(&cluster, "web").await;
     let failure = json!([{"message": "use your own", "policy": "a", "binding": "a", "expressionIndex": 0, "validationActions": ["Audit"]}]);
     let table = [
@@ -67,7 +62,7 @@ async fn plugins_webhooks_and_policies_annotate_the_audit_event() {
     }
 
     let class = json!({"metadata": {"name": "sandbox"}, "handler": "a"});
-    create(&mut admin, "/apis/node.k8s.io/v1/runtimeclasses", class).await;
-    create(&mut admin, PODS, pod("sandboxed", json!({"runtimeClassName": "sandbox"}))).await;
+    admin.create("/apis/node.k8s.io/v1/runtimeclasses", class).await;
+    admin.create(PODS, pod("sandboxed", json!({"runtimeClassName": "sandbox"}))).await;
     assert_eq!(annotations(&cluster, "sandboxed").await["pod-security.kubernetes.io/exempt"], "runtimeClass");
 }

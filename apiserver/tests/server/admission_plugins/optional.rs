@@ -45,7 +45,7 @@ async fn plugins_place_pods_and_pull_their_images() {
 
     let container = json!({"name": "c", "image": "a:1", "imagePullPolicy": "Never", "resources": {"limits": {"example.com/gpu": "1", "cpu": "1"}}});
     let fields = json!({"containers": [container], "volumes": [{"name": "v", "image": {"reference": "b:1"}}]});
-    let spec = create(&mut admin, &pods_of("new"), pod("web", fields)).await["spec"].take();
+    let spec = admin.create(&pods_of("new"), pod("web", fields)).await["spec"].take();
     assert_eq!([&spec["containers"][0]["imagePullPolicy"], &spec["volumes"][0]["image"]["pullPolicy"]], ["Always"; 2]);
     assert_eq!((&spec["nodeSelector"], spec.get("serviceAccountName")), (&json!({"pool": "shared"}), None));
     let tolerated: Vec<&Value> =
@@ -62,8 +62,8 @@ async fn plugins_place_pods_and_pull_their_images() {
         "scheduler.alpha.kubernetes.io/defaultTolerations": own.to_string(),
         "scheduler.alpha.kubernetes.io/tolerationsWhitelist": r#"[{"key": "team", "operator": "Exists"}]"#,
     });
-    create(&mut admin, NAMESPACES, json!({"metadata": {"name": "team", "annotations": annotations}})).await;
-    let placed = create(&mut admin, &pods_of("team"), pod("web", json!({"nodeSelector": {"disk": "fast"}}))).await;
+    admin.create(NAMESPACES, json!({"metadata": {"name": "team", "annotations": annotations}})).await;
+    let placed = admin.create(&pods_of("team"), pod("web", json!({"nodeSelector": {"disk": "fast"}}))).await;
     assert_eq!(placed["spec"]["nodeSelector"], json!({"disk": "fast", "pool": "team"}));
     assert_eq!(placed["spec"]["tolerations"], own);
     let zone = json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]});
@@ -123,10 +123,10 @@ async fn plugins_limit_events_external_ips_and_owners() {
         }
     }
     assert_refused(response, 429, "Too many requests: limit reached on type Namespace for key default");
-    create(&mut admin, &events("kube-public"), event("kube-public")).await;
+    admin.create(&events("kube-public"), event("kube-public")).await;
 
     let services = format!("{DEFAULT}/services");
-    create(&mut admin, &services, json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}})).await;
+    admin.create(&services, json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}})).await;
     let capture = json!({"spec": {"externalIPs": ["192.0.2.1"]}});
     assert_forbidden(
         admin.json(Method::PATCH, &format!("{services}/web"), capture).await,
@@ -142,7 +142,7 @@ async fn plugins_limit_events_external_ips_and_owners() {
         json!({"metadata": {"name": "a", "ownerReferences": [owner]}})
     };
     assert_forbidden(nobody.json(Method::POST, &maps, owned(true)).await, "a resource you can't set finalizers on");
-    create(&mut nobody, &maps, owned(false)).await;
+    nobody.create(&maps, owned(false)).await;
     patch(&mut nobody, &map, json!({"data": {"a": "b"}})).await;
     grant(&mut admin, "nobody", rule(&["update"], "services/finalizers")).await;
     assert_forbidden(nobody.json(Method::PATCH, &map, owned(true)).await, "on a resource you can't delete");
@@ -174,18 +174,18 @@ async fn pod_security_has_defaults_and_exemptions() {
     let (mut admin, mut nobody) = (admin(&cluster).await, cluster.rest(NOBODY).await);
     let on_host = |name: &str| pod(name, json!({"hostPID": true}));
     assert_forbidden(admin.json(Method::POST, PODS, on_host("a")).await, "violates PodSecurity \"baseline:latest\"");
-    create(&mut admin, PODS, pod("modest", json!({}))).await;
+    admin.create(PODS, pod("modest", json!({}))).await;
 
-    create(&mut admin, &pods_of("kube-system"), on_host("a")).await;
+    admin.create(&pods_of("kube-system"), on_host("a")).await;
     grant(&mut admin, "nobody", json!([{"verbs": ["create"], "apiGroups": [""], "resources": ["pods"]}])).await;
-    create(&mut nobody, PODS, on_host("by-user")).await;
+    nobody.create(PODS, on_host("by-user")).await;
     let class = json!({"metadata": {"name": "sandbox"}, "handler": "a"});
-    create(&mut admin, "/apis/node.k8s.io/v1/runtimeclasses", class).await;
-    create(&mut admin, PODS, pod("by-class", json!({"hostPID": true, "runtimeClassName": "sandbox"}))).await;
+    admin.create("/apis/node.k8s.io/v1/runtimeclasses", class).await;
+    admin.create(PODS, pod("by-class", json!({"hostPID": true, "runtimeClassName": "sandbox"}))).await;
 
     let enforce = |name: &str, level: &str| json!({"metadata": {"name": name, "labels": {"pod-security.kubernetes.io/enforce": level}}});
-    create(&mut admin, NAMESPACES, enforce("open", "privileged")).await;
-    create(&mut admin, &pods_of("open"), on_host("a")).await;
+    admin.create(NAMESPACES, enforce("open", "privileged")).await;
+    admin.create(&pods_of("open"), on_host("a")).await;
     let (path, merge) = (format!("{NAMESPACES}/kube-system"), [("content-type", "application/merge-patch+json")]);
     let (_, headers, _) =
         admin.send(Method::PATCH, &path, &merge, &enforce("kube-system", "restricted").to_string()).await;

@@ -20,7 +20,7 @@ async fn cve_2021_25735_a_webhook_sees_the_node_as_it_was() {
     let cluster = Cluster::start().await;
     let mut admin = admin(&cluster).await;
     let node = json!({"metadata": {"name": "n1", "labels": {"locked": "yes"}}, "spec": {"unschedulable": true}});
-    let stored = create(&mut admin, "/api/v1/nodes", node).await;
+    let stored = admin.create("/api/v1/nodes", node).await;
     let seen = Arc::<Mutex<Vec<Value>>>::default();
     let log = seen.clone();
     admission_webhook(&cluster, &mut admin, ("validating", "nodes"), move |request| {
@@ -66,7 +66,7 @@ plugins:
 
     let mut web = pod("web", json!({}));
     web["metadata"]["annotations"] = json!({"mycluster.image-policy.k8s.io/ticket-1234": "break-glass", "other": "x"});
-    create(&mut admin, PODS, web).await;
+    admin.create(PODS, web).await;
     patch(&mut admin, &format!("{PODS}/web"), json!({"metadata": {"labels": {"a": "b"}}})).await;
     let reviews = webhook.reviews();
     let annotations = json!({"mycluster.image-policy.k8s.io/ticket-1234": "break-glass"});
@@ -88,7 +88,7 @@ plugins:
     // The plugin's settings may also be the whole file.
     write(&directory, "admission.yaml", &settings.replace("false", "true"));
     cluster.restart().await;
-    create(&mut cluster.rest("").await, PODS, during_outage).await;
+    cluster.rest("").await.create(PODS, during_outage).await;
 }
 
 /// The pod `web` runs as an account that lists the Secret `listed` and enforces its list.
@@ -98,7 +98,7 @@ async fn enforcing() -> (Cluster, Rest) {
     let annotations = json!({"kubernetes.io/enforce-mountable-secrets": "true"});
     let enforce = json!({"metadata": {"annotations": annotations}, "secrets": [{"name": "listed"}]});
     patch(&mut admin, &format!("{DEFAULT}/serviceaccounts/default"), enforce).await;
-    create(&mut admin, PODS, pod("web", json!({"volumes": [{"name": "v", "secret": {"secretName": "listed"}}]}))).await;
+    admin.create(PODS, pod("web", json!({"volumes": [{"name": "v", "secret": {"secretName": "listed"}}]}))).await;
     (cluster, admin)
 }
 

@@ -52,10 +52,10 @@ async fn constrained_impersonation_takes_the_identity_and_the_action() {
     assert_eq!(get_as(&mut nobody, ROBOT, &[("impersonate-group", "dev")], PODS).await.0, 403);
 
     // A pod acts as the node that it runs on, and as no other.
-    create(&mut admin, "/api/v1/nodes", named("n1")).await;
-    create(&mut admin, PODS, pod("agent", json!({"nodeName": "n1"}))).await;
+    admin.create("/api/v1/nodes", named("n1")).await;
+    admin.create(PODS, pod("agent", json!({"nodeName": "n1"}))).await;
     let request = json!({"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "agent"}}});
-    let issued = create(&mut admin, &format!("{DEFAULT}/serviceaccounts/default/token"), request).await;
+    let issued = admin.create(&format!("{DEFAULT}/serviceaccounts/default/token"), request).await;
     let rules = json!([
         identities("impersonate:associated-node", &["nodes"], &[]),
         on_pods("impersonate-on:associated-node:list")

@@ -1,8 +1,7 @@
 //! The chain of modes, by flags and by AuthorizationConfiguration.
 
-use std::time::{Duration, Instant};
-
 use http::Method;
+use keelson_wait::eventually;
 use serde_json::{Value, json};
 
 use super::support::*;
@@ -22,7 +21,7 @@ const POLICIES: &str = r#"
 
 async fn review(admin: &mut Rest, user: &str, resource: Value) -> Value {
     let review = json!({"spec": {"user": user, "resourceAttributes": resource}});
-    create(admin, &format!("{REVIEWS}/subjectaccessreviews"), review).await["status"].take()
+    admin.create(&format!("{REVIEWS}/subjectaccessreviews"), review).await["status"].take()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,7 +36,7 @@ async fn abac_and_the_fixed_modes_decide_and_components_keep_their_rights() {
     let (mut admin, mut alice, mut bob) =
         (admin(&cluster).await, cluster.rest("alice").await, cluster.rest("bob").await);
     grant(&mut admin, "bob", json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}])).await;
-    create(&mut alice, PODS, pod("web", json!({}))).await;
+    alice.create(PODS, pod("web", json!({}))).await;
     for (path, code) in [(PODS, 200), ("/api", 200), ("/api/v1/pods", 403), (MAPS, 403)] {
         assert_eq!(get(&mut bob, path).await.0, code, "{path}");
     }
@@ -45,7 +44,7 @@ async fn abac_and_the_fixed_modes_decide_and_components_keep_their_rights() {
     assert_forbidden(deleted, "No policy matched.\nEverything is forbidden.");
     assert_eq!(get(&mut cluster.anonymous().await, "/api").await.0, 403);
     let own = json!({"spec": {"namespace": "default"}});
-    let rules = create(&mut alice, &format!("{REVIEWS}/selfsubjectrulesreviews"), own).await;
+    let rules = alice.create(&format!("{REVIEWS}/selfsubjectrulesreviews"), own).await;
     assert_eq!(rules["status"]["resourceRules"], json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]));
 
     cluster.flags = vec!["--authorization-mode=AlwaysDeny".to_owned()];
@@ -175,11 +174,11 @@ async fn every_check_honours_a_webhook_that_allows_or_denies() {
     grant(&mut admin, "denied", rules).await;
     let strong = json!([{"verbs": ["delete"], "apiGroups": [""], "resources": ["nodes"]}]);
     let roles = format!("{RBAC}/clusterroles");
-    create(&mut admin, &roles, json!({"metadata": {"name": "special"}, "rules": strong})).await;
-    create(&mut admin, MAPS, named("special")).await;
+    admin.create(&roles, json!({"metadata": {"name": "special"}, "rules": strong})).await;
+    admin.create(MAPS, named("special")).await;
 
     let requests = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
-    create(&mut admin, requests, signing_request("example.com/a")).await;
+    admin.create(requests, signing_request("example.com/a")).await;
 
     // The second check is reached only once the first is decided.
     let check = |name: &str| format!("authorizer.group('').resource('things').name('{name}').check('check').allowed()");
@@ -242,9 +241,5 @@ async fn match_conditions_and_the_failure_policy_follow_the_file() {
     assert_eq!(webhook.reviews()[0]["spec"]["groups"], json!(["system:authenticated"]));
 
     configure("NoOpinion");
-    let since = Instant::now();
-    while get(&mut nobody, SYSTEM_MAPS).await.0 != 200 {
-        assert!(since.elapsed() < Duration::from_secs(60), "the file was not reloaded");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually("the file is reloaded", async || get(&mut nobody, SYSTEM_MAPS).await.0 == 200).await;
 }

@@ -15,7 +15,7 @@ async fn start() -> (Cluster, Rest, Rest) {
     let cluster = Cluster::start().await;
     write_identity(cluster.directory.path(), "n1", "system:node:n1", "system:nodes");
     let (admin, mut node) = (admin(&cluster).await, cluster.with_certificate("n1").await);
-    create(&mut node, "/api/v1/nodes", named("n1")).await;
+    node.create("/api/v1/nodes", named("n1")).await;
     (cluster, admin, node)
 }
 
@@ -24,10 +24,9 @@ async fn bound_volume(admin: &mut Rest, name: &str) {
     let (modes, size) = (["ReadWriteOnce"], json!({"storage": "1Gi"}));
     let spec = json!({"accessModes": modes, "capacity": size, "csi": {"driver": name, "volumeHandle": "1"},
         "claimRef": {"namespace": "default", "name": name}});
-    create(admin, VOLUMES, json!({"metadata": {"name": name}, "spec": spec})).await;
+    admin.create(VOLUMES, json!({"metadata": {"name": name}, "spec": spec})).await;
     let spec = json!({"accessModes": modes, "resources": {"requests": size}, "volumeName": name});
-    create(admin, &format!("{DEFAULT}/persistentvolumeclaims"), json!({"metadata": {"name": name}, "spec": spec}))
-        .await;
+    admin.create(&format!("{DEFAULT}/persistentvolumeclaims"), json!({"metadata": {"name": name}, "spec": spec})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,16 +34,16 @@ async fn a_node_gets_tokens_and_storage_only_for_what_its_pods_name() {
     let (cluster, mut admin, mut node) = start().await;
     for driver in ["inline", "claimed", "unused"] {
         let spec = json!({"tokenRequests": [{"audience": format!("{driver}.example")}]});
-        create(&mut admin, &format!("{STORAGE}/csidrivers"), json!({"metadata": {"name": driver}, "spec": spec})).await;
+        admin.create(&format!("{STORAGE}/csidrivers"), json!({"metadata": {"name": driver}, "spec": spec})).await;
         bound_volume(&mut admin, driver).await;
     }
     let volumes = json!([
         {"name": "a", "projected": {"sources": [{"serviceAccountToken": {"audience": "own.example", "path": "t"}}]}},
         {"name": "b", "csi": {"driver": "inline"}},
         {"name": "c", "persistentVolumeClaim": {"claimName": "claimed"}}]);
-    let web = create(&mut admin, PODS, pod("web", json!({"nodeName": "n1", "volumes": volumes}))).await;
+    let web = admin.create(PODS, pod("web", json!({"nodeName": "n1", "volumes": volumes}))).await;
     let quiet =
-        create(&mut admin, PODS, pod("quiet", json!({"nodeName": "n1", "automountServiceAccountToken": false}))).await;
+        admin.create(PODS, pod("quiet", json!({"nodeName": "n1", "automountServiceAccountToken": false}))).await;
     let mut token = async |pod: &Value, audiences: &[&str]| {
         let bound =
             json!({"apiVersion": "v1", "kind": "Pod", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]});
@@ -68,8 +67,7 @@ async fn a_node_gets_tokens_and_storage_only_for_what_its_pods_name() {
 
     for name in ["n1", "n2"] {
         let spec = json!({"attacher": "a", "nodeName": name, "source": {"persistentVolumeName": "claimed"}});
-        create(&mut admin, &format!("{STORAGE}/volumeattachments"), json!({"metadata": {"name": name}, "spec": spec}))
-            .await;
+        admin.create(&format!("{STORAGE}/volumeattachments"), json!({"metadata": {"name": name}, "spec": spec})).await;
     }
     catch_up(&mut admin).await;
     let table = [
@@ -91,8 +89,8 @@ async fn a_node_gets_tokens_and_storage_only_for_what_its_pods_name() {
     }
 
     // A pod that is not scheduled has the empty name for its node.
-    create(&mut admin, &format!("{DEFAULT}/secrets"), named("s")).await;
-    create(&mut admin, PODS, pod("pending", json!({"imagePullSecrets": [{"name": "s"}]}))).await;
+    admin.create(&format!("{DEFAULT}/secrets"), named("s")).await;
+    admin.create(PODS, pod("pending", json!({"imagePullSecrets": [{"name": "s"}]}))).await;
     write_identity(cluster.directory.path(), "nameless", "system:node:", "system:nodes");
     let response = get(&mut cluster.with_certificate("nameless").await, &format!("{DEFAULT}/secrets/s")).await;
     assert_forbidden(response, "unknown node for user");
@@ -138,7 +136,7 @@ async fn a_node_writes_only_mirror_pods_that_name_nothing_and_the_status_of_its_
         pod["metadata"]["ownerReferences"][0][field] = value;
         assert_forbidden(node.json(Method::POST, PODS, pod).await, why);
     }
-    create(&mut node, PODS, mirror(volume("projected", json!({"sources": [{"downwardAPI": {}}]})))).await;
+    node.create(PODS, mirror(volume("projected", json!({"sources": [{"downwardAPI": {}}]})))).await;
 
     let (own, status) = (format!("{PODS}/static"), format!("{PODS}/static/status"));
     patch(&mut node, &status, json!({"status": {"phase": "Running"}})).await;
@@ -152,7 +150,7 @@ async fn a_node_writes_only_mirror_pods_that_name_nothing_and_the_status_of_its_
     // A role that gives nodes more does not lift the restriction.
     grant(&mut admin, "system:node:n1", json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}])).await;
     assert_forbidden(node.json(Method::PATCH, &own, label).await, "can only create and delete mirror pods");
-    create(&mut admin, PODS, pod("foreign", json!({"nodeName": "n2"}))).await;
+    admin.create(PODS, pod("foreign", json!({"nodeName": "n2"}))).await;
     let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "foreign"}});
     assert_forbidden(node.json(Method::POST, &format!("{PODS}/foreign/eviction"), eviction).await, "can only evict");
     let slice = json!({"metadata": {"name": "a"}, "spec": {"nodeName": "n2"}});

@@ -33,7 +33,7 @@ pub fn add_users(directory: &Path, names: &[&str]) {
 /// The admin's client, with the ServiceAccount that pods need.
 pub async fn admin(cluster: &Cluster) -> Rest {
     let mut admin = cluster.rest(ADMIN).await;
-    create(&mut admin, &format!("{DEFAULT}/serviceaccounts"), named("default")).await;
+    admin.create(&format!("{DEFAULT}/serviceaccounts"), named("default")).await;
     admin
 }
 
@@ -63,17 +63,12 @@ pub async fn admission_policy(admin: &mut Rest, resource: &str, mut spec: Value,
     const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": [resource]});
     spec["matchConstraints"] = json!({"resourceRules": [rule]});
-    create(admin, &format!("{GROUP}/validatingadmissionpolicies"), json!({"metadata": {"name": "a"}, "spec": spec}))
+    admin
+        .create(&format!("{GROUP}/validatingadmissionpolicies"), json!({"metadata": {"name": "a"}, "spec": spec}))
         .await;
     let binding = json!({"metadata": {"name": "a"}, "spec": {"policyName": "a", "validationActions": [action]}});
-    create(admin, &format!("{GROUP}/validatingadmissionpolicybindings"), binding).await;
+    admin.create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding).await;
     catch_up(admin).await;
-}
-
-pub async fn create(client: &mut Rest, path: &str, object: Value) -> Value {
-    let (code, created) = client.json(Method::POST, path, object).await;
-    assert_eq!(code, 201, "{path}: {created}");
-    created
 }
 
 pub async fn patch(client: &mut Rest, path: &str, change: Value) -> Value {
@@ -89,10 +84,10 @@ pub async fn get(client: &mut Rest, path: &str) -> (u16, Value) {
 /// Gives a user these rules in all namespaces. They count for the next request.
 pub async fn grant(admin: &mut Rest, user: &str, rules: Value) {
     let role = json!({"metadata": {"generateName": "test-"}, "rules": rules});
-    let name = create(admin, &format!("{RBAC}/clusterroles"), role).await["metadata"]["name"].take();
+    let name = admin.create(&format!("{RBAC}/clusterroles"), role).await["metadata"]["name"].take();
     let binding = json!({"metadata": {"name": name}, "roleRef": {"kind": "ClusterRole", "name": name},
         "subjects": [{"kind": "User", "name": user}]});
-    create(admin, &format!("{RBAC}/clusterrolebindings"), binding).await;
+    admin.create(&format!("{RBAC}/clusterrolebindings"), binding).await;
     catch_up(admin).await;
 }
 
@@ -176,6 +171,6 @@ pub async fn admission_webhook(
     let hook = json!({"name": "test.example.com", "clientConfig": {"url": format!("https://{}/", address.await), "caBundle": ca},
         "rules": [rule], "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30});
     let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-    create(admin, &path, json!({"metadata": {"name": "test"}, "webhooks": [hook]})).await;
+    admin.create(&path, json!({"metadata": {"name": "test"}, "webhooks": [hook]})).await;
     catch_up(admin).await;
 }

@@ -17,9 +17,9 @@ use unify::{Unifier, general};
 /// What a node of the tree was found to mean.
 #[derive(Clone, Debug)]
 pub(crate) enum Reference {
-    /// A variable of the environment, by its place there.
+    /// A variable of the environment, by its slot there.
     Variable(u32),
-    /// A variable of a loop, by its place among all that surround the node.
+    /// A variable of a loop, by its slot among all that surround the node.
     Local(u32),
     /// A type's name.
     Type(Type),

@@ -224,7 +224,7 @@ impl Estimator<'_> {
         Some((Range { min: 1, max }.scale(CHARACTER), None))
     }
 
-    /// A look at each element of a list, or at each character of text.
+    /// A pass over each element of a list, or at each character of text.
     fn each(&self, target: &Expression) -> Range {
         let length = self.size_or_unknown(target);
         match self.checked.of(target).generic(Constructor::List) {

@@ -2,11 +2,11 @@
 
 use base64::Engine;
 
-use super::url::Url;
 use super::{Row, regex, text};
 use crate::error::Error;
-use crate::value::Value;
 use crate::value::time::Timestamp;
+use crate::value::url::Url;
+use crate::value::{Format, Value};
 
 pub(super) const TABLE: &[Row] = &[
     ("validate", validate, &[("format-validate", ".kubernetes.NamedFormat string -> optional(list(string))")]),
@@ -15,8 +15,8 @@ pub(super) const TABLE: &[Row] = &[
         |it| {
             Ok(FORMATS
                 .iter()
-                .find(|format| text(&it[0]) == Ok(format.key))
-                .map_or(Value::Optional(None), |format| Value::some(Value::Format(format))))
+                .find(|(key, ..)| text(&it[0]) == Ok(*key))
+                .map_or(Value::Optional(None), |(_, format, _)| Value::some(Value::Format(format))))
         },
         &[("format-named", "string -> optional(kubernetes.NamedFormat)")],
     ),
@@ -25,7 +25,7 @@ pub(super) const TABLE: &[Row] = &[
 /// A function for each format.
 macro_rules! names {
     ($($at:literal $name:literal)*) => {
-        &[$(($name, |_| Ok(Value::Format(&FORMATS[$at])), &[($name, " -> kubernetes.NamedFormat")])),*]
+        &[$(($name, |_| Ok(Value::Format(&FORMATS[$at].1)), &[($name, " -> kubernetes.NamedFormat")])),*]
     };
 }
 
@@ -34,16 +34,6 @@ pub(super) const NAMES: &[Row] = names!(
     4 "format.dns1123LabelPrefix" 5 "format.dns1123SubdomainPrefix" 6 "format.dns1035LabelPrefix"
     7 "format.labelValue" 8 "format.uri" 9 "format.uuid" 10 "format.byte" 11 "format.date" 12 "format.datetime"
 );
-
-#[derive(Debug)]
-pub struct Format {
-    /// The format's name in expressions.
-    key: &'static str,
-    pub name: &'static str,
-    /// What its check counts as: a regular expression of this length.
-    pub length: usize,
-    check: Check,
-}
 
 #[derive(Debug)]
 enum Check {
@@ -101,36 +91,30 @@ const QUALIFIED: Rule = Rule {
     examples: &["MyName", "my.name", "123-abc"],
 };
 
-static FORMATS: [Format; 13] = [
-    Format { key: "dns1123Label", name: "DNS1123Label", length: 30, check: Check::Name(&LABEL) },
-    Format { key: "dns1123Subdomain", name: "DNS1123Subdomain", length: 60, check: Check::Name(&SUBDOMAIN) },
-    Format { key: "dns1035Label", name: "DNS1035Label", length: 30, check: Check::Name(&OLD_LABEL) },
-    Format { key: "qualifiedName", name: "QualifiedName", length: 60, check: Check::Qualified },
-    Format { key: "dns1123LabelPrefix", name: "DNS1123LabelPrefix", length: 30, check: Check::Prefix(&LABEL) },
-    Format {
-        key: "dns1123SubdomainPrefix",
-        name: "DNS1123SubdomainPrefix",
-        length: 60,
-        check: Check::Prefix(&SUBDOMAIN),
-    },
-    Format { key: "dns1035LabelPrefix", name: "DNS1035LabelPrefix", length: 30, check: Check::Prefix(&OLD_LABEL) },
-    Format { key: "labelValue", name: "LabelValue", length: 40, check: Check::Name(&LABEL_VALUE) },
-    Format { key: "uri", name: "URI", length: 1103, check: Check::Uri },
-    Format { key: "uuid", name: "uuid", length: 88, check: Check::Other(is_uuid, "does not match the UUID format") },
-    Format { key: "byte", name: "byte", length: 84, check: Check::Other(is_base64, "invalid base64") },
-    Format {
-        key: "date",
-        name: "date",
-        length: 120,
-        check: Check::Other(|text| Timestamp::parse_date(text).is_some(), "invalid date"),
-    },
-    Format {
-        key: "datetime",
-        name: "datetime",
-        length: 120,
-        check: Check::Other(|text| Timestamp::parse(text).is_some_and(|it| it.is_ok()), "invalid datetime"),
-    },
+/// Each with its name in expressions.
+static FORMATS: [(&str, Format, Check); 13] = [
+    ("dns1123Label", Format { name: "DNS1123Label", length: 30 }, Check::Name(&LABEL)),
+    ("dns1123Subdomain", Format { name: "DNS1123Subdomain", length: 60 }, Check::Name(&SUBDOMAIN)),
+    ("dns1035Label", Format { name: "DNS1035Label", length: 30 }, Check::Name(&OLD_LABEL)),
+    ("qualifiedName", Format { name: "QualifiedName", length: 60 }, Check::Qualified),
+    ("dns1123LabelPrefix", Format { name: "DNS1123LabelPrefix", length: 30 }, Check::Prefix(&LABEL)),
+    ("dns1123SubdomainPrefix", Format { name: "DNS1123SubdomainPrefix", length: 60 }, Check::Prefix(&SUBDOMAIN)),
+    ("dns1035LabelPrefix", Format { name: "DNS1035LabelPrefix", length: 30 }, Check::Prefix(&OLD_LABEL)),
+    ("labelValue", Format { name: "LabelValue", length: 40 }, Check::Name(&LABEL_VALUE)),
+    ("uri", Format { name: "URI", length: 1103 }, Check::Uri),
+    ("uuid", Format { name: "uuid", length: 88 }, Check::Other(is_uuid, "does not match the UUID format")),
+    ("byte", Format { name: "byte", length: 84 }, Check::Other(is_base64, "invalid base64")),
+    ("date", Format { name: "date", length: 120 }, Check::Other(is_date, "invalid date")),
+    ("datetime", Format { name: "datetime", length: 120 }, Check::Other(is_date_time, "invalid datetime")),
 ];
+
+fn is_date(text: &str) -> bool {
+    Timestamp::parse_date(text).is_some()
+}
+
+fn is_date_time(text: &str) -> bool {
+    Timestamp::parse(text).is_some_and(|it| it.is_ok())
+}
 
 fn is_uuid(text: &str) -> bool {
     let digits: Vec<&str> = text.split('-').collect();
@@ -192,7 +176,8 @@ fn qualified(text: &str) -> Vec<String> {
 fn validate<'a>(it: &[Value<'a>]) -> Result<Value<'a>, Error> {
     let [Value::Format(format), tested] = it else { return Err(Error::NoOverload) };
     let tested = text(tested)?;
-    let broken = match &format.check {
+    let (.., check) = FORMATS.iter().find(|(_, known, _)| known.name == format.name).ok_or(Error::NoOverload)?;
+    let broken = match check {
         Check::Name(rule) => rule.broken(tested),
         Check::Prefix(rule) => match tested.strip_suffix('-') {
             Some(stem) if !stem.is_empty() => rule.broken(&format!("{stem}a")),

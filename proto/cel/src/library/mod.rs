@@ -21,12 +21,7 @@ mod url;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-pub use format::Format;
 pub(crate) use format_string::check as check_format;
-pub use net::{Cidr, Ip};
-pub use quantity::Quantity;
-pub use semver::Semver;
-pub use url::Url;
 
 pub(crate) use standard::{CONVERSIONS, insert_into};
 

@@ -2,8 +2,6 @@
 //! walks the tree later may recurse.
 
 mod literal;
-mod macros;
-mod maker;
 mod parser;
 mod token;
 pub(crate) mod tree;

@@ -1,4 +1,4 @@
-//! The tree of an expression. Each node has a number, by which the checker keeps types and the parser keeps places.
+//! The tree of an expression. Each node has a number, by which the checker keeps types and the parser keeps positions.
 
 use std::sync::Arc;
 

@@ -5,12 +5,20 @@ mod compare;
 mod convert;
 mod json;
 mod map;
+pub(crate) mod net;
+pub(crate) mod quantity;
+pub(crate) mod semver;
 mod show;
 pub(crate) mod time;
+pub(crate) mod url;
 
 use std::sync::Arc;
 
+use net::{Cidr, Ip};
+use quantity::Quantity;
+use semver::Semver;
 use serde_json::Value as Json;
+use url::Url;
 
 pub(crate) use compare::{compare, equal, identity};
 pub(crate) use convert::{convert, to_text};
@@ -19,7 +27,6 @@ pub(crate) use map::Key;
 
 use crate::authorizer::Check;
 use crate::error::Error;
-use crate::library::{Cidr, Format, Ip, Quantity, Semver, Url};
 use crate::schema::{List as ListSchema, Object, Schema};
 use crate::types::{Constructor, Type};
 
@@ -48,6 +55,14 @@ pub enum Value<'a> {
     Semver(Arc<Semver>),
     Format(&'static Format),
     Authorizer(Arc<Check<'a>>),
+}
+
+/// A named format, such as `format.dns1123Label()`.
+#[derive(Debug)]
+pub struct Format {
+    pub name: &'static str,
+    /// What its check counts as: a regular expression of this length.
+    pub length: usize,
 }
 
 #[derive(Clone, Debug)]

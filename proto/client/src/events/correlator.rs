@@ -5,10 +5,12 @@
 //! minutes.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use keelson_process::TokenBucket;
 
 use super::generations::Generations;
 
@@ -16,8 +18,8 @@ use super::generations::Generations;
 const REMEMBERED: usize = 4096;
 const SIMILAR: usize = 10;
 const SIMILAR_WITHIN: SignedDuration = SignedDuration::from_secs(600);
-const BURST: f64 = 25.0;
-const TOKENS_PER_SECOND: f64 = 1.0 / 300.0;
+const BURST: u32 = 25;
+const TOKEN_EVERY: Duration = Duration::from_secs(300);
 
 pub(super) enum Verdict {
     Create(Event),
@@ -40,21 +42,10 @@ struct Sent {
     resource_version: Option<String>,
 }
 
-struct Bucket {
-    tokens: f64,
-    filled: Option<Timestamp>,
-}
-
-impl Default for Bucket {
-    fn default() -> Self {
-        Bucket { tokens: BURST, filled: None }
-    }
-}
-
 pub(super) struct Correlator {
     similar: Generations<String, Similar>,
     sent: Generations<String, Sent>,
-    buckets: Generations<String, Bucket>,
+    buckets: Generations<String, TokenBucket<Timestamp>>,
 }
 
 impl Default for Correlator {
@@ -71,7 +62,7 @@ impl Correlator {
     pub(super) fn correlate(&mut self, event: Event, now: Timestamp) -> Verdict {
         let event = self.combine(event, now);
         let (event, known) = self.count(event);
-        if !self.admit(&event, now) {
+        if !self.buckets.entry(object_key(&event)).take(BURST, TOKEN_EVERY, now) {
             return Verdict::Drop;
         }
         if known { Verdict::Update(event) } else { Verdict::Create(event) }
@@ -117,20 +108,6 @@ impl Correlator {
             sent.first = event.first_timestamp.clone();
         }
         (event, known)
-    }
-
-    fn admit(&mut self, event: &Event, now: Timestamp) -> bool {
-        let bucket = self.buckets.entry(object_key(event));
-        if let Some(filled) = bucket.filled {
-            let seconds = now.duration_since(filled).as_secs_f64().max(0.0);
-            bucket.tokens = (bucket.tokens + seconds * TOKENS_PER_SECOND).min(BURST);
-        }
-        bucket.filled = Some(now);
-        if bucket.tokens < 1.0 {
-            return false;
-        }
-        bucket.tokens -= 1.0;
-        true
     }
 }
 

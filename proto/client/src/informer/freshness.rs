@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::cache::Cache;
-use crate::client::Call;
+use crate::client::{Call, WriteObserver};
 use crate::{Client, Error, ObjectKey};
 
 /// A cache that has not moved for so long may have nothing to see, and the server is asked how far it is.
@@ -195,8 +195,20 @@ impl OwnWrites {
         }
         Ok(())
     }
+}
 
-    pub(crate) fn note(&self, verb: Verb, target: &wire::Target, response: Option<&CallResponse>) {
+impl Client {
+    /// A client whose writes are noted there, so that its owner can wait until caches show them.
+    #[must_use]
+    pub fn noting_writes(&self, writes: &OwnWrites) -> Client {
+        let mut client = self.clone();
+        client.writes = Some(Arc::new(writes.clone()));
+        client
+    }
+}
+
+impl WriteObserver for OwnWrites {
+    fn note(&self, verb: Verb, target: &wire::Target, response: Option<&CallResponse>) {
         let was_rejected = response.is_some_and(|response| (400..500).contains(&response.code));
         if was_rejected {
             return;

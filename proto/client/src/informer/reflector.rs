@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use keelson_process::Backoff;
 use keelson_process::{Shutdown, supervised};
 use keelson_wire::api::{self as wire, watch_event::Type};
 use rand::Rng;
@@ -17,8 +18,7 @@ use super::unreadable::{Identity, Unreadable};
 use crate::watch::{decode, object};
 use crate::{Cached, Client, Error, ObjectKey, WatchEvent, WatchOptions};
 
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// A stream without even a bookmark for this long is taken for dead.
 const SILENCE: Duration = Duration::from_secs(300);
 /// A watch of this length gets a bookmark as soon as it has caught up; from servers of earlier releases, at its end.
@@ -26,7 +26,7 @@ const FOR_A_BOOKMARK: Duration = Duration::from_secs(1);
 
 /// From where the next watch goes on.
 enum Position {
-    /// Nothing is known, or the server has forgotten the place: the present state first.
+    /// Nothing is known, or the server has forgotten the position: the present state first.
     Start,
     /// Everything up to this version is in the cache.
     After(String),
@@ -94,13 +94,13 @@ impl Reflector {
 
     async fn run(&self) {
         let mut position = Position::Start;
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = BACKOFF;
         let mut timeout = None;
         loop {
             let mut progressed = false;
             let ending = self.follow(&mut position, timeout.take(), &mut progressed).await;
             if progressed {
-                backoff = FIRST_BACKOFF;
+                backoff.reset();
             }
             match ending {
                 Ending::Stopped => return,
@@ -118,12 +118,11 @@ impl Reflector {
                     tracing::warn!(resource = self.resource(), %error, "watch failed, trying again");
                 }
             }
-            let jittered = backoff.mul_f64(rand::rng().random_range(0.5..1.0));
+            let jittered = backoff.fail().mul_f64(rand::rng().random_range(0.5..1.0));
             tokio::select! {
                 () = tokio::time::sleep(jittered) => {}
                 () = self.shutdown.begun() => return,
             }
-            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Changes on their way to one subscriber.
 //!
-//! A slow subscriber costs one entry for each object that changed since it last looked: changes of one object join.
-//! The number of entries is limited; past the limit they are dropped and the subscriber is told to look at the store.
+//! A slow subscriber costs one entry for each object that changed since it last read: changes of one object join.
+//! The number of entries is limited; past the limit they are dropped and the subscriber is told to read the store.
 
 use std::collections::{HashMap, VecDeque};
 use std::marker::PhantomData;
@@ -126,7 +126,7 @@ impl Queue {
                 }
                 (None, Some(now)) => events.push_back(AnyEvent::Applied { old: None, new: now }),
                 (Some(_), None) => events.push_back(AnyEvent::Deleted(last)),
-                // It came and went between two looks: whoever waits for its coming must learn of it.
+                // It came and went between two reads: whoever waits for its coming must learn of it.
                 (None, None) => {
                     events.push_back(AnyEvent::Applied { old: None, new: last.clone() });
                     events.push_back(AnyEvent::Deleted(last));

@@ -28,7 +28,7 @@ pub use self::rejection::{Conflict, Conflicts, Rejection};
 pub use self::schema_node::SchemaNode;
 pub use self::versions::Versions;
 
-/// Why an object cannot be compared or merged: the place, and what is wrong there.
+/// Why an object cannot be compared or merged: the path, and what is wrong there.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {problem}")]
 pub struct Malformed {

@@ -14,7 +14,7 @@ pub enum PathElement {
     Key(Vec<(String, Scalar)>),
     /// `v:"a"`: an item of a set.
     Value(Scalar),
-    /// `i:0`: an item by its place.
+    /// `i:0`: an item by its index.
     Index(i64),
 }
 

@@ -1,4 +1,4 @@
-//! How a value is owned at its place in a schema: as a whole, or by its parts.
+//! How a value is owned at its node in a schema: as a whole, or by its parts.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use crate::schema::{FieldFlags, ListType, SchemaRef, Shape, builtin};
 use crate::structural::{self, METADATA, Schema, Type};
 
-/// A place in a schema.
+/// A node in a schema.
 #[derive(Clone, Copy)]
 pub enum SchemaNode<'s> {
     /// No schema reaches here.
@@ -15,7 +15,7 @@ pub enum SchemaNode<'s> {
     BuiltIn(SchemaRef<'s>),
     /// An object of a custom kind.
     Object(&'s Schema),
-    /// A place in one.
+    /// A node in one.
     Custom(&'s Schema),
 }
 
@@ -66,7 +66,7 @@ impl<'s> SchemaNode<'s> {
         }
     }
 
-    /// The place of a member, and whether the schema names it; the keys of a map have no names there.
+    /// The node of a member, and whether the schema names it; the keys of a map have no names there.
     pub(super) fn member(self, name: &str) -> (SchemaNode<'s>, bool) {
         let (named, others): (Option<SchemaNode<'s>>, SchemaNode<'s>) = match self {
             SchemaNode::Open => (None, SchemaNode::Open),

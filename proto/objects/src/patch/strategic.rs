@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use keelson_formats::json::drop_nulls;
 use serde_json::{Map, Value};
 
 use super::Error;
@@ -144,20 +145,9 @@ fn merge_maps<R: PatchRules>(
 
 /// A value that has nothing to merge with: without nulls and directives.
 fn insert_new(original: &mut Map<String, Value>, field: String, mut value: Value) {
-    discard_nulls(&mut value);
+    drop_nulls(&mut value);
     if remove_directives(&mut value) {
         original.insert(field, value);
-    }
-}
-
-fn discard_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(discard_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(discard_nulls),
-        _ => {}
     }
 }
 
@@ -279,7 +269,7 @@ fn merge_lists<R: PatchRules>(
             }
             None => {
                 let mut added = Value::Object(item.clone());
-                discard_nulls(&mut added);
+                drop_nulls(&mut added);
                 if remove_directives(&mut added) {
                     positions.insert(value, merged.len());
                     merged.push(added);

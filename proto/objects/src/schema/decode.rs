@@ -1,6 +1,6 @@
 //! Decoding: does a JSON value fit a schema, and what is left of it when unknown fields are gone.
 //!
-//! It answers as upstream's typed decoder does (sigs.k8s.io/json over Go structs): the first type error in Go's
+//! It behaves as upstream's typed decoder does (sigs.k8s.io/json over Go structs): the first type error in Go's
 //! words, unknown fields as strict errors or warnings, `null` as absence, numbers and times in canonical form.
 //! What it leaves for built-in kinds is what Go would have written again (see `normalize`).
 
@@ -32,13 +32,6 @@ pub enum DecodeError {
     /// Unknown and duplicate fields, where they are refused.
     #[error("strict decoding error: {}", .0.join(", "))]
     Strict(Vec<String>),
-}
-
-impl DecodeError {
-    /// The message of the BadRequest that a request with such a body gets.
-    pub fn for_request(&self, version: &str, kind: &str) -> String {
-        format!("{kind} in version {version:?} cannot be handled as a {kind}: {self}")
-    }
 }
 
 /// As many strict errors are named.

@@ -8,7 +8,7 @@ use super::model::{Definitions, Field, FieldFlags, ListType, Node, NodeId, Patch
 
 const NO_FIELD: u32 = u32::MAX;
 
-/// A place in a schema: a node, and the field that led to it. Copying it costs nothing.
+/// A node in a schema: a node, and the field that led to it. Copying it costs nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct SchemaRef<'d> {
     definitions: &'d Definitions,
@@ -200,7 +200,7 @@ impl From<SchemaRef<'static>> for OwnedSchema {
 
 impl Definitions {
     /// The schema of a kind; the core group is `""`. Kinds of apimachinery itself (`DeleteOptions`, `Status`,
-    /// `WatchEvent`, …) answer in every group, as upstream registers them.
+    /// `WatchEvent`, …) exist in every group, as upstream registers them.
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<SchemaRef<'_>> {
         let candidates = self.by_kind.get(kind)?;
         let named = |id: &&TypeId, wanted: (&str, &str)| {

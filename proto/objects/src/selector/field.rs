@@ -1,4 +1,4 @@
-//! Field selectors: `metadata.name=x,spec.nodeName!=y`. Which fields a kind answers for is the kind's matter.
+//! Field selectors: `metadata.name=x,spec.nodeName!=y`. Which fields a kind supports is the kind's matter.
 
 use std::fmt;
 

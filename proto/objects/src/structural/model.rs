@@ -1,4 +1,4 @@
-//! The schema as it is held: a tree whose places cost little where nothing special is said.
+//! The schema as it is held: a tree whose nodes cost little where nothing special is said.
 
 use std::sync::OnceLock;
 
@@ -54,7 +54,7 @@ pub enum Additional {
     Like(Box<Schema>),
 }
 
-/// One place in a schema.
+/// One node in a schema.
 #[derive(Debug, Default)]
 pub struct Schema {
     pub of: Type,
@@ -65,7 +65,7 @@ pub struct Schema {
     pub preserves_unknown: bool,
     /// `x-kubernetes-embedded-resource`: an object with apiVersion, kind and metadata of its own.
     pub is_embedded: bool,
-    /// There is such a place below this one.
+    /// There is such a node below this one.
     pub(super) embeds: bool,
     /// `x-kubernetes-map-type: atomic`
     pub is_atomic_map: bool,

@@ -4,11 +4,12 @@
 //! certificate of every component, so only the CA can assign it and every TLS handshake carries it. A component's certificate
 //! without a number is of the first incarnation, 0. The certificates of users belong to none, and stay valid in all.
 
+use keelson_tls::{ClientAuth, chain};
 use rustls::CertificateError;
 use rustls_pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::files::{ClientAuth, TlsFiles, chain, read};
+use super::files::{TlsFiles, read};
 use crate::metrics::Counters;
 
 /// A URI among the certificate's alternative names: this, and the number in decimal.

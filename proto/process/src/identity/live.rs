@@ -8,6 +8,7 @@ use std::fmt::{self, Debug, Formatter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use keelson_tls::{ClientAuth, Error, TlsMaterial, chain, client_verifier, key, provider, roots};
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier};
@@ -17,14 +18,13 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use super::files::{ClientAuth, Error, TlsFiles, TlsMaterial, chain, client_verifier, key, read, roots};
+use super::files::{TlsFiles, read};
 use super::incarnation::{self, Component};
-use super::trust::provider;
 
 impl TlsFiles {
     /// A server's configuration without ALPN protocols: the caller sets what it speaks. It follows the files.
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
-        crate::process::identity_provider();
+        provider();
         let make = move |pem: &[Vec<u8>]| {
             let (chains, own) = (client_verifier(&pem[0], client_auth)?, Component::of_pem(&pem[1]));
             Ok(Arc::new(Clients { chains, own, client_auth }))
@@ -38,7 +38,7 @@ impl TlsFiles {
 
     /// A client's configuration that presents the certificate and trusts the CA alone. It follows the files.
     pub fn client_config(&self) -> Result<ClientConfig, Error> {
-        crate::process::identity_provider();
+        provider();
         let verifier = Live::new(&[&self.ca, &self.certificate], Box::new(|pem| Servers::new(&pem[0], &pem[1])))?;
         let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
         let mut config = builder.with_client_cert_resolver(self.own()?);
@@ -52,14 +52,11 @@ impl TlsFiles {
     }
 }
 
-impl TlsMaterial {
-    /// Verifies servers as [`TlsFiles::client_config`] does, for a client that builds its own configuration. Internal to Keelson.
-    #[doc(hidden)]
-    pub fn server_verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-        crate::process::identity_provider();
-        let servers = Servers::new(&self.ca, &self.certificate)?;
-        Ok(Live::new(&[], Box::new(move |_| Ok(servers.clone())))?)
-    }
+/// Verifies servers as [`TlsFiles::client_config`] does, for a client that builds its own configuration.
+pub fn server_verifier(own: &TlsMaterial) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+    provider();
+    let servers = Servers::new(&own.ca, &own.certificate)?;
+    Ok(Live::new(&[], Box::new(move |_| Ok(servers.clone())))?)
 }
 
 /// Which servers a client accepts.

@@ -10,8 +10,12 @@ mod peer;
 pub mod revocation;
 #[doc(hidden)]
 pub mod signature;
-mod trust;
 
-pub use files::{ClientAuth, Error, TlsFiles, TlsMaterial};
+pub use files::TlsFiles;
+#[doc(hidden)]
+pub use keelson_tls::verifier;
+#[doc(inline)]
+pub use keelson_tls::{ClientAuth, Error, TlsMaterial, Trust};
+#[doc(hidden)]
+pub use live::server_verifier;
 pub use peer::Identity;
-pub use trust::Trust;

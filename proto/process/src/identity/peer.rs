@@ -1,6 +1,6 @@
 //! The identity in a peer's certificate.
 
-use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Common name and organizations of a certificate's subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,11 +20,4 @@ impl Identity {
             subject.iter_organization().filter_map(|name| name.as_str().ok()).map(str::to_owned).collect();
         Some(Self { common_name, organizations })
     }
-}
-
-/// Whether a certificate in DER form is valid at a time, in seconds since the epoch.
-pub(super) fn is_valid_at(der: &[u8], seconds: u64) -> bool {
-    let time = i64::try_from(seconds).ok().and_then(|seconds| ASN1Time::from_timestamp(seconds).ok());
-    let certificate = X509Certificate::from_der(der).ok();
-    time.zip(certificate).is_some_and(|(time, (_, certificate))| certificate.validity().is_valid_at(time))
 }

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keelson_tls::{ClientAuth, Error, chain, client_verifier, key, provider};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, Signer as RustlsSigner};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
-
-use super::files::{ClientAuth, Error, chain, client_verifier, key};
-use super::trust::provider;
 
 /// The same keys sign TLS handshakes, in which a peer chooses the first 32 bytes (RFC 5246, section 7.4.3). This is longer.
 const CONTEXT: &str = "Keelson signs this message outside of any TLS handshake, for: ";
@@ -26,7 +24,6 @@ pub struct Signer {
 impl Signer {
     /// Both are in PEM. Fails if the key is not that of the first certificate.
     pub fn new(certificate: &[u8], private_key: &[u8]) -> Result<Signer, Error> {
-        crate::process::identity_provider();
         let mut pair = CertifiedKey::from_der(chain(certificate)?, key(private_key)?, &provider())?;
         let signer = pair.key.choose_scheme(&provider().signature_verification_algorithms.supported_schemes());
         let signer = signer.ok_or_else(|| rustls::Error::General("the key fits no signature scheme".to_owned()))?;
@@ -46,7 +43,7 @@ impl Signer {
 
 /// Whether the key of a certificate in DER form has made the signature. Says nothing of who issued the certificate.
 pub fn verify(certificate: &[u8], purpose: &str, message: &[u8], signature: &[u8]) -> bool {
-    crate::process::identity_provider();
+    provider();
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
     let (public_key, message) = (&certificate.public_key().subject_public_key.data, with_context(purpose, message));
     let algorithms = provider().signature_verification_algorithms.all;
@@ -61,7 +58,7 @@ pub struct Authorities {
 
 impl Authorities {
     pub fn new(pem: &[u8]) -> Result<Authorities, Error> {
-        crate::process::identity_provider();
+        provider();
         Ok(Authorities { certificates: chain(pem)?, verifier: client_verifier(pem, ClientAuth::Required)? })
     }
 
@@ -80,7 +77,7 @@ impl Authorities {
 
 /// From the generator that TLS uses.
 pub fn random() -> u64 {
-    crate::process::identity_provider();
+    provider();
     let mut bytes = [0; 8];
     provider().secure_random.fill(&mut bytes).expect("the kernel has random numbers");
     u64::from_be_bytes(bytes)

@@ -1,7 +1,7 @@
-//! The threads on which roles run.
+//! The threads on which actors run.
 //!
-//! A few arbiters are shared by all roles of a process. One on which a role blocks the thread is taken out of service and
-//! replaced, since nothing else can free the roles that share it.
+//! A few arbiters are shared by all actors of a process. One on which an actor blocks the thread is taken out of service and
+//! replaced, since nothing else can free the actors that share it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 
 use crate::metrics::Metrics;
 
-/// Threads for roles. Roles wait far more than they compute.
+/// Threads for actors. Actors wait far more than they compute.
 const ARBITERS: usize = 2;
 
 /// The process' arbiters. Cheap to clone.
@@ -35,7 +35,7 @@ impl Arbiters {
         Self { system: System::current(), handles, next: Arc::default() }
     }
 
-    /// The next arbiter in turn, by its place.
+    /// The next arbiter in turn, by its index.
     pub(super) fn pick(&self) -> (usize, ArbiterHandle) {
         let index = self.next.fetch_add(1, Ordering::Relaxed) % ARBITERS;
         (index, self.handles.read()[index].clone())

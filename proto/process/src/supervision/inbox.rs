@@ -1,18 +1,18 @@
-//! Where mail for a role goes: bounded, and it outlives the role's incarnations.
+//! Where messages for an actor go: bounded, and it outlives the actor's incarnations.
 
 use tokio::sync::mpsc;
 
-/// Sends mail to a role. Cheap to clone; the role ends when the last inbox is dropped and all mail is handled.
+/// Sends messages to an actor. Cheap to clone; the actor ends when the last inbox is dropped and all messages are handled.
 pub struct Inbox<Mail> {
     sender: mpsc::Sender<Mail>,
 }
 
-/// Mail that was not taken.
+/// A message that was not taken.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Rejected<Mail> {
     /// The inbox is full at this moment.
     Full(Mail),
-    /// The role has ended for good.
+    /// The actor has ended for good.
     Ended(Mail),
 }
 
@@ -28,16 +28,16 @@ impl<Mail> Inbox<Mail> {
         (Self { sender }, receiver)
     }
 
-    /// Waits for a place. Gives the mail back if the role has ended.
-    pub async fn send(&self, mail: Mail) -> Result<(), Rejected<Mail>> {
-        self.sender.send(mail).await.map_err(|error| Rejected::Ended(error.0))
+    /// Waits for a slot. Gives the message back if the actor has ended.
+    pub async fn send(&self, message: Mail) -> Result<(), Rejected<Mail>> {
+        self.sender.send(message).await.map_err(|error| Rejected::Ended(error.0))
     }
 
     /// Does not wait.
-    pub fn try_send(&self, mail: Mail) -> Result<(), Rejected<Mail>> {
-        self.sender.try_send(mail).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(mail) => Rejected::Full(mail),
-            mpsc::error::TrySendError::Closed(mail) => Rejected::Ended(mail),
+    pub fn try_send(&self, message: Mail) -> Result<(), Rejected<Mail>> {
+        self.sender.try_send(message).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(message) => Rejected::Full(message),
+            mpsc::error::TrySendError::Closed(message) => Rejected::Ended(message),
         })
     }
 
@@ -45,7 +45,7 @@ impl<Mail> Inbox<Mail> {
         self.sender.is_closed()
     }
 
-    /// Resolves when the role has ended for good.
+    /// Resolves when the actor has ended for good.
     pub async fn ended(&self) {
         self.sender.closed().await;
     }

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::counters::{Running, count_restart, message_of};
 use super::faults;
+use crate::Backoff;
 
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(10));
 /// After a life this long, the back-off starts over.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
@@ -40,7 +40,7 @@ macro_rules! supervised {
 /// The supervisor of one loop. [`supervised!`](crate::supervised) is the usual way to use it.
 pub struct LoopSupervisor {
     name: Cow<'static, str>,
-    backoff: Duration,
+    backoff: Backoff,
     _running: Running,
 }
 
@@ -48,7 +48,7 @@ impl LoopSupervisor {
     /// The name is a label of metrics: it must not come from an object.
     pub fn new(name: impl Into<Cow<'static, str>>) -> Self {
         let name = name.into();
-        Self { _running: Running::new(&name), name, backoff: FIRST_BACKOFF }
+        Self { _running: Running::new(&name), name, backoff: BACKOFF }
     }
 
     /// Runs one life of the loop. `None` means that it panicked, and that the back-off is over.
@@ -73,14 +73,13 @@ impl LoopSupervisor {
 
     async fn back_off(&mut self, message: &str, lived: Duration) {
         if lived >= HEALTHY_AFTER {
-            self.backoff = FIRST_BACKOFF;
+            self.backoff.reset();
         }
         let cause = format!("panicked: {message}");
         count_restart(&self.name, "panic", &cause);
-        let (role, backoff_ms) = (&*self.name, self.backoff.as_millis());
-        tracing::error!(role, cause, backoff_ms, "an actor failed, restarting it");
-        tokio::time::sleep(self.backoff).await;
-        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        let backoff = self.backoff.fail();
+        tracing::error!(role = &*self.name, cause, backoff_ms = backoff.as_millis(), "an actor failed, restarting it");
+        tokio::time::sleep(backoff).await;
     }
 }
 
@@ -118,7 +117,7 @@ mod tests {
         .await;
         assert_eq!(output, "done");
         let pauses: Vec<_> = starts.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        assert_eq!((pauses[0], pauses[1], pauses[11]), (FIRST_BACKOFF, FIRST_BACKOFF * 2, MAX_BACKOFF));
+        assert_eq!((pauses[0], pauses[1], pauses[11]), (BACKOFF.first, BACKOFF.first * 2, BACKOFF.limit));
         assert!(metrics.text().contains("role_restarts_total{role=\"fragile\",cause=\"panic\"} 12"));
     }
 }

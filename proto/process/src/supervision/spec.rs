@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-/// What happens when a role fails too often.
+/// What happens when an actor fails too often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escalation {
     /// The process ends non-zero and says why: whoever watches the process starts it anew.
     StopProcess,
-    /// This role ends, its inbox closes, and its owner sees that. For one of many equals (a pod, a connection).
+    /// This actor ends, its inbox closes, and its owner sees that. For one of many equals (a pod, a connection).
     StopRole,
 }
 
@@ -15,9 +15,9 @@ pub enum Escalation {
 #[derive(Clone, Debug)]
 pub struct Spec {
     pub name: String,
-    /// Mails that wait at most; senders wait when it is full.
+    /// Messages that wait at most; senders wait when it is full.
     pub mailbox_capacity: usize,
-    /// A mail that takes longer than this shows a stuck role.
+    /// A message that takes longer than this shows a stuck actor.
     pub stuck_after: Duration,
     /// More restarts than this within [`Spec::restart_window`] escalate.
     pub max_restarts: u32,
@@ -42,8 +42,8 @@ impl Spec {
         }
     }
 
-    pub fn mailbox_capacity(mut self, mails: usize) -> Self {
-        self.mailbox_capacity = mails;
+    pub fn mailbox_capacity(mut self, messages: usize) -> Self {
+        self.mailbox_capacity = messages;
         self
     }
 

@@ -1,4 +1,4 @@
-//! The supervisor: one task a role, outside the arbiters, so that a stuck role cannot hold it.
+//! The supervisor: one task for each actor, outside the arbiters, so that a stuck actor cannot hold it.
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
@@ -6,30 +6,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{
-    Actor, ActorContext, ActorFutureExt, Addr, AtomicResponse, Context, Handler, MailboxError, Message, WrapFuture,
+    Actor as _, ActorContext, ActorFutureExt, Addr, AtomicResponse, Context, Handler, MailboxError, Message, WrapFuture,
 };
 use futures::FutureExt;
 use futures::future::{AbortHandle, Abortable};
 use tokio::time::Instant;
 
 use super::counters::{count_restart, message_of};
-use super::erased::{AnyMail, AnyRole, Factory, Letter};
-use super::{Arbiters, Escalation, Inbox, Role, Spec, faults};
+use super::erased::{AnyActor, AnyInbox, AnyMessage, Factory};
+use super::{Actor, Arbiters, Escalation, Inbox, Spec, faults};
+use crate::Backoff;
 use crate::{BoxError, Process, Shutdown};
 
-/// How long an aborted role may take to notice; after that its thread counts as blocked.
+/// How long an aborted actor may take to notice; after that its thread counts as blocked.
 const ABORT_GRACE: Duration = Duration::from_secs(5);
 
-/// Starts a role under supervision. The factory is called on the role's arbiter, at the start and after each failure.
+/// Starts an actor under supervision. The factory is called on the actor's arbiter, at the start and after each failure.
 pub fn supervise<R, F>(process: &Process, spec: Spec, factory: F) -> Inbox<R::Mail>
 where
-    R: Role,
+    R: Actor,
     F: Fn() -> R + Send + Sync + Clone + 'static,
 {
-    let (inbox, mail) = Inbox::new(spec.mailbox_capacity);
+    let (inbox, receiver) = Inbox::new(spec.mailbox_capacity);
     let factory: Factory = Arc::new(move || Box::new(factory()));
     let supervisor = Supervisor { arbiters: process.arbiters.clone(), failures: VecDeque::new(), spec, factory };
-    tokio::spawn(supervisor.serve(Box::new(mail), process.shutdown.clone()));
+    tokio::spawn(supervisor.serve(Box::new(receiver), process.shutdown.clone()));
     inbox
 }
 
@@ -38,7 +39,7 @@ struct GiveUp {
     reason: String,
 }
 
-/// How a mail, or the start of a role, went wrong.
+/// How a message, or the start of an actor, went wrong.
 enum Failure {
     Panic(String),
     Error(BoxError),
@@ -73,8 +74,8 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    async fn serve(self, mail: Box<dyn AnyMail>, shutdown: Shutdown) {
-        let Err(give_up) = self.run(mail).await else { return };
+    async fn serve(self, inbox: Box<dyn AnyInbox>, shutdown: Shutdown) {
+        let Err(give_up) = self.run(inbox).await else { return };
         match give_up.escalation {
             Escalation::StopProcess => shutdown.fail(give_up.reason),
             Escalation::StopRole => {
@@ -83,12 +84,12 @@ impl Supervisor {
         }
     }
 
-    async fn run(mut self, mut inbox: Box<dyn AnyMail>) -> Result<(), GiveUp> {
+    async fn run(mut self, mut inbox: Box<dyn AnyInbox>) -> Result<(), GiveUp> {
         let mut incarnation = self.incarnate().await?;
         loop {
             let work = tokio::select! {
                 biased;
-                mail = inbox.next() => mail.map(Work::Handle),
+                message = inbox.next() => message.map(Work::Handle),
                 () = faults::requested() => Some(Work::Panic),
             };
             let Some(work) = work else { break };
@@ -104,12 +105,12 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Makes the role until one starts.
+    /// Makes the actor until one starts.
     async fn incarnate(&mut self) -> Result<Incarnation, GiveUp> {
         loop {
             let (index, arbiter) = self.arbiters.pick();
             let factory = self.factory.clone();
-            let address = RoleActor::start_in_arbiter(&arbiter, move |_| RoleActor { role: None, factory });
+            let address = Host::start_in_arbiter(&arbiter, move |_| Host { inner: None, factory });
             let incarnation = Incarnation { index, address };
             match self.deliver(&incarnation, Work::Start).await {
                 Ok(()) => return Ok(incarnation),
@@ -118,7 +119,7 @@ impl Supervisor {
         }
     }
 
-    /// Hands one piece of work over and waits for its end, or for the role to show that it is stuck.
+    /// Hands one piece of work over and waits for its end, or for the actor to show that it is stuck.
     async fn deliver(&self, incarnation: &Incarnation, work: Work) -> Result<(), Failure> {
         let (abort, registration) = AbortHandle::new_pair();
         let mut outcome = std::pin::pin!(incarnation.address.send(Deliver { work, registration }));
@@ -151,8 +152,7 @@ impl Supervisor {
             );
             return Err(GiveUp { escalation: self.spec.escalation, reason });
         }
-        let doublings = (recent - 1).min(16);
-        let backoff = self.spec.initial_backoff.saturating_mul(1 << doublings).min(self.spec.max_backoff);
+        let backoff = Backoff::new(self.spec.initial_backoff, self.spec.max_backoff).after(recent);
         tracing::error!(role = self.spec.name, cause = %failure, restarts = recent, backoff_ms = backoff.as_millis(), "an actor failed, restarting it");
         tokio::time::sleep(backoff).await;
         Ok(())
@@ -170,15 +170,15 @@ fn settled(outcome: Result<Outcome, MailboxError>) -> Result<(), Failure> {
     }
 }
 
-/// One life of a role.
+/// One life of an actor.
 struct Incarnation {
     index: usize,
-    address: Addr<RoleActor>,
+    address: Addr<Host>,
 }
 
 enum Work {
     Start,
-    Handle(Letter),
+    Handle(AnyMessage),
     Panic,
 }
 
@@ -189,13 +189,13 @@ enum Outcome {
     Aborted,
 }
 
-/// The actix actor around a role.
-struct RoleActor {
-    role: Option<Box<dyn AnyRole>>,
+/// The actix actor in which one of ours runs.
+struct Host {
+    inner: Option<Box<dyn AnyActor>>,
     factory: Factory,
 }
 
-impl Actor for RoleActor {
+impl actix::Actor for Host {
     type Context = Context<Self>;
 }
 
@@ -206,36 +206,36 @@ struct Deliver {
     registration: futures::future::AbortRegistration,
 }
 
-impl Handler<Deliver> for RoleActor {
+impl Handler<Deliver> for Host {
     type Result = AtomicResponse<Self, Outcome>;
 
     fn handle(&mut self, message: Deliver, _: &mut Self::Context) -> Self::Result {
-        let made = match self.role.take() {
-            Some(role) => Ok(role),
+        let made = match self.inner.take() {
+            Some(inner) => Ok(inner),
             None => std::panic::catch_unwind(AssertUnwindSafe(|| (self.factory)())),
         };
         let work = async move {
-            let mut role = match made {
-                Ok(role) => role,
+            let mut inner = match made {
+                Ok(inner) => inner,
                 Err(panic) => return (None, Outcome::Panicked(message_of(panic.as_ref()))),
             };
             let effort = async {
                 match message.work {
-                    Work::Start => role.started().await,
-                    Work::Handle(mail) => role.handle(mail).await,
+                    Work::Start => inner.started().await,
+                    Work::Handle(message) => inner.handle(message).await,
                     Work::Panic => faults::panic(),
                 }
             };
             let effort = Abortable::new(AssertUnwindSafe(effort).catch_unwind(), message.registration);
             match effort.await {
-                Ok(Ok(Ok(()))) => (Some(role), Outcome::Done),
+                Ok(Ok(Ok(()))) => (Some(inner), Outcome::Done),
                 Ok(Ok(Err(error))) => (None, Outcome::Failed(error)),
                 Ok(Err(panic)) => (None, Outcome::Panicked(message_of(panic.as_ref()))),
                 Err(_) => (None, Outcome::Aborted),
             }
         };
-        AtomicResponse::new(Box::pin(work.into_actor(self).map(|(role, outcome), actor, _| {
-            actor.role = role;
+        AtomicResponse::new(Box::pin(work.into_actor(self).map(|(inner, outcome), actor, _| {
+            actor.inner = inner;
             outcome
         })))
     }
@@ -246,7 +246,7 @@ impl Handler<Deliver> for RoleActor {
 #[rtype(result = "()")]
 struct Retire;
 
-impl Handler<Retire> for RoleActor {
+impl Handler<Retire> for Host {
     type Result = ();
 
     fn handle(&mut self, _: Retire, context: &mut Self::Context) {

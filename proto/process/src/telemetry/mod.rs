@@ -10,8 +10,10 @@ mod span_file;
 mod start;
 
 pub use context::{current_traceparent, mark_failed, set_parent, traceparent_of};
+#[doc(inline)]
+pub use keelson_formats::span::SpanRecord;
 pub use options::{LogFormat, Options};
-pub use span_file::{SpanRecord, read_spans};
+pub use span_file::read_spans;
 pub use start::{Error, Telemetry, start};
 
 /// The target of spans that are part of a trace.

@@ -3,37 +3,19 @@
 //! Processes of one kind on one machine each have a directory of their own. A file survives the process, so a trace shows what a killed process did. Together the two files of a process stay
 //! under [`LIMIT`] × 2 bytes; what no longer fits is the oldest.
 
-use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use keelson_formats::span::SpanRecord;
 use opentelemetry::trace::Status;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::{SpanData, SpanExporter};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 /// Bytes after which a file is set aside and a new one begun.
 const LIMIT: u64 = 8 << 20;
-
-/// A finished span as it stands in the file. Times are nanoseconds since the Unix epoch.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SpanRecord {
-    pub trace: String,
-    pub span: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub parent: Option<String>,
-    pub process: String,
-    pub name: String,
-    pub start: u64,
-    pub end: u64,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub attributes: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-}
 
 /// Reads the spans of one trace that any process left in `directory` and the directories below it, by their start.
 /// Half-written last lines are passed over.
@@ -59,7 +41,7 @@ fn collect_spans(directory: &Path, trace: &str, spans: &mut Vec<SpanRecord>) -> 
         for line in BufReader::new(File::open(&path)?).split(b'\n') {
             // One that is damaged must not hide the others.
             let Ok(line) = String::from_utf8(line?) else { continue };
-            // A cheap look before the parse: most lines belong to other traces.
+            // A cheap check before the parse: most lines belong to other traces.
             if !line.contains(trace) {
                 continue;
             }

@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderName};
 
-use crate::annotations::Reader;
+use crate::annotation_reader::Reader;
 use crate::budget::{Budget, Regexes};
 use crate::rule::TextMatch;
 

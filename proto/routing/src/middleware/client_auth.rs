@@ -12,7 +12,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate, X509Version};
 
-use crate::annotations::Reader;
+use crate::annotation_reader::Reader;
 use crate::budget::{Budget, Expression, Regexes};
 
 const MOST_AUTHORITIES: usize = 256;

@@ -5,7 +5,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use serde_json::Value;
 
-use crate::annotations::Reader;
+use crate::annotation_reader::Reader;
 use crate::meta::{comma_separated, items, text};
 
 const MOST_ORIGINS: usize = 1000;

@@ -19,7 +19,7 @@ use ipnet::IpNet;
 pub use sign_on::{SignOn, SignOnServer};
 pub use template::{Template, Variables};
 
-use crate::annotations::Reader;
+use crate::annotation_reader::Reader;
 use crate::rule::Target;
 
 /// `"true"` on an Ingress or a route compresses its responses.

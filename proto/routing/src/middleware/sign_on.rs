@@ -6,9 +6,10 @@ use http::uri::Authority;
 use http::{HeaderName, Method};
 
 use super::Template;
-use crate::annotations::Reader;
+use crate::annotation_reader::Reader;
 use crate::meta::comma_separated;
-use crate::{route, snippets};
+use crate::rule::may_be_edited;
+use crate::snippets;
 
 const MOST_HEADERS: usize = 64;
 const URL: &str = "an http or https URL whose host is a name, an address or $host, with no unknown variable";
@@ -64,7 +65,7 @@ impl SignOn {
             |_| None::<()>,
         );
         let response_headers = reader.take("auth-response-headers", "up to 64 names of headers", |list| {
-            let names = comma_separated(list).map(|name| name.parse().ok().filter(route::may_be_edited));
+            let names = comma_separated(list).map(|name| name.parse().ok().filter(may_be_edited));
             names.collect::<Option<Vec<_>>>().filter(|all| all.len() <= MOST_HEADERS)
         });
         let parameter = reader.take("auth-signin-redirect-param", "the name of a parameter", |name| {
@@ -109,7 +110,7 @@ fn headers(snippet: &str) -> Option<Vec<(HeaderName, Template)>> {
     };
     let mut all: Vec<(HeaderName, _)> =
         snippets::directives(snippet)?.into_iter().map(header).collect::<Option<_>>()?;
-    all.retain(|(name, _)| route::may_be_edited(name));
+    all.retain(|(name, _)| may_be_edited(name));
     (all.len() <= MOST_HEADERS).then_some(all)
 }
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use keelson_claims::Since;
 
-use super::claims::Claim;
-use super::claims::{Use, order};
+use super::claim::{Claim, Use, order};
 use super::ports::{Ports, Wanted};
 use super::references::permit;
 use super::sets::{self, Member};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::claims::{Claim, HTTP, HTTPS, Use, order};
+use super::claim::{Claim, HTTP, HTTPS, Use, order};
 use super::servers::{Served, Servers};
 use super::{Objects, Plan};
 use crate::ingress::Ingress;

@@ -3,6 +3,7 @@
 //! Each Ingress, listener and route makes claims to hosts. A host belongs to one namespace, and the claims that stand become
 //! the table. The table depends neither on Services nor on Secrets, so their changes need no new plan.
 
+mod claim;
 mod claims;
 mod forwards;
 mod gateways;
@@ -144,8 +145,8 @@ pub fn plan_with_reservations(objects: &Objects, owners: &Owners, reservations: 
     sets::isolate(&mut plan);
     // A Service that got these ports would get the requests for all reserved hosts.
     if !reservations.is_empty() && !objects.have_other_controller() {
-        plan.table.frontends.entry(claims::HTTP).or_default();
-        plan.table.frontends.entry(claims::HTTPS).or_insert_with(|| Frontend { tls: true, ..Frontend::default() });
+        plan.table.frontends.entry(claim::HTTP).or_default();
+        plan.table.frontends.entry(claim::HTTPS).or_insert_with(|| Frontend { tls: true, ..Frontend::default() });
     }
     plan
 }

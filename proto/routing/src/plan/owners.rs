@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keelson_claims::reservations::Reservations;
 use keelson_claims::{Rank, Since, Standing, decide};
 
-use super::claims::{Claim, Use};
+use super::claim::{Claim, Use};
 use super::{Owners, Plan};
 use crate::hosts::{ByPattern, Pattern};
 use crate::meta::{Kind, includes};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::mem::discriminant;
 
 use super::Plan;
-use super::claims::HTTP;
+use super::claim::HTTP;
 use crate::meta::{Kind, Problem};
 use crate::rule::PathMatch;
 

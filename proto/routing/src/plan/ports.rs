@@ -7,9 +7,9 @@ use keelson_claims::{Rank, Since, Standing, decide, queue};
 use keelson_client::ObjectKey;
 
 use super::{Owners, Plan};
-use crate::forward::{ListenerPort, Transport};
 use crate::gateway::{Gateway, Listener, PortProtocol};
 use crate::meta::Problem;
+use crate::transport::{ListenerPort, Transport};
 
 /// That Gateways open on each node, beside 80 and 443.
 const MOST_PORTS: usize = 64;

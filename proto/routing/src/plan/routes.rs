@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keelson_claims::Since;
 use keelson_client::ObjectKey;
 
-use super::claims::{Claim, Use};
+use super::claim::{Claim, Use};
 use super::references::{self, permit};
 use super::{GatewayReport, ListenerReport, Objects, Plan, RouteReport};
 use crate::gateway::{Gateway, Listener};

@@ -1,4 +1,4 @@
-//! Answers in a form that can be compared.
+//! Responses in a form that can be compared.
 //!
 //! Left out: the ids of cluster and member and the term, which each store has of its own; the seconds that a lease has
 //! left, which depend on the moment; the hash of the data, of which each store has its own kind. Leases are listed by

@@ -1,4 +1,4 @@
-//! The same requests to etcd and to raftstore, answers compared field by field.
+//! The same requests to etcd and to raftstore, responses compared field by field.
 //!
 //! Debian's etcd 3.4 is the reference. What is left out of the comparison is in [`compare`], with its reason; where the two
 //! differ on purpose, raftstore's README says why, and the tests here hold both sides of the difference.

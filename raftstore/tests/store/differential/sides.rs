@@ -1,8 +1,8 @@
 //! The two stores side by side, and what can be asked of both.
 
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
 
+use keelson_wait::eventually;
 use keelson_wire::etcdserverpb as etcd;
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::kv_client::KvClient;
@@ -43,14 +43,7 @@ impl Etcd {
 
     async fn channel(&self) -> Channel {
         let endpoint = Channel::from_shared(self.client_url.clone()).expect("a URL");
-        let started = Instant::now();
-        loop {
-            match endpoint.connect().await {
-                Ok(channel) => return channel,
-                Err(error) => assert!(started.elapsed() < TIMEOUT, "etcd does not answer: {error}"),
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
+        eventually("etcd listens", async || endpoint.connect().await).await
     }
 }
 
@@ -186,7 +179,7 @@ impl Pair {
         pair
     }
 
-    /// Asks both and compares. Returns what they answered.
+    /// Asks both and compares. Returns what they responded.
     pub async fn check(&mut self, step: &Step, location: &str) -> Reply {
         let (theirs, ours) = tokio::join!(self.etcd.ask(step), self.ours.ask(step));
         assert_eq!(theirs.text, ours.text, "{location}: {step:?}: left is etcd's answer, right is raftstore's");

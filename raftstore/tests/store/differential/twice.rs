@@ -10,7 +10,7 @@ use keelson_wire::etcdserverpb::request_op::Request;
 use raftstore::mvcc::KeyRange;
 
 struct Change<'t> {
-    /// The nested transactions around it, each by its place and the branch.
+    /// The nested transactions around it, each by its index and the branch.
     path: Vec<(usize, bool)>,
     what: What<'t>,
 }

@@ -21,14 +21,14 @@ struct Watching {
     requests: mpsc::Sender<etcd::WatchRequest>,
     responses: Streaming<etcd::WatchResponse>,
     told: Told,
-    /// Creations that were answered.
+    /// Creations that were acknowledged.
     created: usize,
 }
 
 impl Watching {
     async fn open(side: &Side) -> Self {
         let (requests, stream) = mpsc::channel(64);
-        // etcd answers nothing, not even that the stream is open, before it is asked something.
+        // etcd sends nothing, not even that the stream is open, before it is asked something.
         let first = RequestUnion::ProgressRequest(etcd::WatchProgressRequest {});
         requests.send(etcd::WatchRequest { request_union: Some(first) }).await.expect("asked");
         let mut client = WatchClient::new(side.channel.clone()).max_decoding_message_size(usize::MAX);

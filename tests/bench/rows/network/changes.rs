@@ -23,7 +23,7 @@ use crate::table::Table;
 
 const ROUNDS: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two looks: the kernel refuses no more than a thousand times a second, and what is measured needs the processors too.
+/// Between two polls: the kernel refuses no more than a thousand times a second, and what is measured needs the CPUs too.
 const PAUSE: Duration = Duration::from_millis(2);
 const PORT: u16 = 8099;
 const NAMES: &str = "10.96.0.10:53";
@@ -88,7 +88,7 @@ async fn address_of_the_real_node(connection: &mut Connection) -> Result<IpAddr>
     Ok(address.and_then(|address| address["address"].as_str()).ok_or("a node has an InternalIP")?.parse()?)
 }
 
-/// The pod, a Service that balances and one that only names. Answers the first one's address.
+/// The pod, a Service that balances and one that only names. Returns the first one's address.
 async fn make_objects(connection: &mut Connection, name: &str) -> Result<IpAddr> {
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": { "app": name } },
         "spec": { "nodeName": name, "containers": [{ "name": "c", "image": "none" }] } });

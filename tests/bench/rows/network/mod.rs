@@ -40,7 +40,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, world: &World, seconds:
     table.add(format!("node agent with {MANY} Services"), format!("{agent:.0} MB, its proxy {proxy:.0} MB"));
     watchers::measure(cluster, server, table).await?;
     names::measure(cluster, &node, seconds, table)?;
-    // Only now, since its proxy would have shared the processors with the first one's.
+    // Only now, since its proxy would have shared the CPUs with the first one's.
     cluster.up(Shape { nodes: 2, members: 1, network: Network::Namespaces }, &test_flags())?;
     let mut connection = server.connect().await?;
     let (far, _) = pods::start(server, &mut connection, world, "far", 2).await?;

@@ -1,4 +1,4 @@
-//! Questions about names: the node's DNS server beside the quickest ones that Debian has, each on one processor, with the client
+//! Questions about names: the node's DNS server beside the quickest ones that Debian has, each on one CPU, with the client
 //! (dnsperf) on the other.
 //!
 //! Knot knows names by heart, as ours knows those of Services; Unbound keeps what others said.
@@ -62,20 +62,20 @@ pub fn measure(cluster: &Cluster, node: &Path, seconds: u64, table: &mut Table) 
     Ok(())
 }
 
-fn pin(pid: &str, processors: &str) -> Result<()> {
-    let output = run("taskset", &["--all-tasks", "--cpu-list", "--pid", processors, pid], None)?;
+fn pin(pid: &str, cpus: &str) -> Result<()> {
+    let output = run("taskset", &["--all-tasks", "--cpu-list", "--pid", cpus, pid], None)?;
     if output.succeeded() { Ok(()) } else { Err(format!("taskset: {}", output.stderr).into()) }
 }
 
 impl Site<'_> {
-    /// Words that run a program in the node's network on one processor.
-    fn on(&self, processor: &str, command: &[&str]) -> Vec<String> {
+    /// Words that run a binary in the node's network on one CPU.
+    fn on(&self, cpu: &str, command: &[&str]) -> Vec<String> {
         let network = format!("--net={}", self.node.display());
-        let words = [network.as_str(), "taskset", "--cpu-list", processor];
+        let words = [network.as_str(), "taskset", "--cpu-list", cpu];
         words.iter().chain(command).map(|&word| word.to_owned()).collect()
     }
 
-    /// Answers a second. Each name is asked for once before anything counts.
+    /// Returns a second. Each name is asked for once before anything counts.
     fn rate(&self, (address, port): (&str, &str), names: &[String]) -> Result<f64> {
         let questions = self.directory.join("questions");
         std::fs::write(&questions, names.iter().map(|name| format!("{name} A\n")).collect::<String>())?;

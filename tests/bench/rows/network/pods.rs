@@ -50,7 +50,7 @@ fn pull_secret(world: &World) -> Value {
         "type": "kubernetes.io/dockerconfigjson", "stringData": { ".dockerconfigjson": pull.to_string() } })
 }
 
-/// Answers the pod's network and address.
+/// Returns the pod's network and address.
 pub async fn start(
     server: &Server,
     connection: &mut Connection,

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{NAMESPACE, crowd};
 use crate::connection::Server;
 use crate::load::milliseconds;
-use crate::memory::processor_time;
+use crate::memory::cpu_time;
 use crate::plain::{END_OF_HEAD, find, succeeded};
 use crate::rows::api::{arrivals, since_epoch};
 use crate::table::Table;
@@ -32,7 +32,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
     let name = crowd::name(0);
     let path = format!("/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices/{name}");
     let mut delays = Vec::new();
-    let before = processor_time(cluster, "apiserver")?;
+    let before = cpu_time(cluster, "apiserver")?;
     for change in 0..CHANGES {
         let mut slice = crowd::slice(0);
         slice["metadata"]["annotations"] = json!({ "sent": since_epoch().as_nanos().to_string() });
@@ -57,7 +57,7 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
             })?;
         }
     }
-    let each = (processor_time(cluster, "apiserver")? - before) / CHANGES as u32;
+    let each = (cpu_time(cluster, "apiserver")? - before) / CHANGES as u32;
     let text = format!("{:.2} ms", milliseconds(each));
     table.add(format!("API server's CPU time for one endpoint's change, {WATCHERS} watchers"), text);
     Ok(())

@@ -1,4 +1,4 @@
-//! `keelson why` and `keelson plan drain` on a large cluster, as the API server answers them.
+//! `keelson why` and `keelson plan drain` on a large cluster, as the API server serves them.
 
 use std::time::{Duration, Instant};
 

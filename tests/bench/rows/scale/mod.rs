@@ -13,7 +13,7 @@ use super::CONTROL_PLANE;
 use super::api::namespace;
 use crate::connection::Server;
 use crate::crowd;
-use crate::memory::{megabytes, processor_time};
+use crate::memory::{cpu_time, megabytes};
 use crate::table::Table;
 pub use explain::explain;
 use nodes::Nodes;
@@ -62,10 +62,10 @@ pub async fn heartbeats(cluster: &Cluster, server: &Server, count: usize, table:
 async fn usage(cluster: &Cluster, what: &str, table: &mut Table) -> Result<()> {
     // The watchers catch up first.
     tokio::time::sleep(AT_REST).await;
-    let before = CONTROL_PLANE.map(|process| processor_time(cluster, process));
+    let before = CONTROL_PLANE.map(|process| cpu_time(cluster, process));
     tokio::time::sleep(AT_REST).await;
     for (process, before) in CONTROL_PLANE.into_iter().zip(before) {
-        let share = processor_time(cluster, process)?.saturating_sub(before?).div_duration_f64(AT_REST) * 100.0;
+        let share = cpu_time(cluster, process)?.saturating_sub(before?).div_duration_f64(AT_REST) * 100.0;
         let text = format!("{:.0} MB, {share:.0} % of a CPU", megabytes(cluster, &[process])?);
         table.add(format!("{what}, at rest: {process}"), text);
     }

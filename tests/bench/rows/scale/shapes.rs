@@ -9,7 +9,7 @@ use super::super::api::namespace;
 use super::nodes;
 use crate::connection::Server;
 use crate::crowd::{self, Write};
-use crate::memory::processor_time;
+use crate::memory::cpu_time;
 use crate::table::Table;
 use crate::watch::Watch;
 
@@ -91,14 +91,14 @@ pub async fn measure(
     };
     let is_bound = |pod: &Value| pod["metadata"]["labels"]["app"] == "measured" && pod["spec"]["nodeName"].is_string();
     let decided = deciding_time(cluster)?;
-    let (begin, before) = (Instant::now(), processor_time(cluster, "scheduler")?);
+    let (begin, before) = (Instant::now(), cpu_time(cluster, "scheduler")?);
     let placing = async { tokio::try_join!(crowd::write(server, 0..pods, make), watch.until(pods, is_bound)) };
     tokio::select! {
         placed = placing => placed.map(drop)?,
         failed = churn(server, nodes), if shape.beside == Beside::Churn => failed?,
     }
     let times = [
-        processor_time(cluster, "scheduler")?.saturating_sub(before),
+        cpu_time(cluster, "scheduler")?.saturating_sub(before),
         begin.elapsed(),
         deciding_time(cluster)?.saturating_sub(decided),
     ];

@@ -27,7 +27,7 @@ pub struct Account {
     pub violations: Vec<Violation>,
 }
 
-/// Answers that are to be compared with the state at one revision.
+/// Responses that are to be compared with the state at one revision.
 type Claims<'a> = BTreeMap<Revision, Vec<&'a Operation>>;
 
 impl Account {

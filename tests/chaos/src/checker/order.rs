@@ -1,6 +1,6 @@
 //! Real time against the order of revisions.
 //!
-//! Whoever asks after a revision was known to anybody must be answered as of that revision or a later one; a write that
+//! Whoever asks after a revision was known to anybody must be served as of that revision or a later one; a write that
 //! is invoked then must make a later one. A serializable read may be late, but never goes back on its connection.
 
 use std::collections::HashMap;

@@ -30,16 +30,16 @@ pub enum Found {
     GaveUp,
 }
 
-/// No place in the list.
+/// No position in the list.
 const NONE: usize = usize::MAX;
 
-/// The beginnings and ends of steps by time, as a doubly linked list: place 0 is its head.
+/// The beginnings and ends of steps by time, as a doubly linked list: position 0 is its head.
 struct Timeline {
     next: Vec<usize>,
     before: Vec<usize>,
-    /// For each place the step, and whether the place is its beginning.
+    /// For each position the step, and whether the position is its beginning.
     what: Vec<(usize, bool)>,
-    /// For each step its beginning's and its end's place.
+    /// For each step its beginning's and its end's position.
     indices: Vec<(usize, Option<usize>)>,
 }
 
@@ -114,7 +114,7 @@ fn mark(step: usize) -> u128 {
     (u128::from(mix(seed)) << 64) | u128::from(mix(seed ^ 0x5851_f42d_4c95_7f2d))
 }
 
-/// Looks for an order that begins with `initial`, looking at no more than `budget` places, however often the same.
+/// Looks for an order that begins with `initial`, looking at no more than `budget` positions, however often the same.
 pub fn search(initial: Value, steps: &[Step], budget: usize) -> Found {
     let mut timeline = Timeline::new(steps);
     let mut missing = steps.iter().filter(|step| step.ends.is_some()).count();

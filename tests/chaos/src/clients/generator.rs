@@ -40,7 +40,7 @@ const ALL: Mix = &[
     (Sort::Past, 3),
 ];
 
-/// A write that nobody answers keeps a client from asking on; who only reads goes on where a member is cut off.
+/// A write without a response keeps a client from asking on; who only reads goes on where a member is cut off.
 const READS: Mix = &[(Sort::Get, 60), (Sort::Range, 25), (Sort::ReadTransaction, 15)];
 
 pub struct Generator {

@@ -20,7 +20,7 @@ use crate::history::{Message, Outcome, Record, Reply, Request, Revision, Seen, S
 
 /// A list, or a watch's beginning, takes this long at most.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A quiet watch is asked how far it is after this time, and given up when it has not answered as long again.
+/// A quiet watch is asked how far it is after this time, and given up when it has not responded as long again.
 const QUIET: Duration = Duration::from_millis(700);
 
 /// How a watcher goes about it.

@@ -23,7 +23,7 @@ use crate::{Error, Result};
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub members: usize,
-    /// The raftstore program.
+    /// The raftstore binary.
     pub binary: PathBuf,
     /// Every member's directory is a small file system of its own, which can be filled.
     pub small_disks: bool,
@@ -43,7 +43,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Makes the places and starts the members.
+    /// Makes the slots and starts the members.
     pub fn start(shape: Shape, directory: &Path) -> Result<Self> {
         let network = Network::new(shape.members)?;
         let mut cluster = Self { network, members: Vec::new(), disks: Vec::new(), shape };

@@ -308,7 +308,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Looks how far the replacement is and does what comes next. Ok when there is nothing left to do.
+    /// Checks how far the replacement is and does what comes next. Ok when there is nothing left to do.
     async fn replace_step(&mut self, index: usize) -> Result<()> {
         let peer_url = self.cluster.members[index].peer_url();
         let operator = self.any_other(index).await?;
@@ -354,7 +354,7 @@ impl Executor {
         Err(Error::new("no other member answers"))
     }
 
-    /// Takes back every fault and waits until every member answers reads and there is no alarm. How long that took.
+    /// Takes back every fault and waits until every member responds to reads and there is no alarm. How long that took.
     pub async fn heal(&mut self) -> Result<Duration> {
         self.say("heal");
         let begun = Instant::now();

@@ -1,7 +1,7 @@
 //! What clients asked of the store and what they were told: the evidence that [`crate::checker`] weighs.
 //!
-//! A [`Moment`] is a place in the one order in which this process saw requests leave and answers come. An operation that
-//! was answered before another was invoked has the smaller moment; that is all that real-time order means here.
+//! A [`Moment`] is a position in the one order in which this process saw requests leave and responses come. An operation that
+//! returned before another was invoked has the smaller moment; that is all that real-time order means here.
 
 mod recorder;
 mod request;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A revision of the store.
 pub type Revision = i64;
 
-/// A place in the order in which things were sent and seen.
+/// A position in the order in which things were sent and seen.
 pub type Moment = u64;
 
 /// A key as it stands at a revision.
@@ -38,7 +38,7 @@ pub struct Event {
     pub put: Option<Record>,
 }
 
-/// What an operation was answered with.
+/// The response to an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// For each span of the read what it holds, by key.

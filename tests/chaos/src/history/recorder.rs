@@ -46,7 +46,7 @@ impl Recorder {
         &self.clock
     }
 
-    /// Notes that the request leaves now. Until [`Recorder::end`] the operation is open. Returns its place.
+    /// Notes that the request leaves now. Until [`Recorder::end`] the operation is open. Returns its index.
     pub fn begin(&self, client: u32, connection: u64, request: Request) -> usize {
         let mut operations = self.operations();
         let invoked = self.clock.moment();

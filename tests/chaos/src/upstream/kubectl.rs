@@ -52,7 +52,7 @@ impl Kubectl {
     pub fn attempt(&self, words: &[&str], input: &str) -> Result<std::result::Result<String, String>> {
         let mut child = self.start(words)?;
         if let Some(mut stdin) = child.stdin.take() {
-            // A program that does not read to the end says why itself.
+            // A binary that does not read to the end says why itself.
             let _ = stdin.write_all(input.as_bytes());
         }
         let Output { status, stdout, stderr } =

@@ -1,6 +1,6 @@
 //! Upstream's kube-apiserver on the members, and kubectl through it, while they are killed, cut off and stopped.
 //!
-//! What a store promises to an API server is more than etcd's answers one by one: it starts on it, keeps its caches by
+//! What a store promises to an API server is more than etcd's responses one by one: it starts on it, keeps its caches by
 //! list and watch over every change of leader, and what it acknowledges to kubectl must be there in the end.
 
 mod api_server;

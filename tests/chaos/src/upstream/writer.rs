@@ -30,7 +30,7 @@ pub struct Written {
     /// What must be there in the end, and nothing else.
     pub present: BTreeSet<String>,
     pub answered: usize,
-    /// Attempts; each was made again until it was answered.
+    /// Attempts; each was made again until it got a response.
     pub refused: usize,
 }
 

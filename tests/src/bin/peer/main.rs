@@ -1,6 +1,6 @@
 //! What the tests' pods serve and ask with: every response tells who gave it, and whom it saw.
 //!
-//!     peer serve PORT...                 answers "HOSTNAME CLIENT" on each port, over TCP (in HTTP) and UDP
+//!     peer serve PORT...                 responds "HOSTNAME CLIENT" on each port, over TCP (in HTTP) and UDP
 //!     peer ask tcp|udp HOST:PORT TIMES   prints so many responses, each over a connection of its own
 //!     peer find NAME                     prints the addresses that the C library finds for a name
 //!     peer names ADDRESS NAME=IP...      is the name server of these names, and says of all others that they are not there

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::front::{Request, Response};
 use super::knot;
+use super::messages::{Request, Response};
 use crate::harness::Result;
 
 pub const PREFIX: &str = "/client/v4";

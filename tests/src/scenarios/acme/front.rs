@@ -15,36 +15,12 @@ use tokio_rustls::rustls::{
 };
 
 use super::cloudflare::{self, Cloudflare};
+use super::messages::{Request, Response};
 use crate::harness::{Result, exchange};
 
 pub const ADDRESS: &str = "127.0.0.1:14443";
 pub const PEBBLE: &str = "127.0.0.1:14000";
 const RENEWAL_INFO: &str = "/renewal-info";
-
-pub struct Request {
-    pub method: String,
-    pub target: String,
-    headers: HashMap<String, String>,
-    pub body: Vec<u8>,
-}
-
-impl Request {
-    pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name).map(String::as_str)
-    }
-}
-
-pub struct Response {
-    status: u16,
-    headers: String,
-    body: Vec<u8>,
-}
-
-impl Response {
-    pub fn json(status: u16, body: &Value) -> Response {
-        Response { status, headers: "content-type: application/json\r\n".into(), body: body.to_string().into_bytes() }
-    }
-}
 
 #[derive(Default)]
 pub struct State {
@@ -61,7 +37,7 @@ pub struct State {
     pub cloudflare: Cloudflare,
 }
 
-/// Listens until the test program ends.
+/// Listens until the test process ends.
 pub struct Front {
     state: Mutex<State>,
     released: Condvar,

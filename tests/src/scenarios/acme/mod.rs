@@ -4,6 +4,7 @@ mod cloudflare;
 mod front;
 mod interruptions;
 mod knot;
+mod messages;
 mod obstacles;
 mod site;
 

@@ -6,7 +6,7 @@ use super::collection::{STRATEGIC, condition, each, is_true, merged};
 use super::stage::{Spec, Stage};
 use crate::harness::{Result, eventually};
 
-/// Of a container, in thousandths of a processor and in MiB. Nought is none.
+/// Of a container, in thousandths of a CPU and in MiB. Nought is none.
 #[derive(Clone, Copy)]
 struct Size {
     requests: (u64, u64),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::items;
 use crate::harness::{Machine, Result, eventually};
-use crate::scenarios::servers::means::{create, deployment, get, load_image, on_machines, until};
+use crate::scenarios::machines::{create, deployment, get, load_image, on_machines, until};
 
 /// Each with an object of its name in lower case, and the span of the controller that creates its pods.
 const KINDS: [(&str, &str); 7] = [

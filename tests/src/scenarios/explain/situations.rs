@@ -15,7 +15,7 @@ const SHORTHANDS: [(&str, &str); 3] = [
     ("WEB", r#"IMAGE, command: [httpd, -f, -p, "80", -h, /etc]"#),
     ("IMAGE", r#"name: c, image: "REGISTRY/busybox:1""#),
 ];
-/// Between two looks. Each is a process.
+/// Between two polls. Each is a process.
 const PAUSE: Duration = Duration::from_secs(1);
 
 struct Variant {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::World;
 use crate::harness::{Kubectl, Result, eventually};
 
-/// Words are separated by blanks, and KUBECTL stands for that program.
+/// Words are separated by blanks, and KUBECTL stands for that binary.
 fn keelson(world: &World, words: &str) -> Result<String> {
     let kubectl = Kubectl::programs()[0].display().to_string();
     let words: Vec<String> = words.split(' ').map(|word| word.replace("KUBECTL", &kubectl)).collect();

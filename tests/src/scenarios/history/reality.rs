@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::harness::{Api, Fleet, Machine, Result, eventually};
-use crate::scenarios::servers::means::on_machines;
+use crate::scenarios::machines::on_machines;
 
 const ROUNDS: u64 = 8;
 const WRITES: usize = 40;

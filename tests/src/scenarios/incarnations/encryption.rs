@@ -4,8 +4,8 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::json;
 
 use crate::harness::{Machine, Result};
+use crate::scenarios::machines::{on_machines, refused, until};
 use crate::scenarios::operations::{MARKED, SECRETS, call, create_marked_secret, store_holds};
-use crate::scenarios::servers::means::{on_machines, refused, until};
 
 /// Writes an EncryptionConfiguration, and returns the flag that names it. Each key is a name, and the byte of its secret.
 fn configured(machine: &Machine, keys: &[(&str, u8)]) -> Result<String> {

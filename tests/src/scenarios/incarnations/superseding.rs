@@ -4,8 +4,8 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Machine, Result, eventually, run};
+use crate::scenarios::machines::{IMAGE, create, get, load_image, on_machines, refused, until};
 use crate::scenarios::operations::{MARKED, SECRETS, call, create_marked_secret};
-use crate::scenarios::servers::means::{IMAGE, create, get, load_image, on_machines, refused, until};
 
 const API: &str = "198.18.0.100";
 const SUPERSEDED: &str = "this server is superseded";

@@ -15,7 +15,7 @@ fn pki(machine: &Machine, file: &str) -> Result<String> {
     Ok(fs::read_to_string(machine.cluster.configuration().join("pki").join(file))?)
 }
 
-/// Replaces a node's certificate by one that has most of its life behind it, and answers that.
+/// Replaces a node's certificate by one that has most of its life behind it, and returns that.
 fn age(server: &Machine, machine: &Machine, node: &str) -> Result<String> {
     let issuer = Issuer::from_ca_cert_pem(&pki(server, "ca.crt")?, KeyPair::from_pem(&pki(server, "ca.key")?)?)?;
     let mut old = CertificateParams::new([machine.address.clone()])?;

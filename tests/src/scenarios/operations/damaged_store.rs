@@ -1,8 +1,8 @@
 //! A server's store is damaged, missing or full: it is repaired from the others, or says what to type.
 
-use super::super::servers::means::{on_machines, until};
 use super::{assert_refused, path};
 use crate::harness::{Machine, Result, eventually};
+use crate::scenarios::machines::{on_machines, until};
 
 const STORE: &str = "var/lib/keelson/store";
 

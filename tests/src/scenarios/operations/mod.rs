@@ -64,7 +64,7 @@ fn load_image(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-/// Answers its container.
+/// Returns its container.
 fn start_pod(server: &Machine, node: &str) -> Result<Value> {
     let command = ["sh", "-c", "trap exit TERM; sleep 1d & wait"];
     let containers = json!([{ "name": "main", "image": IMAGE, "imagePullPolicy": "Never", "command": command }]);

@@ -1,4 +1,4 @@
-//! The oldest data that has to stay readable is taken up; then new programs come under a pod, good ones and a broken one.
+//! The oldest data that has to stay readable is taken up; then new binaries come under a pod, good ones and a broken one.
 
 use std::fs;
 

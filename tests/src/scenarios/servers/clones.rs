@@ -2,8 +2,8 @@
 
 use nix::sys::signal::Signal;
 
-use super::means::{on_machines, refused, until};
 use crate::harness::{Background, Machine, Result};
+use crate::scenarios::machines::{on_machines, refused, until};
 
 const STOPPED: &str = "has the identity of another one";
 

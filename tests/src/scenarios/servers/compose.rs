@@ -5,9 +5,9 @@
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use super::means::{IMAGE, deployment, pods_respond, until};
 use super::writers::Writers;
 use crate::harness::{Kubectl, Result, busybox, eventually, run};
+use crate::scenarios::machines::{IMAGE, deployment, pods_respond, until};
 
 const PROJECT: &str = "keelson-chaos";
 const PORTS: [u16; 3] = [30443, 30444, 30445];

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::means::{create, get, on_machines, on_the_wire, until};
 use crate::harness::{Fleet, Machine, Result, eventually, peer, program};
+use crate::scenarios::machines::{create, get, on_machines, on_the_wire, until};
 use crate::scenarios::services::text;
 
 /// The wire has the first address of this subnet, and the machines have the next ones.

@@ -2,9 +2,11 @@
 
 use nix::sys::signal::Signal;
 
-use super::means::{IMAGE, create, deployment, get, load_image, on_machines, pods_respond, refused, until};
 use super::writers::Writers;
 use crate::harness::{Fleet, Installed, Machine, Result, eventually};
+use crate::scenarios::machines::{
+    IMAGE, create, deployment, get, load_image, on_machines, pods_respond, refused, until,
+};
 use crate::scenarios::operations::upgrades::{has_oldest_data, lay_oldest_data};
 
 /// Three servers, then workers, all through the first; returns when each knows all servers.
@@ -78,7 +80,7 @@ pub fn hang_move_and_leave() -> Result<()> {
 }
 
 /// Three servers, two workers and 30 pods, on the data of the first release. The first server is destroyed and replaced, all lose their
-/// power at once, and each gets new programs.
+/// power at once, and each gets new binaries.
 pub fn five_machines() -> Result<()> {
     on_machines(["alpha", "beta", "gamma", "delta", "epsilon", "zeta"], |fleet, machines| {
         lay_oldest_data(&machines[0])?;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::means::{create, deployment, get, load_image, on_machines, refused};
 use crate::harness::{Attempt, Fleet, Load, Machine, Result, eventually};
+use crate::scenarios::machines::{create, deployment, get, load_image, on_machines, refused};
 
 const NODE_PORT: u16 = 30080;
 

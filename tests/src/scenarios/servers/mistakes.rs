@@ -1,7 +1,7 @@
 //! Whatever goes wrong when a machine joins gets a sentence that says what to do, and doing that helps.
 
-use super::means::{on_machines, refused, until};
 use crate::harness::{Background, Fleet, Machine, Result};
+use crate::scenarios::machines::{on_machines, refused, until};
 
 pub fn joining() -> Result<()> {
     on_machines(["alpha", "beta", "gamma"], |fleet, [first, second, third]| {

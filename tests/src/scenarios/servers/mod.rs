@@ -5,7 +5,6 @@ mod compose;
 mod ipv6;
 mod losses;
 mod lossless;
-pub(super) mod means;
 mod mistakes;
 mod stopping;
 mod virtual_ips;

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::means::{IMAGE, create, get, load_image, on_machines, until};
 use crate::harness::Result;
+use crate::scenarios::machines::{IMAGE, create, get, load_image, on_machines, until};
 
 pub fn in_order() -> Result<()> {
     on_machines(["alpha"], |_, [machine]| {

@@ -8,12 +8,12 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::lossless::{only_pod, probed_deployment};
-use super::means::{create, load_image, on_machines, on_the_wire, refused, until};
 use crate::harness::{Attempt, Fleet, Load, Machine, Result, eventually};
+use crate::scenarios::machines::{create, load_image, on_machines, on_the_wire, refused, until};
 
 const API: &str = "198.18.0.100";
 const BALANCER: &str = "198.18.0.200";
-/// Long enough for a busy machine: what counts is a connection that is refused or never answered.
+/// Long enough for a busy machine: what counts is a connection that is refused or gets no response.
 const WITH_LONG_TIMEOUT: Attempt = Attempt::Connect(Duration::from_secs(10));
 const PROBING: Attempt = Attempt::Connect(Duration::from_millis(50));
 

@@ -52,7 +52,7 @@ impl Writers {
         })
     }
 
-    /// Demands that `kubectl` shows every write that any server acknowledged; answers their number.
+    /// Demands that `kubectl` shows every write that any server acknowledged; returns their number.
     pub fn none_is_lost(&self, kubectl: impl Fn(&str) -> Result<String>) -> Result<usize> {
         let acknowledged = self.acknowledged();
         let listed = eventually("the server answers", || kubectl("get configmaps --output=name"))?;

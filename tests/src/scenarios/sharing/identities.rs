@@ -2,7 +2,7 @@
 
 use crate::harness::{Background, Machine, Result, Scenario, eventually};
 use crate::scenarios::World;
-use crate::scenarios::servers::means::{on_machines, refused, until};
+use crate::scenarios::machines::{on_machines, refused, until};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("revoked-certificates", revoked_certificates)];
 

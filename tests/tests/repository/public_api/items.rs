@@ -12,6 +12,8 @@ pub struct Item {
     /// A digest of its signature, one of its fields or variants if a literal or a `match` can name them all, and its traits.
     pub properties: BTreeSet<String>,
     pub is_hidden: bool,
+    /// It, or the item of which it is a member, has type parameters. A trait has `Self`.
+    pub is_generic: bool,
 }
 
 /// By their kinds and paths, such as `struct raftstore::Options`.
@@ -51,6 +53,11 @@ impl<'a> Node<'a> {
 
     fn has(self, attribute: &str) -> bool {
         self.item["attrs"].to_string().contains(attribute)
+    }
+
+    fn is_generic(self) -> bool {
+        self.kind() == "trait"
+            || list(&self.inner()["generics"]["params"]).iter().any(|it| it["kind"]["lifetime"].is_null())
     }
 
     /// Where the item with this ID is defined, which is the same in the JSON of every crate.
@@ -209,11 +216,13 @@ pub fn of(crates: &[Value], listed: &[&str]) -> Items {
     for (path, node, is_hidden) in walk.found {
         let is_first = names.0.get(&node.definition(&node.item["id"])) == Some(&path);
         let properties = if is_first { names.properties(node) } else { BTreeSet::new() };
-        items.entry(key(&path, node)).or_insert(Item { properties, is_hidden });
+        items.entry(key(&path, node)).or_insert(Item { properties, is_hidden, is_generic: node.is_generic() });
         let inherent = node.all(&node.inner()["impls"]).into_iter().filter(|it| it.inner()["trait"].is_null());
         let methods = inherent.flat_map(|it| it.all(&it.inner()["items"]));
         for member in parts(node).into_iter().chain(methods).filter(|_| is_first) {
-            let item = Item { properties: names.properties(member), is_hidden: is_hidden || member.has("doc(hidden)") };
+            let (is_hidden, is_generic) =
+                (is_hidden || member.has("doc(hidden)"), node.is_generic() || member.is_generic());
+            let item = Item { properties: names.properties(member), is_hidden, is_generic };
             items.insert(key(&format!("{path}::{}", member.name()), member), item);
         }
     }

@@ -6,6 +6,9 @@
 mod items;
 mod rustdoc;
 
+use std::path::Path;
+use std::process::Command;
+
 use crate::top;
 
 const FOLDER: &str = "tests/tests/repository/public_api";
@@ -19,13 +22,40 @@ fn entry(line: &str) -> (&str, &str) {
     line.match_indices(' ').nth(1).map_or((line, ""), |(at, _)| line.split_at(at))
 }
 
+/// It names each of the items. A generic member cannot be named without its arguments, and is left to the comparison of signatures.
+fn program<'a>(keys: impl Iterator<Item = &'a str>, present: &items::Items) -> String {
+    let statement = |key: &str| {
+        let (kind, path) = key.split_once(' ')?;
+        let path = path.strip_suffix("::type").map_or(path.to_owned(), |owner| format!("{owner}::r#type"));
+        let (owner, name) = path.rsplit_once("::")?;
+        let is_member = ["struct", "enum", "trait"].iter().any(|kind| present.contains_key(&format!("{kind} {owner}")));
+        match kind {
+            _ if !is_member || kind == "variant" => Some(format!("{{ use {path}; }}\n")),
+            _ if present.get(key)?.is_generic => None,
+            "struct_field" => Some(format!("let _ = |it: &{owner}| {{ let _ = it.{name}; }};\n")),
+            _ => Some(format!("let _ = {path};\n")),
+        }
+    };
+    keys.filter_map(statement).map(|it| format!("const _: fn() = || {{ {it} }};")).collect()
+}
+
+fn compile(program: &str, externs: &[String], build: &Path) {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("program.rs"), program).expect("it is written");
+    let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
+    rustc.args(["program.rs", "--edition=2024", "--crate-type=lib", "--emit=metadata", "--cap-lints=allow", "-L"]);
+    let output = rustc.arg(build.join("deps")).args(externs).current_dir(&directory).output().expect("rustc runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 #[test]
 fn what_was_released_stays_and_nothing_is_added_by_accident() {
     let test = std::env::current_exe().expect("the test has a path");
-    let crates = rustdoc::of_workspace(test.ancestors().nth(2).expect("the test is in deps/"));
+    let build = test.ancestors().nth(2).expect("the test is in deps/");
+    let (crates, externs) = rustdoc::of_workspace(build);
     if let Some(format) = crates.iter().map(|json| &json["format_version"]).find(|it| **it != items::FORMAT) {
         let pinned = env!("CARGO_PKG_RUST_VERSION");
-        let version = std::process::Command::new(env!("CARGO")).arg("--version").output().expect("cargo runs").stdout;
+        let version = Command::new(env!("CARGO")).arg("--version").output().expect("cargo runs").stdout;
         assert!(
             !version.starts_with(format!("cargo {pinned}.").as_bytes()),
             "items.rs cannot read the format {format}"
@@ -37,6 +67,7 @@ fn what_was_released_stays_and_nothing_is_added_by_accident() {
     let released = Vec::from_iter(listing.lines().map(entry));
     let mut present = items::of(&crates, &Vec::from_iter(released.iter().map(|(key, _)| *key)));
 
+    let program = program(released.iter().map(|(key, _)| *key), &present);
     let mut broken = Vec::new();
     for (key, properties) in released {
         match present.remove(key) {
@@ -48,6 +79,7 @@ fn what_was_released_stays_and_nothing_is_added_by_accident() {
         }
     }
     assert!(broken.is_empty(), "a program that was written against a release would break:\n{}", broken.join("\n"));
+    compile(&program, &externs, build);
 
     let is_of_tests = |key: &str| OF_TESTS.iter().any(|name| key.contains(&format!(" {name}")));
     let added = items::listing(present.iter().filter(|(key, item)| !item.is_hidden && !is_of_tests(key)));

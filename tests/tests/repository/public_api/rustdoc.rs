@@ -22,8 +22,8 @@ fn json_of(command: &mut Command) -> Value {
     serde_json::from_slice(&output.stdout).expect("it prints JSON")
 }
 
-/// The JSON of each library. `build` is `target/debug`.
-pub fn of_workspace(build: &Path) -> Vec<Value> {
+/// The JSON of each library, and the flag with which rustc finds it. `build` is `target/debug`.
+pub fn of_workspace(build: &Path) -> (Vec<Value>, Vec<String>) {
     let messages = std::fs::read_to_string(build.join("artifacts.json")).expect("deploy/test has listed its build");
     let messages = Vec::from_iter(messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()));
     let is_library = |it: &&Value| ["lib", "proc-macro", "rlib"].contains(&text(&it["target"]["kind"][0]));
@@ -66,7 +66,8 @@ pub fn of_workspace(build: &Path) -> Vec<Value> {
             rustdoc.env("OUT_DIR", text(&script["out_dir"]));
             rustdoc.envs(list(&script["env"]).iter().map(|pair| (text(&pair[0]), text(&pair[1]))));
         }
-        Some(json_of(&mut rustdoc))
+        let flag = format!("--extern={}={}", text(&library["target"]["name"]), text(&library["filenames"][0]));
+        Some((json_of(&mut rustdoc), flag))
     };
     ours.filter_map(document).collect()
 }

@@ -11,6 +11,7 @@ use http::{Request, Response, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use keelson_formats::host::without_brackets;
+use keelson_process::TokenBucket;
 use keelson_process::identity::Trust;
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -19,7 +20,6 @@ use url::{Position, Url};
 
 use super::configuration::Issuer;
 use super::jwt::{Algorithm, Jwt, Key};
-use crate::authentication::rate_limit::RateLimit;
 use crate::fields::Fields;
 use crate::reach::{Access, Client, Destination, body, in_words};
 
@@ -37,7 +37,7 @@ pub struct Provider {
     keys: ArcSwapOption<Vec<Key>>,
     /// Held during a fetch.
     last: Arc<Mutex<Option<Fetch>>>,
-    on_demand: RateLimit,
+    on_demand: parking_lot::Mutex<TokenBucket<Instant>>,
 }
 
 struct Fetch {
@@ -47,7 +47,7 @@ struct Fetch {
 
 impl Provider {
     pub fn new(issuer: &Issuer) -> Arc<Provider> {
-        let on_demand = RateLimit::new(FETCHES_AT_ONCE, RETRY_EVERY);
+        let on_demand = parking_lot::Mutex::default();
         Arc::new(Provider { issuer: issuer.clone(), keys: ArcSwapOption::empty(), last: Arc::default(), on_demand })
     }
 
@@ -65,7 +65,9 @@ impl Provider {
             return Ok(());
         }
         // Requests that waited for the same fetch need no second one.
-        let is_needed = |last: &Fetch| last.ended <= asked && self.on_demand.allows();
+        let is_needed = |last: &Fetch| {
+            last.ended <= asked && self.on_demand.lock().take(FETCHES_AT_ONCE, RETRY_EVERY, Instant::now())
+        };
         match self.fetch_if(is_needed).await {
             _ if is_signed() => Ok(()),
             Ok(()) => Err("verify token: failed to verify signature: failed to verify id token signature".to_owned()),

@@ -44,7 +44,7 @@ struct Reading {
 }
 
 impl Reading {
-    /// Takes one frame, and answers the messages that it comes to. None: the client has gone, or makes no sense.
+    /// Takes one frame, and returns the messages that it comes to. None: the client has gone, or makes no sense.
     async fn step(&mut self) -> Option<Vec<Bytes>> {
         let frame = loop {
             match self.reader.next().ok()? {

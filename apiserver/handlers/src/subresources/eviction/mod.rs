@@ -20,7 +20,7 @@ use crate::request::{Body, Reply, Request};
 use crate::user::User;
 use surge::Surge;
 
-/// How often a pod may change between the look at it and its end.
+/// How often a pod may change between being read and being deleted.
 const ATTEMPTS: usize = 20;
 const GROUP: &str = "policy";
 const BUDGETS: &str = "poddisruptionbudgets";
@@ -150,7 +150,7 @@ impl Eviction<'_> {
         Ok(self.delete(None).await?)
     }
 
-    /// A conflict with a condition that is not the client's own is a reason to look again.
+    /// A conflict with a condition that is not the client's own is a reason to read it again.
     fn changed(&self, error: StatusError) -> Held {
         match error.reason() == Reason::Conflict && self.version().is_empty() {
             true => Held::Changed(error),

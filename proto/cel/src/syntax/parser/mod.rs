@@ -1,5 +1,7 @@
 //! Tokens into a tree, by CEL's grammar: each rule is one function. Here stand the limits and what is said of errors.
 
+mod macros;
+mod maker;
 mod operators;
 mod primary;
 
@@ -19,7 +21,7 @@ pub(super) struct Stop;
 
 type Parsed<T = Expression> = Result<T, Stop>;
 
-/// The tree of an expression, with the place of each node.
+/// The tree of an expression, with the position of each node.
 #[derive(Debug)]
 pub(crate) struct Parsing {
     pub root: Expression,

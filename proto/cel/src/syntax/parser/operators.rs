@@ -1,10 +1,9 @@
 //! Operators by their rank, and what may follow an operand.
 
-use super::super::macros;
 use super::super::token::Token;
 use super::super::tree::{Call, Expression, Kind, Literal, Name, Select, operator};
 use super::primary::ARGUMENT;
-use super::{DEEPEST, Parsed, Parser, Rule, Stop};
+use super::{DEEPEST, Parsed, Parser, Rule, Stop, macros};
 
 const RELATIONS: [(&str, &str); 7] = [
     ("<", "_<_"),

@@ -1,6 +1,6 @@
 //! The order of a merged list.
 //!
-//! What the patch names stands in the patch's order; what only the server has keeps its place relative to its
+//! What the patch names stands in the patch's order; what only the server has keeps its position relative to its
 //! neighbours of before.
 
 use std::collections::HashMap;

@@ -204,7 +204,7 @@ impl Parser {
         }
     }
 
-    /// Values between the brackets; an empty place between commas is the empty value.
+    /// Values between the brackets; an empty position between commas is the empty value.
     fn list(&mut self) -> Result<BTreeSet<String>, Error> {
         let mut values = BTreeSet::new();
         loop {

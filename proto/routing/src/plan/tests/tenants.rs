@@ -6,8 +6,8 @@ use keelson_claims::record::stamp;
 use proptest::prelude::*;
 
 use super::*;
-use crate::forward::Transport;
 use crate::table::Frontend;
+use crate::transport::Transport;
 
 #[derive(Default)]
 struct Cluster {

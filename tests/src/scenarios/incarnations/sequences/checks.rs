@@ -5,8 +5,8 @@ use serde_json::json;
 use super::model::{self, Model};
 use super::operations::{API, Site};
 use crate::harness::{Machine, Result, eventually, run};
+use crate::scenarios::machines::{IMAGE, create, get, until};
 use crate::scenarios::operations::{MARKED, call, store_holds};
-use crate::scenarios::servers::means::{IMAGE, create, get, until};
 
 pub fn all(site: &Site, model: &Model, step: usize) -> Result<()> {
     let servers = model.servers();

@@ -8,7 +8,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use super::ledger::{Ledger, Moment};
 use super::model::{self, MACHINES, Model, Operation, Role};
 use crate::harness::{Fleet, Installed, Machine, Result, eventually};
-use crate::scenarios::servers::means::{get, load_image, until};
+use crate::scenarios::machines::{get, load_image, until};
 
 pub const API: &str = "198.18.0.100";
 const NAMES: [&str; MACHINES] = ["alpha", "beta", "gamma", "delta"];

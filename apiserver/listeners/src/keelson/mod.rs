@@ -1,0 +1,43 @@
+//! Keelson's own API below `/keelson/v1/`. Its requests have passed the gate like any other, which lets every authenticated user in:
+//! the handlers authorize each object that they read, through [`Caller`].
+
+mod control_plane;
+mod history;
+pub(crate) mod past;
+
+use std::sync::Arc;
+
+use hyper::body::Incoming;
+use keelson_objects::status::StatusError;
+
+use super::{gate::Gate, table::Keelson};
+use crate::caller::{Caller, Parameters};
+use crate::explain;
+use crate::messages::body;
+use crate::messages::message::{Head, Response, json};
+use crate::user::User;
+
+pub(super) async fn respond(
+    route: Keelson,
+    gate: &Gate,
+    user: &Arc<User>,
+    head: &Head,
+    payload: Option<&mut Incoming>,
+) -> Result<Response, StatusError> {
+    let caller = Caller { cluster: gate.pipeline.cluster(), user: user.clone() };
+    // Who has just changed an object or a role asks about the result.
+    caller.cluster.caught_up().await?;
+    let parameters = Parameters::parse(head.query());
+    match route {
+        Keelson::Trace => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
+        Keelson::Spans => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
+        Keelson::Why => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Plan => {
+            let payload = payload.ok_or_else(|| StatusError::internal("the route has no budget for a body"))?;
+            let body = body::read(head, payload).await?;
+            json(&explain::plan(caller, &gate.explain, &gate.runtime, body).await?)
+        }
+        Keelson::History(route) => crate::keelson::history::respond(route, gate, &caller, head, &parameters).await,
+        Keelson::Servers => json(&crate::keelson::control_plane::describe(&caller).await?),
+    }
+}

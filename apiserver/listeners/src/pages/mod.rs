@@ -1,0 +1,108 @@
+//! The paths that are no resources: health, version, metrics, discovery and schemas.
+
+pub(crate) mod discovery;
+mod health;
+mod openapi;
+pub(crate) mod openid;
+
+use std::sync::Arc;
+
+use discovery::Discovery;
+use keelson_objects::{openapi::Documents, status::StatusError};
+use keelson_process::{Process, metrics::CONTENT_TYPE};
+
+use super::gate::Gate;
+use super::table::Page;
+use crate::messages::message;
+use crate::messages::message::{Build, Head, Response, not_found};
+use crate::registry::Derived;
+use crate::table::{OPENID_CONFIGURATION, OPENID_KEYS};
+
+/// The version of the API that is served.
+const KUBERNETES: &str = "v1.36.0";
+
+pub(super) struct Pages {
+    gate: Arc<Gate>,
+    discovery: Derived<Discovery>,
+    documents: Derived<Documents>,
+    process: Process,
+    version: bytes::Bytes,
+}
+
+impl Pages {
+    pub fn new(gate: Arc<Gate>, process: Process) -> Pages {
+        let settings = &gate.pipeline.settings;
+        let address_of_server = std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
+        let discovery = Derived::new(move |kinds, _| Discovery::new(kinds, &address_of_server));
+        let git_version = format!("{KUBERNETES}+keelson-{}", process.version);
+        let version = version_document(&git_version);
+        let documents = Derived::new(move |kinds, last| openapi::documents(kinds, &git_version, last));
+        Pages { gate, discovery, documents, process, version }
+    }
+
+    pub async fn respond(&self, page: Page, head: &Head) -> Result<Response, StatusError> {
+        let pipeline = &self.gate.pipeline;
+        let found = match page {
+            Page::Paths => Some(self.paths()?),
+            Page::Version => Some(message::ok().content_type("application/json").bytes(self.version.clone())),
+            Page::Metrics => Some(self.metrics().await?),
+            Page::Indicators => Some(message::ok().content_type(CONTENT_TYPE).bytes(self.process.health.indicators())),
+            Page::Health => health::respond(head, &self.process.health),
+            Page::OpenId => openid::respond(head.path().trim_end_matches('/'), pipeline),
+            Page::Discovery => {
+                pipeline.kinds_settled().await;
+                self.discovery.of(&pipeline.registry).respond(head)
+            }
+            Page::OpenApi => {
+                pipeline.kinds_settled().await;
+                openapi::respond(head, &self.documents.of(&pipeline.registry)).await
+            }
+        };
+        Ok(found.unwrap_or_else(not_found))
+    }
+
+    async fn metrics(&self) -> Result<Response, StatusError> {
+        crate::monitoring::stored::measure_size(&self.gate.pipeline.store).await;
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode_registry(&mut text, &self.gate.metrics)
+            .map_err(StatusError::internal)?;
+        // The process's own come last, since they end the page.
+        text.push_str(&self.process.metrics.text());
+        Ok(message::ok().content_type(CONTENT_TYPE).bytes(text))
+    }
+
+    fn paths(&self) -> Result<Response, StatusError> {
+        let mut paths: Vec<String> =
+            ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"]
+                .iter()
+                .chain(&["/metrics/slis", OPENID_CONFIGURATION, OPENID_KEYS])
+                .map(|path| (*path).to_owned())
+                .collect();
+        for kind in self.gate.pipeline.registry.present().iter() {
+            let root = if kind.group.is_empty() { "/api" } else { "/apis" };
+            paths.push(format!("{root}/{}", kind.api_version()));
+        }
+        paths.sort();
+        paths.dedup();
+        message::json(&serde_json::json!({ "paths": paths }))
+    }
+}
+
+fn version_document(git_version: &str) -> bytes::Bytes {
+    let document = serde_json::json!({
+        "major": "1",
+        "minor": "36",
+        "emulationMajor": "1",
+        "emulationMinor": "36",
+        "minCompatibilityMajor": "1",
+        "minCompatibilityMinor": "35",
+        "gitVersion": git_version,
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "none",
+        "compiler": "rustc",
+        "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }),
+    });
+    serde_json::to_vec_pretty(&document).expect("a JSON value always serializes").into()
+}
