@@ -163,7 +163,8 @@ impl Names {
             all.insert(format!("exhaustive={}", digest(&names(&parts))));
         }
         for implementation in node.all(&inner["impls"]).into_iter().map(Node::inner) {
-            let name = implementation["trait"]["path"].as_str().and_then(|path| path.rsplit("::").next());
+            let ours = self.0.get(&node.definition(&implementation["trait"]["id"])).map(String::as_str);
+            let name = ours.or(implementation["trait"]["path"].as_str()).and_then(|path| path.rsplit("::").next());
             let is_automatic = implementation["is_synthetic"] == true || name == Some("StructuralPartialEq");
             let counts = implementation["blanket_impl"].is_null() && implementation["is_negative"] == false;
             all.extend(

@@ -15,7 +15,7 @@ const FOLDER: &str = "tests/tests/repository/public_api";
 /// With this variable set, the test writes `unreleased.txt` instead of comparing it.
 const OFFER: &str = "KEELSON_OFFER";
 /// What these add is for the tests alone.
-const OF_TESTS: [&str; 4] = ["keelson_tests", "keelson_chaos", "keelson_fuzz", "keelson_simulation"];
+const OF_TESTS: [&str; 5] = ["keelson_tests", "keelson_chaos", "keelson_fuzz", "keelson_simulation", "keelson_wait"];
 
 /// Its kind and path, and its properties.
 fn entry(line: &str) -> (&str, &str) {
