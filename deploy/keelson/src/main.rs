@@ -2,83 +2,38 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod api;
-mod arguments;
 mod backup;
-mod bolt;
 mod certs;
 mod check;
-mod cluster;
 mod config;
-mod containerd;
-mod containers;
-mod damaged_store;
-mod disks;
 mod doctor;
 mod down;
-mod duplicate;
-mod error;
-mod explain;
-mod families;
-mod files;
-mod firewall;
-mod gateway;
-mod health;
-mod history;
+mod host;
 mod images;
-mod incarnation;
-mod integrity;
 mod join;
 mod keys;
-mod kubeconfig;
-mod layout;
-mod loaded_images;
-mod logs;
-mod loopback;
-mod machine;
-mod manifests;
-mod metrics_ports;
-mod mounts;
-mod network;
-mod networking;
 mod node;
-mod node_metadata;
-mod output;
-mod permissions;
-mod person;
-mod pki;
-mod plan;
-mod progress;
-mod ranges;
-mod relocate;
 mod remote;
-mod restart;
-mod rollout;
-mod room;
-mod runtime_repair;
-mod seal;
-mod second_family;
-mod servers;
-mod slot;
-mod standing;
 mod status;
 mod store;
-mod superseded;
-mod supervisor;
-mod surveillance;
-mod trace;
-mod trial;
-mod ui;
 mod up;
 mod upgrade;
-mod volumes;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use keelson_cli::command::{self, Nested, With};
+use keelson_cli::explain::{plan, why};
+use keelson_cli::{Error, Format, Result, history, output, trace, ui};
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::{daemon, duplicate, machine};
 
-use crate::layout::Layout;
+use certs::kubeconfig;
+use host::logs;
+use join::token;
+use remote::Target;
+use up::restart;
 
 #[derive(Parser)]
 #[command(name = "keelson", version, about = "Create and operate a Keelson cluster on this machine")]
@@ -97,62 +52,27 @@ struct Root {
 #[derive(Subcommand)]
 enum Action {
     /// Create or start the cluster, and apply changes of its configuration. Safe to run at any time
-    Up {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: up::Options,
-    },
+    Up(With<Root, up::Options>),
     /// Stop the cluster's processes and containers, and keep its data
-    Down {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: down::Options,
-    },
+    Down(With<Root, down::Options>),
     /// Print a kubeconfig for another machine or user
-    Kubeconfig {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: kubeconfig::Options,
-    },
+    Kubeconfig(With<Root, kubeconfig::Options>),
     /// Create, list and revoke the tokens with which machines join as workers or servers
-    Token {
-        #[command(flatten)]
-        location: Root,
-        #[command(subcommand)]
-        action: join::TokenAction,
-    },
+    Token(With<Root, Nested<token::TokenAction>>),
     /// Join this machine to an existing cluster as a worker or a server; one that has been in it keeps its volumes
-    Join {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: join::Options,
-    },
+    Join(With<Root, join::Options>),
     /// Drain a node, or remove it from the cluster
-    Node {
-        #[command(flatten)]
-        location: Root,
-        #[command(subcommand)]
-        action: node::Action,
-    },
+    Node(With<Root, Nested<node::Action>>),
     /// Show processes, store members, API servers and nodes. Exits with an error if something is wrong
     Status {
         #[command(flatten)]
         location: Root,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
-        output: output::Format,
+        output: Format,
     },
     /// Print the logs of this machine's components
-    Logs {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: logs::Options,
-    },
+    Logs(With<Root, logs::Options>),
     /// Restart a component and wait until it is ready. Pods keep running
     Restart {
         #[command(flatten)]
@@ -161,62 +81,26 @@ enum Action {
         component: String,
     },
     /// Show the settings that are in force, and where each comes from
-    Config {
-        #[command(flatten)]
-        location: Root,
-    },
+    Config(Root),
     /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock and address ranges
-    Doctor {
-        #[command(flatten)]
-        location: Root,
-    },
+    Doctor(Root),
     /// Evaluate this machine and its cluster against the CIS Kubernetes Benchmark
-    Check {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: check::Options,
-    },
-    /// Follow an object's trouble to its cause and say what to do; without an object, list all that is wrong
-    Why {
-        #[command(flatten)]
-        remote: remote::Options,
-        #[command(flatten)]
-        options: explain::why::Options,
-    },
-    /// Say what a drain, the loss of a node, a deletion or an apply would lead to, and change nothing. Exits with an error if
-    /// something would be stuck
-    Plan {
-        #[command(flatten)]
-        remote: remote::Options,
-        #[command(subcommand)]
-        action: explain::plan::Action,
-    },
+    Check(With<Root, check::Options>),
+    Why(With<Target, why::Options>),
+    Plan(With<Target, Nested<plan::Action>>),
     /// Write one archive for a bug report: versions, status, configuration, logs and `keelson why`, without Secrets or keys
     Support {
         #[command(flatten)]
-        remote: remote::Options,
+        target: Target,
         /// The archive, which must not exist yet [default: keelson-support-TIME.tar.gz]
         file: Option<PathBuf>,
     },
-    /// Show the trace of an object as a timeline: from the request through the store, the controllers and the scheduler
-    /// to running containers
-    Trace {
-        #[command(flatten)]
-        remote: remote::Options,
-        /// KIND/NAME, such as deployment/test-nginx
-        object: String,
-    },
-    /// Show who changed an object and how, also after it was deleted; or all that people and tools have changed lately
-    History(history::Options),
-    /// Run a command such as kubectl, k9s or helm against the cluster as it was, read-only
-    At(history::AtOptions),
-    /// Create a deleted object again from the history; a namespace with what was in it
-    Undelete(history::UndeleteOptions),
-    /// Set an object back to one of its earlier revisions
-    Revert(history::RevertOptions),
-    /// Open a read-only web page on localhost: nodes, workloads, causes, traces, history and logs
-    Ui(ui::Options),
+    Trace(With<Target, trace::Options>),
+    History(With<Target, history::Options>),
+    At(With<Target, history::AtOptions>),
+    Undelete(With<Target, history::UndeleteOptions>),
+    Revert(With<Target, history::RevertOptions>),
+    Ui(With<Target, ui::Options>),
     /// Show when certificates expire, renew or revoke them, or rotate the CA
     Certs {
         #[command(flatten)]
@@ -232,26 +116,11 @@ enum Action {
         action: Option<keys::Action>,
     },
     /// Back up the store, the CA, keys and configuration to one file, once or on a schedule
-    Backup {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: backup::Options,
-    },
+    Backup(With<Root, backup::Options>),
     /// Restore a cluster from a backup on this machine, and start it
-    Restore {
-        #[command(flatten)]
-        location: Root,
-        #[command(flatten)]
-        options: backup::RestoreOptions,
-    },
+    Restore(With<Root, backup::RestoreOptions>),
     /// Load images from files, for nodes that reach no registry
-    Images {
-        #[command(flatten)]
-        location: Root,
-        #[command(subcommand)]
-        action: images::Action,
-    },
+    Images(With<Root, Nested<images::Action>>),
     /// Restart this machine's components with the installed binaries, one at a time. Pods keep running
     Upgrade {
         #[command(flatten)]
@@ -265,122 +134,99 @@ enum Action {
     },
     /// What the systemd unit runs
     #[command(hide = true)]
-    Boot {
-        #[command(flatten)]
-        location: Root,
-    },
+    Boot(Root),
     /// Manage the Raft store: members, snapshots, maintenance and recovery
     Store {
         #[command(flatten)]
         location: Root,
         #[command(flatten)]
-        endpoints: store::Endpoints,
+        endpoints: keelson_supervisor::store::Endpoints,
         #[command(subcommand)]
         action: store::Action,
     },
     /// Print a shell completion script
     #[command(hide = true)]
-    Completions { shell: clap_complete::Shell },
+    Completions {
+        shell: clap_complete::Shell,
+    },
     /// Run the supervisor in the foreground (`up` starts it in the background)
     #[command(hide = true)]
-    Supervise {
-        #[command(flatten)]
-        location: Root,
-    },
+    Supervise(Root),
 }
 
 fn main() -> ExitCode {
-    let command = match config::with_configured_flags(Command::command(), std::env::args_os().collect()) {
-        Ok(arguments) => Command::parse_from(arguments),
-        Err(error) => {
-            output::error(&error);
-            return ExitCode::FAILURE;
-        }
-    };
-    // Snapshots, backups and keys are private from their first byte. A file that others may read gets its mode explicitly.
-    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            output::error(&error::Error::tried("start", error));
-            return ExitCode::FAILURE;
-        }
-    };
-    match runtime.block_on(act(command.action)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            output::error(&error);
-            ExitCode::FAILURE
-        }
+    match config::with_configured_flags(Command::command(), std::env::args_os().collect()) {
+        Ok(arguments) => command::run(act(Command::parse_from(arguments).action)),
+        Err(error) => command::fail(&error),
     }
 }
 
-async fn act(action: Action) -> error::Result<()> {
+async fn act(action: Action) -> Result<()> {
     let layout = |location: Root| match std::path::absolute(&location.root) {
         Ok(root) => Ok(Layout::new(root)),
-        Err(error) => Err(error::Error::file("use", &location.root, error)),
+        Err(error) => Err(Error::file("use", &location.root, error)),
     };
     match action {
-        Action::Up { location, options } => {
+        Action::Up(With { cluster: location, options }) => {
             let layout = layout(location)?;
             upgrade::hand_over(&layout, std::env::args_os().skip(1))?;
             up::up(&layout, options).await
         }
-        Action::Down { location, options } => down::down(&layout(location)?, &options).await,
-        Action::Node { location, action } => node::act(&layout(location)?, action).await,
-        Action::Kubeconfig { location, options } => kubeconfig::print(&layout(location)?, &options),
-        Action::Token { location, action } => join::act(&layout(location)?, action).await,
-        Action::Join { location, options } => {
+        Action::Down(it) => down::down(&layout(it.cluster)?, &it.options).await,
+        Action::Node(it) => node::act(&layout(it.cluster)?, it.options.action).await,
+        Action::Kubeconfig(it) => kubeconfig::print(&layout(it.cluster)?, &it.options),
+        Action::Token(it) => token::act(&layout(it.cluster)?, it.options.action).await,
+        Action::Join(With { cluster: location, options }) => {
             let layout = layout(location)?;
             doctor::preflight(&layout)?;
             join::join(&layout, options).await
         }
         Action::Status { location, output } => status::status(&layout(location)?, output).await,
-        Action::Logs { location, options } => logs::logs(&layout(location)?, &options).await,
+        Action::Logs(it) => logs::logs(&layout(it.cluster)?, &it.options).await,
         Action::Restart { location, component } => restart::restart(&layout(location)?, &component).await,
-        Action::Config { location } => config::show(&layout(location)?),
-        Action::Doctor { location } => doctor::doctor(&layout(location)?, &up::binaries(None)?),
-        Action::Check { location, options } => check::check(&layout(location)?, &options).await,
-        Action::Why { remote, options } => standing::explain(&remote, explain::why::why(&remote, &options).await),
-        Action::Plan { remote, action } => explain::plan::plan(&remote, action).await,
-        Action::Support { remote, file } => explain::support::support(&remote, file).await,
-        Action::Trace { remote, object } => trace::trace(&remote, &object).await,
-        Action::History(options) => history::history(&options).await,
-        Action::At(options) => history::at(&options).await,
-        Action::Undelete(options) => history::undelete(&options).await,
-        Action::Revert(options) => history::revert(&options).await,
-        Action::Ui(options) => ui::ui(&options).await,
+        Action::Config(location) => config::show(&layout(location)?),
+        Action::Doctor(location) => doctor::doctor(&layout(location)?, &machine::binaries(None)?),
+        Action::Check(it) => check::check(&layout(it.cluster)?, &it.options).await,
+        Action::Why(it) => remote::why(&it.cluster, &it.options).await,
+        Action::Plan(it) => plan::plan(&it.cluster.remote(), it.options.action).await,
+        Action::Support { target, file } => remote::support(&target, file).await,
+        Action::Trace(it) => remote::trace_here(&it.cluster, &it.options.object).await,
+        Action::History(it) => history::history(&it.cluster.remote(), &it.options).await,
+        Action::At(it) => history::at(&it.cluster.remote(), &it.options).await,
+        Action::Undelete(it) => history::undelete(&it.cluster.remote(), &it.options).await,
+        Action::Revert(it) => history::revert(&it.cluster.remote(), &it.options).await,
+        Action::Ui(it) => ui::ui(&it.cluster.remote(), &it.options).await,
         Action::Store { location, endpoints, action } => store::act(&layout(location)?, endpoints, action).await,
         Action::Certs { location, action } => certs::act(&layout(location)?, action).await,
         Action::Keys { location, action } => keys::act(&layout(location)?, action).await,
-        Action::Backup { location, options } => backup::backup(&layout(location)?, options).await,
-        Action::Restore { location, options } => {
+        Action::Backup(it) => backup::backup(&layout(it.cluster)?, it.options).await,
+        Action::Restore(With { cluster: location, options }) => {
             let layout = layout(location)?;
             backup::restore(&layout, &options).await?;
-            up::up(&layout, up::Options::of_programs(None)).await
+            up::up(&layout, up::Options::of_binaries(None)).await
         }
-        Action::Images { location, action } => images::act(&layout(location)?, &action).await,
+        Action::Images(it) => images::act(&layout(it.cluster)?, &it.options.action).await,
         Action::Upgrade { location, back, binaries } => {
             let layout = layout(location)?;
             upgrade::turn(&layout, back).await?;
-            up::up(&layout, up::Options::of_programs(binaries)).await
+            up::up(&layout, up::Options::of_binaries(binaries)).await
         }
-        Action::Boot { location } => {
+        Action::Boot(location) => {
             let layout = layout(location)?;
-            supervisor::boot(&layout, upgrade::returned_to(&layout))
+            daemon::boot(&layout, upgrade::returned_to(&layout))
         }
         Action::Completions { shell } => {
             let (mut command, mut text) = (Command::command(), Vec::new());
             clap_complete::generate(shell, &mut command, "keelson", &mut text);
             output::show(&String::from_utf8_lossy(&text))
         }
-        Action::Supervise { location } => {
+        Action::Supervise(location) => {
             let telemetry = keelson_process::TelemetryOptions::default();
             let _telemetry = keelson_process::telemetry::start("supervisor", &telemetry)
-                .map_err(|error| error::Error::tried("start logging", error))?;
+                .map_err(|error| Error::tried("start logging", error))?;
             let layout = layout(location)?;
             duplicate::refuse(&layout)?;
-            supervisor::run(layout, machine::facts(), join::serve, superseded::stay_stopped).await
+            daemon::run(layout).await
         }
     }
 }

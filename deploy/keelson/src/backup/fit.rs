@@ -1,10 +1,8 @@
 //! Fits the cluster of a backup to the machine on which it is restored, as its only server.
 
-use crate::cluster::{Cluster, Network};
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::{files, machine, servers};
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::{Cluster, Layout, Network, servers};
+use keelson_supervisor::{files, machine};
 
 /// `draft` has the backup's files.
 pub fn fit(

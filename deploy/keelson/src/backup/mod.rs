@@ -1,49 +1,28 @@
 //! `keelson backup` and `keelson restore`: all that makes a cluster the same cluster, in one file.
 
-mod archive;
-mod automatic;
-mod contents;
-mod erasure;
 mod fit;
-mod local;
 mod newest;
-mod present;
 mod put_back;
-mod references;
-mod report;
 mod restore;
-mod s3;
-mod schedule;
-mod shelf;
-mod snapshot;
-mod take;
-mod verify;
-mod workspace;
+pub mod trial;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use jiff::SignedDuration;
+use keelson_cli::{Error, Result, output, say};
+use keelson_formats::terminal::quoted;
 use keelson_objects::quantity::Quantity;
-use keelson_process::terminal::quoted;
+use keelson_supervisor::backup::report::problems;
+use keelson_supervisor::backup::{Present, Schedule, Shelf, automatic, local, s3, schedule, take, verify};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files::{self, relocate};
+use keelson_supervisor::machine;
+use keelson_supervisor::processes::supervisor;
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::{self, say};
-use crate::{files, machine};
-use present::Present;
-use schedule::Schedule;
-use shelf::Shelf;
-
-pub use automatic::keep;
-pub use erasure::erase_other_keys;
-pub use local::enable_if_new as enable_local_if_new;
 pub use newest::newest_good;
-pub use report::problems;
-pub use restore::{Options as RestoreOptions, refuse_half_restored, restore};
-pub use take::take_as_it_is;
+pub use restore::{RestoreOptions, refuse_half_restored, restore};
 
 const VERIFY: &str = "verify";
 const STALE: &str = "it was taken without a quorum, and may lack acknowledged writes";
@@ -142,12 +121,12 @@ impl Access {
     }
 }
 
-fn interval(text: &str) -> std::result::Result<SignedDuration, String> {
+fn interval(text: &str) -> Result<SignedDuration, String> {
     let time = text.parse().ok().filter(|time| *time >= SignedDuration::from_secs(1));
     time.ok_or_else(|| "write a time such as 30m or 24h".to_owned())
 }
 
-fn size(text: &str) -> std::result::Result<u64, String> {
+fn size(text: &str) -> Result<u64, String> {
     let bytes = Quantity::from_value(&text.into()).ok().and_then(|size| u64::try_from(size.value()).ok());
     bytes
         .filter(|bytes| *bytes >= 1 << 20)
@@ -171,10 +150,8 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
     }
     machine::need_root()?;
     options.supervisor.into_iter().try_for_each(end_with)?;
-    if !Cluster::demand(layout)?.is_server() {
-        return Err(Error::new("this machine is a worker").hint("take backups on a server of the cluster"));
-    }
-    crate::trial::refuse(&Cluster::demand(layout)?)?;
+    Cluster::demand(layout)?.require_server("take backups on a server of the cluster")?;
+    trial::refuse(&Cluster::demand(layout)?)?;
     let passphrase = options.access.passphrase()?;
     match (&options.target, options.every, options.local) {
         (Some(target), None, _) => return save(layout, target, &options, passphrase.as_deref()).await,
@@ -241,7 +218,7 @@ async fn check(layout: &Layout, location: &str, options: &Options) -> Result<()>
     output::lines(&verified.lines)?;
     if let Some(directory) = &options.extract {
         files::directory(directory, 0o700)?;
-        crate::relocate::copy_contents(&workspace.path(), directory)?;
+        relocate::copy_contents(&workspace.path(), directory)?;
         output::lines([format!("Extracted: {}, with the cluster's keys; delete it afterwards", directory.display())])?;
     }
     if verified.may_be_stale {
@@ -270,7 +247,7 @@ async fn change_local(layout: &Layout, action: Local, options: &Options) -> Resu
         }
         Local::Now | Local::Due => {}
     }
-    if action != Local::On || crate::supervisor::is_running(layout) {
+    if action != Local::On || supervisor::is_running(layout) {
         let taken = local::update(layout, action == Local::Now).await?;
         output::lines(taken.map(|file| format!("Saved {}.", file.display())))?;
     }

@@ -4,14 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use keelson_process::terminal::quoted;
+use keelson_cli::{Error, Result, in_time};
+use keelson_formats::terminal::quoted;
+use keelson_supervisor::backup::{Schedule, Shelf, local, schedule, verify};
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::files;
 
-use super::schedule::{self, Schedule};
-use super::shelf::Shelf;
-use super::{local, verify};
-use crate::error::{Error, Result, in_time};
-use crate::layout::Layout;
-use crate::{files, upgrade};
+use crate::upgrade;
 
 /// Of the scheduled ones, which may have to be downloaded.
 const MAX_TRIED: usize = 5;
@@ -56,10 +55,8 @@ pub async fn newest_good(layout: &Layout) -> Result<Good> {
     };
     let newer = |one: Option<Good>, other: Option<Good>| one.into_iter().chain(other).max_by_key(|good| good.revision);
     let of_upgrade = upgrade::backup(layout);
-    if is_later(
-        &good,
-        of_upgrade.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.try_into().ok()),
-    ) {
+    let written = of_upgrade.metadata().and_then(|file| file.modified());
+    if is_later(&good, written.ok().and_then(|time| time.try_into().ok())) {
         good = newer(good, of_file(layout, &of_upgrade, &mut failures).await);
     }
     if is_later(&good, schedule::last(layout).or(Some(Timestamp::MAX))) {

@@ -6,13 +6,11 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::archive::{self, ELSEWHERE, Index, Missing};
-use super::{contents, snapshot, verify};
-use crate::cluster::{Cluster, Flags};
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::{files, keys};
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::backup::archive::{self, ELSEWHERE};
+use keelson_supervisor::backup::{Index, Missing, contents, snapshot, verify};
+use keelson_supervisor::cluster::{Cluster, Flags, Layout};
+use keelson_supervisor::{files, keys};
 
 const MAX_LINKS: usize = 16;
 
@@ -119,8 +117,9 @@ fn rebase(cluster: &mut Cluster, from: &Path, to: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use keelson_supervisor::cluster::Network;
+
     use super::*;
-    use crate::cluster::Network;
 
     #[test]
     fn files_come_back_and_none_is_written_over() -> Result<()> {

@@ -1,4 +1,4 @@
-//! A bare machine becomes the only server of a new [incarnation](crate::incarnation) of a backup's cluster, or a [trial](crate::trial).
+//! A bare machine becomes the only server of a new [`incarnation`] of a backup's cluster, or a [`trial`].
 //!
 //! Everything is made ready in a directory beside its place, and `cluster.json` is written last: until then there is no cluster,
 //! and the command can be typed again.
@@ -6,16 +6,17 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::backup::{Shelf, archive, contents, verify};
+use keelson_supervisor::cluster::{self, Cluster, Layout, Mark, Network};
+use keelson_supervisor::files::{self, relocate};
+use keelson_supervisor::incarnation::{self, Cause, Serving, Signed, number};
+use keelson_supervisor::processes::{self, supervisor};
+use keelson_supervisor::{keys, machine};
 
-use super::shelf::Shelf;
-use super::{Access, archive, contents, fit, put_back, verify};
-use crate::cluster::{Cluster, Network};
-use crate::error::{Error, Result};
-use crate::incarnation::{self, Cause, Serving, Signed, number};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::standing::Mark;
-use crate::{config, files, keys, machine, relocate, slot, store, supervisor, trial, up};
+use super::{Access, fit, put_back, trial};
+use crate::host::slot;
+use crate::{config, store};
 
 const TRIAL_ENCRYPTION: &str = "encryption-of-the-backup.yaml";
 const STILL_RUNS: &str = "to look at the backup beside it, add --trial; to put the backup in its place, with the loss of all that \
@@ -24,7 +25,7 @@ const STILL_RUNS: &str = "to look at the backup beside it, add --trial; to put t
 #[derive(Args)]
 #[group(id = "restore")]
 #[command(mut_arg("allow_overlap", |flag| flag.hide(true)))]
-pub struct Options {
+pub struct RestoreOptions {
     /// A file of `keelson backup`, or s3://BUCKET/KEY
     #[arg(value_name = "LOCATION")]
     target: String,
@@ -45,14 +46,14 @@ pub struct Options {
     replace: bool,
 
     /// Name of this machine's node [default: the one that it had, or else that of the backup's server]
-    #[arg(long, value_name = "NAME", value_parser = up::node_name)]
+    #[arg(long, value_name = "NAME", value_parser = cluster::node_name)]
     node_name: Option<String>,
 
     #[command(flatten)]
     addresses: machine::Addresses,
 }
 
-fn workplace(layout: &Layout) -> PathBuf {
+fn working_directory(layout: &Layout) -> PathBuf {
     layout.state().join("restoring")
 }
 
@@ -63,14 +64,14 @@ fn restored_store(layout: &Layout) -> PathBuf {
 
 /// A new cluster must not be made of half of an old one.
 pub fn refuse_half_restored(layout: &Layout) -> Result<()> {
-    match workplace(layout).exists() && !layout.cluster_file().exists() {
+    match working_directory(layout).exists() && !layout.cluster_file().exists() {
         true => Err(Error::new("a restore was cut short").hint("type that `keelson restore` again")),
         false => Ok(()),
     }
 }
 
 /// Leaves a cluster that `up` takes up.
-pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
+pub async fn restore(layout: &Layout, options: &RestoreOptions) -> Result<()> {
     machine::need_root()?;
     let (shelf, name) = Shelf::of_file(&options.target, &options.access.s3)?;
     let passphrase = options.access.passphrase()?;
@@ -85,8 +86,8 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
         return Err(Error::new(format!("nothing was restored: a cluster still runs below {root}"))
             .hint("stop it (keelson down); if you have moved its configuration away, put that back first"));
     }
-    let was_cut_short = workplace(layout).exists() && !layout.cluster_file().exists();
-    let draft = Layout::new(workplace(layout).join("root"));
+    let was_cut_short = working_directory(layout).exists() && !layout.cluster_file().exists();
+    let draft = Layout::new(working_directory(layout).join("root"));
     files::directory(&layout.state(), 0o755)?;
     files::remove(draft.root())?;
     files::directory(draft.root(), 0o700)?;
@@ -110,7 +111,9 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
         Ok(prepared) => prepared,
         Err(error) if was_cut_short => return Err(error),
         Err(error) => {
-            return files::remove(&restored_store(layout)).and(files::remove(&workplace(layout))).and(Err(error));
+            return files::remove(&restored_store(layout))
+                .and(files::remove(&working_directory(layout)))
+                .and(Err(error));
         }
     };
     if options.replace {
@@ -128,7 +131,7 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
     incarnation::forget(layout)?;
     [Mark::Joining, Mark::Removed].into_iter().try_for_each(|mark| mark.clear(layout))?;
     relocate::copy_contents(&draft.configuration(), &layout.configuration())?;
-    incarnation::adopt(layout, Vec::new())?;
+    incarnation::append(layout, Vec::new())?;
     if !cluster.is_trial {
         config::drop_outdated_keys(layout, &backed_up, &cluster)?;
     }
@@ -138,7 +141,7 @@ pub async fn restore(layout: &Layout, options: &Options) -> Result<()> {
         say!("Workers follow by themselves, and other servers stop. To bring one back with its volumes, type here");
         say!("`keelson token create --role server`, and there the command that it prints.\n");
     }
-    files::remove(&workplace(layout))
+    files::remove(&working_directory(layout))
 }
 
 /// A copy, since the directory may be a mount point or a link, and is to stay one.
@@ -173,7 +176,7 @@ struct Prepared {
 }
 
 /// Fits the cluster to this machine, makes its store, and writes the new incarnation into the draft.
-async fn prepare(layout: &Layout, draft: &Layout, backed_up: Cluster, options: &Options) -> Result<Prepared> {
+async fn prepare(layout: &Layout, draft: &Layout, backed_up: Cluster, options: &RestoreOptions) -> Result<Prepared> {
     let (former, serving) = incarnation::survey(draft, &backed_up).await?;
     refuse_while_it_serves(&serving, options.force)?;
     if !options.force {
@@ -232,17 +235,13 @@ fn refuse_while_it_runs_here(draft: &Layout, cluster: &Cluster) -> Result<()> {
 fn has_processes(layout: &Layout) -> bool {
     let records = files::names(&layout.runtime().join("processes"));
     let mut names = records.iter().filter_map(|file| file.strip_suffix(".json"));
-    supervisor::is_running(layout) || names.any(|name| supervisor::Record::of_running(layout, name).is_some())
+    supervisor::is_running(layout) || names.any(|name| processes::Record::of_running(layout, name).is_some())
 }
 
 fn refuse_while_it_serves(serving: &[Serving], is_forced: bool) -> Result<()> {
     let addresses = |wanted: &dyn Fn(&Serving) -> bool| {
-        serving
-            .iter()
-            .filter(|server| wanted(server))
-            .map(|server| server.address.to_string())
-            .collect::<Vec<_>>()
-            .join(", ")
+        let chosen = serving.iter().filter(|server| wanted(server));
+        chosen.map(|server| server.address.to_string()).collect::<Vec<_>>().join(", ")
     };
     let deaf = addresses(&|server| !server.has_backups_ca);
     let warning = (!deaf.is_empty()).then(|| {

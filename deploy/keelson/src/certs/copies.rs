@@ -6,12 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use keelson_cli::{Result, in_time};
 use keelson_client::{Client, ListOptions};
-
-use crate::api;
-use crate::error::{Result, in_time};
-use crate::layout::Layout;
-use crate::pki::Certificate;
+use keelson_supervisor::api;
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::pki::Certificate;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
@@ -41,7 +40,7 @@ struct Copy {
     is_immutable: bool,
 }
 
-async fn all(client: &Client) -> std::result::Result<Vec<Copy>, keelson_client::Error> {
+async fn all(client: &Client) -> Result<Vec<Copy>, keelson_client::Error> {
     // Nothing is published in a namespace that is being deleted.
     let leaving = client.all::<Namespace>().list(&ListOptions::fields("status.phase=Terminating")).await?.items;
     let mut copies = Vec::new();

@@ -1,29 +1,20 @@
-//! Certificates over the years: `keelson certs`, and what the supervisor does by itself.
-//!
-//! A server signs its own; a worker asks a server's [`listener`]. Which CAs count is agreed in the store ([`authorities`]), and each
-//! machine says on its Node how far it is ([`report`]). Processes notice new files by themselves.
+//! `keelson certs`: shows, renews and revokes certificates, and changes the CA.
 
-mod authorities;
 mod copies;
-mod listener;
-mod renewal;
-mod report;
+pub mod kubeconfig;
 mod revoke;
-mod revoked;
 
 use clap::Subcommand;
 use jiff::Timestamp;
+use keelson_cli::{Progress, Result, output, say};
+use keelson_supervisor::certs::authorities::{self, Step};
+use keelson_supervisor::certs::{renewal, report};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::pki::Certificate;
+use keelson_supervisor::{files, machine};
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::pki::Certificate;
-use crate::progress::Progress;
-use crate::{files, machine, output, person};
-use authorities::Step;
+use crate::host::person;
 
-pub use renewal::{check, keep};
 pub use revoke::revoke_node;
 
 #[derive(Subcommand)]
@@ -58,9 +49,7 @@ pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
 }
 
 async fn change(layout: &Layout, cluster: &Cluster, step: Step, force: bool) -> Result<()> {
-    if !cluster.is_server() {
-        return Err(Error::new("this machine is a worker").hint("change the CA on a server of the cluster"));
-    }
+    cluster.require_server("change the CA on a server of the cluster")?;
     let (before, revision) = authorities::agreed(layout).await?;
     let after = before.clone().after(step)?;
     let mut progress = Progress::new(if force { 1 } else { 4 });

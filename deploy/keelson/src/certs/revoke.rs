@@ -4,18 +4,18 @@
 
 use std::path::{Path, PathBuf};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
+use keelson_cli::{Error, Result, output, say};
+use keelson_supervisor::certs::{renewal, revoked};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files;
+use keelson_supervisor::pki::{self, Certificate};
 use serde_json::Value;
 
-use super::{renewal, revoked};
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::{self, say};
-use crate::pki::{self, Certificate};
-use crate::{files, person};
+use crate::host::person;
 
 const NODE: &str = "system:node:";
 /// Of a common name (RFC 5280 allows 64; names of nodes and service accounts are longer).
@@ -51,9 +51,7 @@ struct Target {
 }
 
 pub async fn act(layout: &Layout, cluster: &Cluster, options: Options) -> Result<()> {
-    if !cluster.is_server() {
-        return Err(Error::new("this machine is a worker").hint("type the command on a server"));
-    }
+    cluster.require_server("type the command on a server")?;
     let target = match (options.user, options.node, options.file) {
         (Some(user), ..) => Target { name: user, key_sha256: None },
         (_, Some(node), _) => Target { name: format!("{NODE}{node}"), key_sha256: None },
@@ -154,8 +152,10 @@ async fn list(layout: &Layout) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use keelson_process::identity::revocation::Entry;
+    use keelson_supervisor::pki::{Authority, SigningRequest, Subject};
+
     use super::*;
-    use crate::pki::{Authority, SigningRequest, Subject};
 
     #[test]
     fn the_cluster_is_not_locked_out_by_accident() {
@@ -191,7 +191,7 @@ mod tests {
             format!("# a\nusers:\n- user:\n    client-certificate-data: {}\n", BASE64_STANDARD.encode(&pem));
         for text in [pem, kubeconfig] {
             let found = certificates_in(&format!("\u{feff}{}", text.replace('\n', "\r\n")));
-            let entry = |revoked_at| revoked::Entry { name: "system:node:a".to_owned(), revoked_at, key_sha256: None };
+            let entry = |revoked_at| Entry { name: "system:node:a".to_owned(), revoked_at, key_sha256: None };
             assert!(
                 !found[0].is_revoked_by(&entry(before - 1))
                     && found[0].is_revoked_by(&entry(Timestamp::now().as_millisecond()))

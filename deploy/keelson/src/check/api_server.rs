@@ -1,12 +1,14 @@
 //! Sections 1.2 and 3: the API server's authentication, authorization, admission, audit and encryption.
 
+use keelson_supervisor::cluster::Layout;
 use serde_json::Value;
 
 use super::objects::{Objects, items};
 use super::probe::Listener;
-use super::process::{Process, Processes};
-use super::report::{Outcome, Report, Status, fail, pass, unless_found, warn};
-use crate::layout::Layout;
+use super::process::Processes;
+use super::report::{Report, fail, pass, unless_found, warn};
+use super::{Outcome, Status};
+use crate::host::arguments::Process;
 
 pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processes, objects: &Objects) {
     let server = processes.one("apiserver");
@@ -118,11 +120,8 @@ fn authorization(report: &mut Report, server: &Process, objects: &Objects) {
     };
     report.add("1.2.6", "Not every request is allowed", outcome);
     for (id, mode) in [("1.2.7", "Node"), ("1.2.8", "RBAC")] {
-        report.add(
-            id,
-            &format!("The {mode} authorizer is on"),
-            if has(mode) { pass(&seen) } else { fail(&seen, &remediation) },
-        );
+        let outcome = if has(mode) { pass(&seen) } else { fail(&seen, &remediation) };
+        report.add(id, &format!("The {mode} authorizer is on"), outcome);
     }
 }
 

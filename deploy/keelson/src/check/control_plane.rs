@@ -2,11 +2,14 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use keelson_supervisor::cluster::Layout;
+
+use super::Outcome;
 use super::node::is_renewed;
 use super::probe::Listener;
-use super::process::{Process, Processes};
-use super::report::{Outcome, Report, fail, not_applicable, pass, warn, worst};
-use crate::layout::Layout;
+use super::process::Processes;
+use super::report::{Report, fail, not_applicable, pass, warn, worst};
+use crate::host::arguments::Process;
 
 pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processes) {
     for (kind, of_profiling, of_address) in [("controllers", "1.3.2", "1.3.7"), ("scheduler", "1.4.1", "1.4.2")] {
@@ -15,11 +18,8 @@ pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processe
         let outcome =
             if listener.address.port() == 0 { pass("it has no listener") } else { listener.has_no_profiling().await };
         report.add(of_profiling, &format!("The {kind} process serves no profiles"), outcome);
-        report.add(
-            of_address,
-            &format!("The {kind} process cannot be reached from other machines"),
-            process.is_on_loopback("bind-address"),
-        );
+        let outcome = process.is_on_loopback("bind-address");
+        report.add(of_address, &format!("The {kind} process cannot be reached from other machines"), outcome);
     }
     let controllers = processes.one("controllers");
     let flag = "terminated-pod-gc-threshold";

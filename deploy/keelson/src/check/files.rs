@@ -3,13 +3,13 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use keelson_process::terminal::quoted;
+use keelson_formats::terminal::quoted;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files::entries;
 
+use super::Outcome;
 use super::process::Processes;
-use super::report::{Outcome, Report, fail, not_applicable, pass};
-use crate::cluster::Cluster;
-use crate::files::entries;
-use crate::layout::Layout;
+use super::report::{Report, fail, not_applicable, pass};
 
 pub fn control_plane(report: &mut Report, layout: &Layout, cluster: &Cluster, processes: &Processes) {
     // There are no static pods: the components' options are in cluster.json and in their own configuration files.
@@ -33,22 +33,11 @@ pub fn control_plane(report: &mut Report, layout: &Layout, cluster: &Cluster, pr
     report.add("1.1.10", "The CNI configuration belongs to root", owner(&cni));
     let stores: Vec<PathBuf> = cluster.member_names().iter().map(|member| layout.store(member)).collect();
     both(report, ["1.1.11", "1.1.12"], "The store's data directory", &stores, 0o700);
+    let kubeconfigs = |kind| named(processes, kind, "kubeconfig");
     let administrators = ["admin", "operator"].map(|name| layout.kubeconfig(name));
     both(report, ["1.1.13", "1.1.14"], "The administrator's kubeconfig", &administrators, 0o600);
-    both(
-        report,
-        ["1.1.15", "1.1.16"],
-        "The scheduler's kubeconfig",
-        &named(processes, "scheduler", "kubeconfig"),
-        0o600,
-    );
-    both(
-        report,
-        ["1.1.17", "1.1.18"],
-        "The controllers' kubeconfig",
-        &named(processes, "controllers", "kubeconfig"),
-        0o600,
-    );
+    both(report, ["1.1.15", "1.1.16"], "The scheduler's kubeconfig", &kubeconfigs("scheduler"), 0o600);
+    both(report, ["1.1.17", "1.1.18"], "The controllers' kubeconfig", &kubeconfigs("controllers"), 0o600);
     let mut pki = entries(&layout.pki());
     let ending = |extension: &str| -> Vec<PathBuf> {
         pki.iter().filter(|file| file.extension().is_some_and(|own| own == extension)).cloned().collect()

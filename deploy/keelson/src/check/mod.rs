@@ -15,17 +15,16 @@ mod report;
 mod workloads;
 
 use clap::Args;
+use keelson_cli::{Error, Format, Result, output};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::{api, machine};
 use serde_json::json;
 
-use self::objects::Objects;
-use self::process::Processes;
-use self::report::Report;
-pub use self::report::{Outcome, Status, fail, pass, warn};
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::{self, Format};
-use crate::{api, machine};
+use objects::Objects;
+use process::Processes;
+use report::Report;
+
+pub use report::{Outcome, Status, fail, pass, warn};
 
 const BENCHMARK: &str = "CIS Kubernetes Benchmark 1.12";
 

@@ -1,24 +1,23 @@
 //! Sections 4.2 and 4.3: the node agents and proxies of this machine.
 
 use jiff::Timestamp;
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::pki::Certificate;
+use keelson_supervisor::processes::supervisor;
 
+use super::Outcome;
 use super::probe::Listener;
-use super::process::{Process, Processes};
-use super::report::{Outcome, Report, fail, not_applicable, pass, warn, worst};
-use crate::layout::Layout;
-use crate::pki::Certificate;
-use crate::supervisor;
+use super::process::Processes;
+use super::report::{Report, fail, not_applicable, pass, warn, worst};
+use crate::host::arguments::Process;
 
 pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processes) {
     let (mut anonymous, mut authorized, mut ciphers) = (Vec::new(), Vec::new(), Vec::new());
     for agent in processes.of("nodeagent") {
         let node = node_name(agent);
         let is_bound = agent.get("address").is_some_and(|address| !["0.0.0.0", "::"].contains(&address.as_str()));
-        let listener = Listener {
-            layout,
-            address: agent.address(if is_bound { "address" } else { "node-ip" }, "port"),
-            name: &node,
-        };
+        let address = agent.address(if is_bound { "address" } else { "node-ip" }, "port");
+        let listener = Listener { layout, address, name: &node };
         let expect = |wanted: u16, whose: &str, response: std::io::Result<u16>, remediation: &str| match response {
             Ok(code) if code == wanted => pass(format!("GET /pods {whose} gets {code}")),
             Ok(code) => fail(format!("GET /pods on {node} {whose} gets {code}"), remediation),
@@ -35,37 +34,18 @@ pub async fn evaluate(report: &mut Report, layout: &Layout, processes: &Processe
     report.add("4.2.12", "The node agent uses only strong cipher suites", worst(ciphers));
 
     let agents = |evaluate: &dyn Fn(&Process) -> Outcome| worst(processes.of("nodeagent").map(evaluate));
-    report.add(
-        "4.2.3",
-        "The node agent verifies client certificates",
-        agents(&|agent| agent.names_files(&["client-ca-file"])),
-    );
+    let outcome = agents(&|agent| agent.names_files(&["client-ca-file"]));
+    report.add("4.2.3", "The node agent verifies client certificates", outcome);
     let outcome = agents(&|agent| agent.is_on_loopback("healthz-bind-address"));
     report.add("4.2.4", "The node agent's only port without authentication (health and metrics) is local", outcome);
-    for (id, title, reason) in [
-        (
-            "4.2.5",
-            "Idle streams are closed",
-            "the agent has no such option; it accepts streams only from the API server",
-        ),
-        (
-            "4.2.6",
-            "The node agent manages its iptables chains",
-            "the node uses nftables tables of its own, and always manages them",
-        ),
-        (
-            "4.2.8",
-            "The rate of events loses none that matter",
-            "the agent has no such option; it combines repeated events",
-        ),
-    ] {
-        report.add(id, title, not_applicable(reason));
-    }
-    report.add(
-        "4.2.7",
-        "The node's name is the one in its certificate",
-        agents(&|agent| is_named_by_certificate(layout, agent)),
-    );
+    let outcome = not_applicable("the agent has no such option; it accepts streams only from the API server");
+    report.add("4.2.5", "Idle streams are closed", outcome);
+    let outcome = not_applicable("the node uses nftables tables of its own, and always manages them");
+    report.add("4.2.6", "The node agent manages its iptables chains", outcome);
+    let outcome = not_applicable("the agent has no such option; it combines repeated events");
+    report.add("4.2.8", "The rate of events loses none that matter", outcome);
+    let outcome = agents(&|agent| is_named_by_certificate(layout, agent));
+    report.add("4.2.7", "The node's name is the one in its certificate", outcome);
     let outcome = agents(&|agent| agent.names_files(&["tls-cert-file", "tls-private-key-file"]));
     report.add("4.2.9", "The node agent has a serving certificate", outcome);
     report.add("4.2.10", "The node's client certificate is renewed", is_renewed(layout, processes));

@@ -1,11 +1,10 @@
-//! The API objects that controls look at, read once.
+//! The API objects that controls evaluate, read once.
 
 use std::time::Duration;
 
+use keelson_cli::{Result, in_time};
 use keelson_client::{Client, ListOptions, Resource};
 use serde_json::{Value, json};
-
-use crate::error::{Result, in_time};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE: i64 = 500;

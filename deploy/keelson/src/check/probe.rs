@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_process::identity::TlsFiles;
+use keelson_supervisor::cluster::Layout;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::report::{Outcome, fail, pass};
-use crate::layout::Layout;
+use super::Outcome;
+use super::report::{fail, pass};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// IANA's numbers of suites with RC4, 3DES, CBC, or without forward secrecy.
@@ -37,24 +37,17 @@ async fn within_timeout<Done>(work: impl Future<Output = io::Result<Done>>) -> i
 
 impl Listener<'_> {
     async fn connect(&self, identity: Option<&str>) -> io::Result<TlsStream<TcpStream>> {
-        let file = |name, extension| self.layout.pki_file(name, extension);
         let configuration = match identity {
-            Some(identity) => {
-                let files = TlsFiles::new(file("ca", "crt"), file(identity, "crt"), file(identity, "key"));
-                files.load().and_then(|material| material.client_config()).map_err(io::Error::other)?
+            Some(name) => {
+                self.layout.identity(name).load().and_then(|it| it.client_config()).map_err(io::Error::other)?
             }
             None => {
                 let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(
-                    CertificateDer::pem_file_iter(file("ca", "crt")).map_err(io::Error::other)?.flatten(),
-                );
-                let builder =
-                    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
-                builder
-                    .with_safe_default_protocol_versions()
-                    .map_err(io::Error::other)?
-                    .with_root_certificates(roots)
-                    .with_no_client_auth()
+                let authorities = CertificateDer::pem_file_iter(self.layout.pki_file("ca", "crt"));
+                roots.add_parsable_certificates(authorities.map_err(io::Error::other)?.flatten());
+                let builder = ClientConfig::builder_with_provider(keelson_tls::provider());
+                let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+                builder.with_root_certificates(roots).with_no_client_auth()
             }
         };
         let name = ServerName::try_from(self.name.to_owned()).map_err(io::Error::other)?;

@@ -2,13 +2,14 @@
 
 use std::net::IpAddr;
 
-use super::report::{Outcome, fail, pass};
-pub use crate::arguments::Process;
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::supervisor::Record;
-use crate::{machine, plan};
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::processes::Record;
+use keelson_supervisor::{machine, plan};
+
+use super::Outcome;
+use super::report::{fail, pass};
+use crate::host::arguments::Process;
 
 /// Stands in a remediation for the directory of configuration files, until the report is complete.
 pub const DROP_INS: &str = "$DROP_INS";

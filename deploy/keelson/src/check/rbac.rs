@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use serde_json::Value;
 
 use super::objects::{Objects, full_name, items, name, namespace};
-use super::report::{Outcome, Report, Status, unless_found};
+use super::report::{Report, unless_found};
+use super::{Outcome, Status};
 
 const REVIEW: &str =
     "kubectl edit clusterrolebinding NAME (or rolebinding -n NAMESPACE NAME), and remove who does not need it";
@@ -64,11 +65,8 @@ pub fn evaluate(report: &mut Report, objects: &Objects) {
     let roles =
         objects.roles.iter().filter(|role| !is_built_in(role) && items(&role["rules"]).iter().any(has_wildcard));
     let remediation = "kubectl edit clusterrole NAME (or role -n NAMESPACE NAME), and list what is needed";
-    report.add(
-        "5.1.3",
-        "Roles have no wildcards",
-        unless_found(&roles.map(full_name).collect::<Vec<_>>(), Status::Warn, remediation),
-    );
+    let outcome = unless_found(&roles.map(full_name).collect::<Vec<_>>(), Status::Warn, remediation);
+    report.add("5.1.3", "Roles have no wildcards", outcome);
 
     let is_default = |grant: &&Grant| grant.subject["kind"] == "ServiceAccount" && grant.subject["name"] == "default";
     let bound: Vec<String> = grants.iter().filter(is_default).map(describe).collect();
@@ -82,11 +80,8 @@ pub fn evaluate(report: &mut Report, objects: &Objects) {
     let pods: Vec<String> = objects.pods.iter().filter(mounts_token).map(full_name).collect();
     let remediation =
         r#"kubectl patch serviceaccount default -n NAMESPACE -p '{"automountServiceAccountToken":false}'"#;
-    report.add(
-        "5.1.6",
-        "Pods without a service account of their own mount no token",
-        unless_found(&pods, Status::Warn, remediation),
-    );
+    let outcome = unless_found(&pods, Status::Warn, remediation);
+    report.add("5.1.6", "Pods without a service account of their own mount no token", outcome);
 
     // Members of the group are known only by their credentials, but a role can hand it out.
     let can_join = |rule: &Value| {

@@ -1,5 +1,6 @@
 //! The result of each control.
 
+use keelson_cli::Error;
 use serde::Serialize;
 
 /// Ordered from best to worst.
@@ -34,7 +35,7 @@ impl Status {
 }
 
 impl Outcome {
-    pub fn of(status: Status, error: &crate::error::Error) -> Self {
+    pub fn of(status: Status, error: &Error) -> Self {
         Self { status, ..pass(error.to_string()) }
     }
 }

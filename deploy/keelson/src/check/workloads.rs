@@ -1,14 +1,15 @@
 //! Sections 5.2 to 5.6: the users' pods and namespaces.
 
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::processes::Record;
 use serde_json::Value;
 
 use super::api_server::{encryption_provider, optional_plugin};
 use super::node::has_seccomp_default;
 use super::objects::{Objects, full_name, items, name, namespace};
 use super::process::Processes;
-use super::report::{Outcome, Report, Status, fail, pass, unless_found, warn};
-use crate::layout::Layout;
-use crate::supervisor::Record;
+use super::report::{Report, fail, pass, unless_found, warn};
+use super::{Outcome, Status};
 
 const BASELINE: &str =
     "change the pods, then kubectl label namespace NAMESPACE pod-security.kubernetes.io/enforce=baseline";
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restricted_pod_passes_and_each_kind_of_container_is_looked_at() {
+    fn a_restricted_pod_passes_and_each_kind_of_container_is_checked() {
         let context = json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } });
         let mut spec = json!({
             "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },

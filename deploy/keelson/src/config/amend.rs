@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files;
+
 use super::file::Config;
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::files;
-use crate::layout::Layout;
-use crate::output::say;
 
 /// The keys whose settings differ between the two.
 fn outdated(before: &Cluster, now: &Cluster) -> Vec<&'static str> {
@@ -39,11 +38,8 @@ pub fn drop_outdated_keys(layout: &Layout, before: &Cluster, now: &Cluster) -> R
         }
         for path in paths {
             let (mut content, copy) = (files::yaml(path)?, path.with_added_extension("before"));
-            let dropped: Vec<&str> = keys
-                .iter()
-                .copied()
-                .filter(|key| content.as_object_mut().and_then(|all| all.remove(*key)).is_some())
-                .collect();
+            let mut dropped = keys.clone();
+            dropped.retain(|key| content.as_object_mut().and_then(|all| all.remove(*key)).is_some());
             let mode = path.metadata().map_err(|error| Error::file("read", path, error))?.permissions().mode() & 0o777;
             files::copy(path, &copy, mode)?;
             files::write(path, serde_yaml_ng::to_string(&content).expect("JSON is always YAML").as_bytes(), mode)?;
@@ -55,19 +51,17 @@ pub fn drop_outdated_keys(layout: &Layout, before: &Cluster, now: &Cluster) -> R
 
 #[cfg(test)]
 mod tests {
+    use keelson_supervisor::cluster::Network;
+
     use super::*;
-    use crate::cluster::Network;
 
     #[test]
     fn only_what_has_changed_is_dropped_and_from_every_file() -> Result<()> {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let further = layout.config_file().with_added_extension("d").join("a.json");
-        files::write(
-            &layout.config_file(),
-            "\u{feff}# mine\r\nnode-ip: 192.0.2.1\r\nvirtual-ip: 192.0.2.9\r\n".as_bytes(),
-            0o600,
-        )?;
+        let main = "\u{feff}# mine\r\nnode-ip: 192.0.2.1\r\nvirtual-ip: 192.0.2.9\r\n";
+        files::write(&layout.config_file(), main.as_bytes(), 0o600)?;
         files::write(&further, br#"{"node-ip": ["192.0.2.1"]}"#, 0o600)?;
         let before = Cluster::new(0, Network::Host, 1, 1, root.path().to_owned());
         drop_outdated_keys(&layout, &before, &Cluster { address: Some([192, 0, 2, 2].into()), ..before.clone() })?;

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
+use keelson_cli::Result;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
 
-use super::STORED_SETTINGS;
 use super::file::{Config, Entry, FLAGS};
-use crate::cluster::Cluster;
-use crate::error::Result;
-use crate::layout::Layout;
 use crate::upgrade;
 
 pub fn with_configured_flags(command: Command, mut arguments: Vec<OsString>) -> Result<Vec<OsString>> {
@@ -70,12 +69,13 @@ fn argument(command: &Command, given: &ArgMatches, entry: &Entry) -> Result<Opti
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
+    use keelson_supervisor::files;
 
     use super::*;
 
     fn added(source: &str, words: &str) -> Result<Vec<OsString>> {
         let root = tempfile::tempdir().expect("a directory");
-        crate::files::write(&root.path().join("etc/keelson/config.yaml.d/a.yaml"), source.as_bytes(), 0o600)?;
+        files::write(&root.path().join("etc/keelson/config.yaml.d/a.yaml"), source.as_bytes(), 0o600)?;
         let line = format!("keelson {words} --root={}", root.path().display());
         let given: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         Ok(with_configured_flags(crate::Command::command(), given.clone())?.split_off(given.len()))

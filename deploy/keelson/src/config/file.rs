@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ContextValue};
+use keelson_cli::{Error, Result, manifests};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files;
 use serde_json::Value;
 
-use crate::arguments::text;
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::files;
-use crate::layout::Layout;
+use crate::host::arguments::text;
 
 /// Keys that are flags of `up` or `join`.
 pub const FLAGS: [&str; 20] = [
@@ -101,7 +100,7 @@ impl Config {
         }
         let main = named.clone().unwrap_or(default);
         let mut paths = files::entries(&main.with_added_extension("d"));
-        paths.retain(|path| files::is_yaml(path));
+        paths.retain(|path| manifests::is_yaml(path));
         let mut config = Self { named, entries: Vec::new() };
         for path in [main].into_iter().filter(|main| main.exists()).chain(paths) {
             config.add(&path, &files::text(&path)?)?;

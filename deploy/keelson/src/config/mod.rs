@@ -6,10 +6,11 @@
 mod amend;
 mod command_line;
 mod file;
+pub mod node_metadata;
 mod settings;
 mod show;
 
 pub use amend::drop_outdated_keys;
 pub use command_line::with_configured_flags;
-pub use settings::{ComponentFlags, STORED_SETTINGS, copies, note_origins, validate};
+pub use settings::{ComponentFlags, note_origins, validate};
 pub use show::show;

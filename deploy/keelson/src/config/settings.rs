@@ -5,18 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::{Cluster, Flags, LastGood, Layout, Settings, binary};
+use keelson_supervisor::plan::{self, Facts, gateway};
+use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
+use keelson_supervisor::{files, machine};
 use sha2::{Digest, Sha256};
 
 use super::file::{COMPONENTS, Config, Entry};
-use crate::cluster::{Cluster, Flags, LastGood, Settings};
-use crate::error::{Error, Result};
-use crate::layout::{Layout, program};
-use crate::output::say;
-use crate::plan::{self, Facts};
-use crate::{files, node_metadata};
+use super::node_metadata;
 
-/// In the environment of an `up` that nobody typed and that must not fail by an edit of the configuration.
-pub const STORED_SETTINGS: &str = "KEELSON_STORED_SETTINGS";
 const LARGEST_FILE: u64 = 4 << 20;
 
 #[derive(Args, Default)]
@@ -38,7 +36,7 @@ pub struct ComponentFlags {
     keeps_stored: bool,
 }
 
-fn component_flag(text: &str) -> std::result::Result<(String, String), String> {
+fn component_flag(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((component, flag)) if flag.starts_with("--") => Ok((component.to_owned(), flag.to_owned())),
         _ => Err("expected COMPONENT=--flag=value".to_owned()),
@@ -75,12 +73,8 @@ impl ComponentFlags {
         }
         cluster.extra_flags = combined(&configured, &given);
         let (labels, taints) = labels_and_taints(&config)?;
-        let digests = cluster
-            .extra_flags
-            .values()
-            .flatten()
-            .filter_map(|flag| Some((flag.clone(), digest(layout, flag)?)))
-            .collect();
+        let flags = cluster.extra_flags.values().flatten();
+        let digests = flags.filter_map(|flag| Some((flag.clone(), digest(layout, flag)?))).collect();
         let environment = proxy_environment(&config, cluster);
         cluster.settings =
             Some(Settings { file: config.named.clone(), given: given.clone(), digests, environment, labels, taints });
@@ -148,19 +142,15 @@ fn combined(configured: &Flags, given: &Flags) -> Flags {
 }
 
 fn help(cluster: &Cluster, component: &str) -> String {
-    let output = Command::new(program(&cluster.binaries, component)).arg("--help").output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+    machine::printed(&binary(&cluster.binaries, component), "--help")
 }
 
 /// Sections of components that a worker does not run are left out: one file may serve many machines.
 fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
     let mut flags = Flags::new();
     let agent = flags.entry("nodeagent".to_owned()).or_default();
-    agent.extend(
-        config
-            .of("registry-mirrors")
-            .map(|entry| format!("--registry-mirror={}={}", entry.name, entry.items().join(";"))),
-    );
+    let mirror = |entry: &Entry| format!("--registry-mirror={}={}", entry.name, entry.items().join(";"));
+    agent.extend(config.of("registry-mirrors").map(mirror));
     agent.extend(config.of("runtimes").map(|entry| format!("--runtime-handler={}", entry.runtime_handler())));
     for (key, flag) in [("insecure-registries", "insecure-registry"), ("node-taints", "register-with-taints")] {
         agent.extend(
@@ -212,12 +202,8 @@ fn proxy_environment(config: &Config, cluster: &Cluster) -> BTreeMap<String, Str
         .filter_map(|(variable, key)| Some((variable.to_owned(), get(key)?)))
         .collect();
     if !environment.is_empty() {
-        let own = format!(
-            "localhost,127.0.0.0/8,{},{},.svc,.{}",
-            cluster.ranges.pods,
-            cluster.ranges.services,
-            cluster.domain()
-        );
+        let (pods, services) = (cluster.ranges.pods, cluster.ranges.services);
+        let own = format!("localhost,127.0.0.0/8,{pods},{services},.svc,.{}", cluster.domain());
         environment
             .insert("NO_PROXY".to_owned(), [own].into_iter().chain(get("no-proxy")).collect::<Vec<_>>().join(","));
     }
@@ -245,18 +231,11 @@ fn with_absolute_path(flag: &str, base: &Path) -> String {
     }
 }
 
-/// Where the files that flags name are kept under their digests, for the way back from an edit that does not work.
-pub fn copies(layout: &Layout) -> PathBuf {
-    layout.configuration().join("last-good")
-}
-
 fn digest(layout: &Layout, flag: &str) -> Option<String> {
     let path = input(flag)?;
     let read = |file: &Path| {
-        file.metadata()
-            .ok()
-            .filter(|it| it.is_file() && it.len() <= LARGEST_FILE)
-            .and_then(|_| std::fs::read(file).ok())
+        file.metadata().ok().filter(|it| it.is_file() && it.len() <= LARGEST_FILE)?;
+        std::fs::read(file).ok()
     };
     if path.is_dir() {
         let contents: Vec<Vec<u8>> = files::entries(path).iter().filter_map(|file| read(file)).collect();
@@ -269,21 +248,20 @@ fn digest(layout: &Layout, flag: &str) -> Option<String> {
         return Some(digest);
     }
     // On a full disk the cluster starts without a copy.
-    let _ = files::directory(&copies(layout), 0o700)
-        .and_then(|()| files::write(&copies(layout).join(&digest), &content, 0o600));
+    let _ = files::directory(&layout.last_good(), 0o700)
+        .and_then(|()| files::write(&layout.last_good().join(&digest), &content, 0o600));
     Some(digest)
 }
 
 /// Lets each component parse its command line. Flags are stored with the cluster, so a wrong one would come back each time.
 pub fn validate(cluster: &Cluster, layout: &Layout, facts: &Facts) -> Result<()> {
     let processes = plan::possible_processes(cluster, layout, facts);
-    let is_installed = |component: &&String| kind(component) != "gateway" || crate::gateway::is_installed(cluster);
+    let is_installed = |component: &&String| kind(component) != "gateway" || gateway::is_installed(cluster);
     for component in cluster.extra_flags.keys().filter(is_installed) {
         for process in plan::named(&processes, component)? {
             // Arguments are read in their order, and what is wrong with one is said before the help that ends them.
-            let output =
-                Command::new(&process.program).args(&process.arguments).arg("--help").current_dir("/").output();
-            let output = output.map_err(|error| Error::file("run", &process.program, error))?;
+            let output = Command::new(&process.binary).args(&process.arguments).arg("--help").current_dir("/").output();
+            let output = output.map_err(|error| Error::file("run", &process.binary, error))?;
             if !output.status.success() {
                 let why = String::from_utf8_lossy(&output.stderr);
                 let why =
@@ -311,8 +289,9 @@ fn with_origin(error: Error, config: &Config) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use keelson_supervisor::cluster::Network;
+
     use super::*;
-    use crate::cluster::Network;
 
     #[test]
     fn the_file_and_the_command_line_make_one_list_of_flags() -> Result<()> {

@@ -1,14 +1,13 @@
 //! `keelson config`: the settings that are in force, and where each comes from.
 
 use clap::ValueEnum;
+use keelson_cli::{Result, output};
+use keelson_formats::family::Family;
+use keelson_supervisor::cluster::networking::DEFAULT_NODE_PORTS;
+use keelson_supervisor::cluster::{Cluster, Layout, Network, Networking, Part, PerFamily};
+use keelson_supervisor::machine;
 
 use super::file::{COMPONENTS, Config, Entry};
-use crate::cluster::{Cluster, Network};
-use crate::error::Result;
-use crate::families::{Family, PerFamily};
-use crate::layout::Layout;
-use crate::networking::{DEFAULT_NODE_PORTS, Networking, Part};
-use crate::{machine, output};
 
 /// Key, value in force, and the origin if the file does not say it.
 type Row = (String, String, &'static str);
@@ -18,11 +17,10 @@ pub fn show(layout: &Layout) -> Result<()> {
     let cluster = Cluster::load(layout)?;
     let config = Config::load(layout, None, cluster.as_ref())?;
     let rows = cluster.as_ref().map(in_force).unwrap_or_default();
-    let mut pending: Vec<(String, String, &Entry)> = config
-        .entries
-        .iter()
-        .flat_map(|entry| as_rows(entry).into_iter().map(move |(key, value)| (key, value, entry)))
-        .collect();
+    let mut pending: Vec<(String, String, &Entry)> = Vec::new();
+    for entry in &config.entries {
+        pending.extend(as_rows(entry).into_iter().map(|(key, value)| (key, value, entry)));
+    }
     let line = |key: &str, value: &str, origin: &str| format!("{key:<36} {:<32} {origin}", masked(key, value));
     let mut lines = vec![line("KEY", "VALUE", "FROM")];
     for (key, value, fallback) in &rows {

@@ -1,10 +1,9 @@
 //! Before a server becomes a member of the store, its API server's binary compares its encryption of Secrets with the cluster's.
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::plan::{self, Facts};
-use crate::{keys, pki};
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::plan::{self, Facts};
+use keelson_supervisor::{keys, pki};
 
 const FLAG: &str = "--compare-encryption";
 const SERVERS: &str = "--etcd-servers=";
@@ -15,8 +14,8 @@ pub async fn check(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<
     let processes = plan::processes(cluster, layout, facts);
     let server = plan::named(&processes, "apiserver")?[0];
     let run = async |arguments: &[String]| {
-        let output = tokio::process::Command::new(&server.program).args(arguments).current_dir("/").output().await;
-        output.map_err(|error| Error::file("run", &server.program, error))
+        let output = tokio::process::Command::new(&server.binary).args(arguments).current_dir("/").output().await;
+        output.map_err(|error| Error::file("run", &server.binary, error))
     };
     // `--binaries` may name an earlier release.
     if !String::from_utf8_lossy(&run(&["--help".to_owned()]).await?.stdout).contains(FLAG) {

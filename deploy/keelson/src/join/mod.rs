@@ -1,108 +1,195 @@
-//! How another machine becomes a node of the cluster.
-//!
-//! A token names the cluster's CA, so the machine knows whom it speaks to, and lets it ask once for an identity. It makes its key
-//! itself and sends a signing request: no key of a machine travels. A server also gets the keys that the cluster's servers share
-//! ([`shared`]). One line of JSON goes each way, over TLS.
-//!
-//! It is not gRPC over mutual TLS, because the machine has no identity yet and knows the CA only by its hash.
+//! `keelson join`: this machine becomes a worker or a server of a cluster that is elsewhere.
 
-mod asking;
+mod admission;
 mod encryption;
-mod joiner;
-mod line;
-mod listener;
-mod pinned;
-mod reach;
 mod returning;
-mod shared;
-mod token;
+pub mod token;
 
-use std::time::Duration;
+use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use clap::Args;
+use keelson_cli::{Error, Progress, Result, say};
+use keelson_supervisor::cluster::{self, Cluster, Joined, Layout, Mark, Network, PerFamily, any_node_name, servers};
+use keelson_supervisor::join::line::Token;
+use keelson_supervisor::join::shared;
+use keelson_supervisor::pki::{self, Pair, Pairs};
+use keelson_supervisor::plan::{self, Facts};
+use keelson_supervisor::processes::supervisor;
+use keelson_supervisor::store::records;
+use keelson_supervisor::{daemon, duplicate, files, incarnation, keys, machine};
 
-use crate::cluster::Member;
-use crate::incarnation::Signed;
-use crate::networking::Networking;
-use crate::ranges::Ranges;
-use crate::servers::Server;
+use crate::config::{self, ComponentFlags};
+use crate::host::slot;
+use crate::{store, up, upgrade};
+use admission::{Asked, Failure, ask};
+use returning::{Former, Return};
 
-pub use joiner::{Options, join};
-use line::Request;
-pub use listener::serve;
-pub use token::{TokenAction, act};
+#[derive(Args)]
+pub struct Options {
+    /// Address and port of a server, as `keelson token create` prints them
+    #[arg(value_name = "HOST:PORT")]
+    server: String,
 
-/// The version of the two messages.
-const PROTOCOL: u32 = 3;
-/// Longer than any message is.
-const LONGEST: u64 = 64 << 10;
-const TIMEOUT: Duration = Duration::from_secs(20);
+    /// What `keelson token create` printed
+    #[arg(long)]
+    token: Token,
 
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Reply {
-    Welcome(Box<Welcome>),
-    Refused {
-        why: String,
-        what_to_do: String,
-    },
-    /// Only to a machine that has named its cluster.
-    OtherCluster,
+    /// The node's name [default: the machine's host name]
+    #[arg(long, value_parser = cluster::any_node_name)]
+    name: Option<String>,
+
+    #[command(flatten)]
+    addresses: machine::Addresses,
+
+    #[command(flatten)]
+    flags: ComponentFlags,
+
+    /// Directory of the component binaries [default: where keelson itself lies]
+    #[arg(long, value_name = "DIR")]
+    binaries: Option<PathBuf>,
 }
 
-/// What a machine needs to know of its cluster.
-#[derive(Debug, Serialize, Deserialize)]
-struct Welcome {
-    /// In PEM, as the CA's.
-    certificate: String,
-    authority: String,
-    /// The gRPC listener of the API server.
-    api: String,
-    cluster_dns: std::net::IpAddr,
-    /// None: the usual one.
-    #[serde(default)]
-    cluster_domain: Option<String>,
-    #[serde(default)]
-    ranges: Ranges,
-    #[serde(default)]
-    networking: Networking,
-    /// The one that answers first.
-    #[serde(default)]
-    servers: Vec<Server>,
-    /// For the token of a server alone.
-    server: Option<ForServer>,
-    #[serde(default)]
-    cluster_id: Option<String>,
-    #[serde(default)]
-    incarnation: u64,
-    #[serde(default)]
-    statements: Vec<Signed>,
+pub async fn join(layout: &Layout, options: Options) -> Result<()> {
+    let binaries = machine::binaries(options.binaries.as_deref())?;
+    let mut progress = Progress::new(8);
+    let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
+    duplicate::check(layout, false).await?;
+    let _alone = files::lock(&layout.configuration())?;
+    let former = Cluster::load(layout)?
+        .map(|before| Former::read(layout, before, &options.server, &options.token))
+        .transpose()?;
+    let before = former.as_ref().map(|former| &former.cluster);
+    let name = match (&former, &options.name) {
+        (Some(former), given) => former.name(given.as_ref())?,
+        (None, Some(name)) => name.clone(),
+        (None, None) => own_name()?,
+    };
+    let reserved = slot::reserve(layout.root(), before.map(|cluster| cluster.slot))?;
+    let mut cluster =
+        before.cloned().unwrap_or_else(|| Cluster::new(reserved.slot, Network::Host, 1, 0, binaries.clone()));
+    cluster.binaries = binaries;
+    let asked = progress
+        .step("Asking the cluster", ask_for_admission(layout, &options, &name, &cluster, former.as_ref()))
+        .await?;
+    let is_new_member = matches!(&asked, Some((asked, Return::Anew)) if asked.welcome.server.is_some());
+    if let Some((asked, how)) = asked {
+        options.addresses.refuse_ranges(&asked.welcome.ranges, before.map(|before| before.ranges))?;
+        Mark::Joining.set(layout)?;
+        // It would go on writing the files of the cluster as it was.
+        supervisor::end(layout).await;
+        if let Some(before) = before.filter(|before| is_new_member && before.is_server()) {
+            daemon::stop(layout, before, &facts).await?;
+        }
+        take_identity(layout, &name, &asked)?;
+        if how == Return::Anew {
+            take_settings(&mut cluster, name, asked);
+            before.inspect(|before| cluster.rename_flags(before));
+        }
+    }
+    options.addresses.give(layout, &mut cluster)?;
+    options.flags.give(&mut cluster, layout, &facts)?;
+    for directory in [layout.state(), layout.logs(), layout.runtime()] {
+        files::directory(&directory, 0o755)?;
+    }
+    if is_new_member {
+        progress.left(7);
+        progress.step("Comparing the encryption of Secrets", encryption::check(layout, &cluster, &facts)).await?;
+        if let Some(aside) = store::set_aside(layout)? {
+            say!("The store that this machine had is set aside in {}. Its volumes and images stay.", aside.display());
+        }
+    }
+    before.into_iter().try_for_each(|before| config::drop_outdated_keys(layout, before, &cluster))?;
+    cluster.save(layout)?;
+    duplicate::note_hardware(layout);
+    Mark::Removed.clear(layout)?;
+    Mark::Joining.clear(layout)?;
+    drop(reserved);
+    if cluster.is_server() {
+        become_server(layout, &cluster, &facts, &mut progress).await?;
+    } else {
+        up::work(layout, &cluster, &mut progress).await?;
+    }
+    upgrade::remember(layout, &cluster)
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct ForServer {
-    keys: shared::Keys,
-    /// Of the store, as it is now.
-    members: Vec<Member>,
-    #[serde(default)]
-    tls_sans: Vec<String>,
-    #[serde(default)]
-    virtual_ip: Option<std::net::IpAddr>,
-    /// The machine's member is still in the store.
-    #[serde(default)]
-    has_member: bool,
+/// None: the machine goes on with what it has.
+async fn ask_for_admission(
+    layout: &Layout,
+    options: &Options,
+    name: &str,
+    cluster: &Cluster,
+    former: Option<&Former>,
+) -> Result<Option<(Asked, Return)>> {
+    let from = options.addresses.given()?.or(cluster.address.filter(|_| cluster.address_is_given).map(PerFamily::one));
+    let told = former.map(|former| former.told.clone());
+    match (ask(&options.server, &options.token, name, from, cluster.slot, told).await, former) {
+        (Ok(asked), None) => Ok(Some((asked, Return::Anew))),
+        (Ok(asked), Some(former)) => {
+            let how = former.decide(layout, &asked.welcome)?;
+            Ok((how != Return::Unchanged).then_some((asked, how)))
+        }
+        (Err(_), Some(former)) if former.can_do_without_asking() => Ok(None),
+        (Err(Failure::OtherCluster(error)), Some(former)) => {
+            Err(former.of_another_cluster(layout).quoting(&error.to_string()))
+        }
+        (Err(Failure::OtherCluster(error) | Failure::Other(error)), _) => Err(error),
+    }
 }
 
-async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> std::io::Result<()> {
-    let mut line = serde_json::to_vec(message)?;
-    line.push(b'\n');
-    stream.write_all(&line).await?;
-    stream.flush().await
+/// Keeps the certificates, keys and servers that the cluster has sent, in place of any that the machine had.
+fn take_identity(layout: &Layout, node: &str, Asked { key, welcome, .. }: &Asked) -> Result<()> {
+    files::directory(&layout.pki(), 0o700)?;
+    match &welcome.server {
+        Some(server) => shared::take_over(layout, &server.keys, &welcome.authority)?,
+        None => files::write(&layout.pki_file("ca", "crt"), welcome.authority.as_bytes(), 0o644)?,
+    }
+    Pairs::lock(layout)?.write(node, &Pair { certificate: welcome.certificate.clone(), key: key.clone() })?;
+    // Without these a server signs all its certificates anew: the earlier ones may have been revoked.
+    let subjects =
+        files::entries(&layout.pki()).into_iter().filter(|file| file.extension().is_some_and(|it| it == "subject"));
+    subjects.chain([layout.configuration().join("tokens")]).try_for_each(|path| files::remove(&path))?;
+    incarnation::forget(layout)?;
+    // The token vouches for them.
+    incarnation::append(layout, welcome.statements.clone())?;
+    incarnation::Contacts::change(layout, |contacts| contacts.cluster_id.clone_from(&welcome.cluster_id))?;
+    servers::replace(layout, &welcome.servers, welcome.incarnation)
 }
 
-async fn receive<T: for<'de> Deserialize<'de>>(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<T> {
-    let mut line = Vec::new();
-    BufReader::new(stream.take(LONGEST)).read_until(b'\n', &mut line).await?;
-    Ok(serde_json::from_slice(&line)?)
+fn take_settings(cluster: &mut Cluster, node: String, Asked { address, welcome, .. }: Asked) {
+    (cluster.address, cluster.node_name) = (Some(address), None);
+    cluster.cluster_dns = Some(welcome.cluster_dns);
+    cluster.ranges = welcome.ranges;
+    cluster.networking = welcome.networking;
+    cluster.cluster_domain = welcome.cluster_domain;
+    let mut members = None;
+    if let Some(server) = welcome.server {
+        (cluster.members, cluster.founders, cluster.open_store) = (1, Some(0), true);
+        (cluster.tls_sans, cluster.virtual_ip) = (server.tls_sans, server.virtual_ip);
+        (cluster.incarnation, cluster.recovering, cluster.recovering_store) = (welcome.incarnation, None, None);
+        members = Some(server.members);
+    }
+    cluster.joined = Some(Joined { node, api: welcome.api, members });
+}
+
+async fn become_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
+    progress.left(6);
+    // A rotation waits only for servers with a member of the store, and one may have run since this machine was sent the keys.
+    if !records::has_data(layout, cluster) {
+        pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
+        keys::follow(layout, cluster).await?;
+    }
+    up::serve(layout, cluster, facts, progress).await?;
+    say!("\nThis machine is the server {} of the cluster.", cluster.node_names().join(", "));
+    if let Some(advice) = store::advice(store::voters(layout).await?) {
+        say!("{advice}");
+    }
+    say!("Next:\n");
+    up::next_commands(layout, cluster)
+}
+
+fn own_name() -> Result<String> {
+    let name = nix::unistd::gethostname().map_err(|error| Error::tried("read the machine's name", error))?;
+    let name = name.to_string_lossy().to_ascii_lowercase();
+    any_node_name(&name)
+        .map_err(|why| Error::new(format!("{name:?} cannot be a node's name: {why}")).hint("give one: --name"))
 }

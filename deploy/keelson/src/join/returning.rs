@@ -3,15 +3,14 @@
 
 use std::net::SocketAddr;
 
-use super::line::{Returning, Token};
-use super::{Welcome, pinned};
-use crate::cluster::{Cluster, Network};
-use crate::error::{Error, Result};
-use crate::incarnation::{self, Contacts, Signed};
-use crate::layout::Layout;
-use crate::servers::{self, Server};
-use crate::standing::Mark;
-use crate::{files, store};
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::{Cluster, Layout, Mark, Network, Server, servers};
+use keelson_supervisor::files;
+use keelson_supervisor::incarnation::{self, Contacts, Signed};
+use keelson_supervisor::join::line::{Returning, Token};
+use keelson_supervisor::join::pinned;
+use keelson_supervisor::join::protocol::Welcome;
+use keelson_supervisor::store::records;
 
 /// The machine as it is before the join.
 pub struct Former {
@@ -52,7 +51,7 @@ impl Former {
         let told = Returning {
             cluster_id: cluster_id.clone().filter(|_| !knows_address),
             incarnation: cluster.incarnation,
-            members: store::member_ids(layout, &cluster),
+            members: records::member_ids(layout, &cluster),
         };
         let former = Former {
             told,
@@ -65,11 +64,8 @@ impl Former {
             cluster,
         };
         let may_belong = former.trusts_token || former.knows_address || former.cluster_id.is_some();
-        if may_belong && former.cluster.network == Network::Host {
-            Ok(former)
-        } else {
-            Err(former.of_another_cluster(layout))
-        }
+        let may_return = may_belong && former.cluster.network == Network::Host;
+        if may_return { Ok(former) } else { Err(former.of_another_cluster(layout)) }
     }
 
     /// It keeps its name, by which its volumes are found. A restored server may have taken that of a superseded one.

@@ -1,19 +1,19 @@
-//! Tokens: made by an administrator, kept as a hash, good for a while.
+//! `keelson token`: creates, lists and revokes the tokens with which machines join.
 
-use std::fmt;
-use std::path::PathBuf;
-
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
 use jiff::{SignedDuration, Timestamp};
-use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use keelson_cli::{Error, Result, output};
+use keelson_supervisor::cluster::{Cluster, Layout, Network};
+use keelson_supervisor::incarnation::superseded;
+use keelson_supervisor::join::line::{ID, SECRET, Token};
+use keelson_supervisor::join::pinned::{self, fingerprint};
+use keelson_supervisor::join::protocol;
+use keelson_supervisor::join::token::{Kept, Role, directory, hash, kept};
+use keelson_supervisor::processes::supervisor;
+use keelson_supervisor::{files, machine, plan};
 
-use super::line::{ID, SECRET, Token};
-use super::pinned::fingerprint;
-use crate::cluster::{Cluster, Network};
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::{machine, output, plan, supervisor, up};
+use crate::backup::trial;
+use crate::up;
 
 const LONGEST: SignedDuration = SignedDuration::from_hours(24 * 365);
 
@@ -37,26 +37,7 @@ pub enum TokenAction {
     },
 }
 
-/// What a machine may join as.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "camelCase")]
-pub enum Role {
-    #[default]
-    Worker,
-    /// It gets the cluster's own keys.
-    Server,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.pad(match self {
-            Role::Worker => "worker",
-            Role::Server => "server",
-        })
-    }
-}
-
-fn time_to_live(text: &str) -> std::result::Result<SignedDuration, String> {
+fn time_to_live(text: &str) -> Result<SignedDuration, String> {
     match text.parse::<SignedDuration>() {
         Ok(time) if time > SignedDuration::ZERO && time <= LONGEST => Ok(time),
         Ok(_) => Err("a token is valid for a year at most".to_owned()),
@@ -64,65 +45,12 @@ fn time_to_live(text: &str) -> std::result::Result<SignedDuration, String> {
     }
 }
 
-/// What is kept of it.
-#[derive(Debug, Serialize, Deserialize)]
-struct Kept {
-    secret_hash: String,
-    /// Unix seconds.
-    expires: i64,
-    #[serde(default)]
-    role: Role,
-}
-
-fn hash(secret: &str) -> String {
-    hex::encode(Sha256::digest(secret))
-}
-
-fn directory(layout: &Layout) -> PathBuf {
-    layout.configuration().join("tokens")
-}
-
-/// The tokens that are valid now, each with its end. Those that are not any more are removed.
-fn kept(layout: &Layout) -> Vec<(String, Kept)> {
-    let mut found = Vec::new();
-    for id in crate::files::names(&directory(layout)) {
-        let path = directory(layout).join(&id);
-        let Some(kept) = keelson_files::read(&path).ok().and_then(|text| serde_json::from_slice::<Kept>(&text).ok())
-        else {
-            continue;
-        };
-        if kept.expires > Timestamp::now().as_second() {
-            found.push((id, kept));
-        } else if let Err(error) = crate::files::remove(&path) {
-            tracing::warn!(%error, "an old token stays");
-        }
-    }
-    found.sort_by_key(|(_, kept)| kept.expires);
-    found
-}
-
-/// Until when there is a token that is valid. None: there is none.
-pub fn last_end(layout: &Layout) -> Option<Timestamp> {
-    kept(layout).last().and_then(|(_, kept)| Timestamp::from_second(kept.expires).ok())
-}
-
-/// What a machine with this token may become, if the token is valid.
-pub fn role(layout: &Layout, id: &str, secret: &str) -> Option<Role> {
-    let hash = hash(secret);
-    let found = kept(layout).into_iter().find(|(known, kept)| known == id && kept.secret_hash == hash);
-    found.map(|(_, kept)| kept.role)
-}
-
 pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
     machine::need_root()?;
-    let cluster = Cluster::load(layout)?.ok_or_else(|| {
-        Error::new(format!("there is no cluster below {}", layout.root().display())).hint("make one with `keelson up`")
-    })?;
-    if !cluster.is_server() {
-        return Err(Error::new("this machine is a worker").hint("make tokens on a server of the cluster"));
-    }
-    crate::trial::refuse(&cluster)?;
-    crate::superseded::refuse(layout, &cluster)?;
+    let cluster = Cluster::demand(layout)?;
+    cluster.require_server("make tokens on a server of the cluster")?;
+    trial::refuse(&cluster)?;
+    superseded::refuse(layout, &cluster)?;
     match action {
         TokenAction::Create { role, ttl } => create(layout, role, ttl).await,
         TokenAction::List => {
@@ -138,14 +66,14 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
             if !kept(layout).iter().any(|(known, _)| *known == id) {
                 return Err(Error::new(format!("there is no token {id}")).hint("see `keelson token list`"));
             }
-            crate::files::remove(&directory(layout).join(&id))?;
+            files::remove(&directory(layout).join(&id))?;
             output::show(&format!("Token {id} is revoked.\n"))
         }
     }
 }
 
 async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> {
-    let _alone = crate::files::lock(&layout.configuration())?;
+    let _alone = files::lock(&layout.configuration())?;
     let mut cluster = Cluster::load(layout)?.ok_or_else(|| Error::new("the cluster was removed just now"))?;
     if cluster.network == Network::Namespaces {
         return Err(Error::new(
@@ -162,14 +90,14 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
     }
     let file = layout.pki_file("ca", "crt");
     let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
-    let authority = super::pinned::certificate(&authority)?;
+    let authority = pinned::certificate(&authority)?;
     let random = |bytes: usize| hex::encode((0..bytes).map(|_| rand::random::<u8>()).collect::<Vec<_>>());
     let token = Token { id: random(ID), secret: random(SECRET), authority: fingerprint(&authority) };
     let end = Timestamp::now() + ttl;
     let kept = Kept { secret_hash: hash(&token.secret), expires: end.as_second(), role };
     let text = serde_json::to_vec(&kept).expect("a token is always JSON");
-    crate::files::directory(&directory(layout), 0o700)?;
-    crate::files::write(&directory(layout).join(&token.id), &text, 0o600)?;
+    files::directory(&directory(layout), 0o700)?;
+    files::write(&directory(layout).join(&token.id), &text, 0o600)?;
     // It opens the port for as long as there are tokens.
     supervisor::start(layout)?;
     let address = std::net::SocketAddr::new(plan::api_address(&cluster, &machine::facts()), cluster.ports().join);
@@ -179,7 +107,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    if tokio::time::timeout(super::TIMEOUT.min(ttl.unsigned_abs()), open).await.is_err() {
+    if tokio::time::timeout(protocol::TIMEOUT.min(ttl.unsigned_abs()), open).await.is_err() {
         let log = layout.log(supervisor::NAME);
         output::warn(format_args!("Port {} is not open yet: check {}", address.port(), log.display()));
     }
@@ -197,23 +125,7 @@ async fn create(layout: &Layout, role: Role, ttl: SignedDuration) -> Result<()> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::AUTHORITY;
     use super::*;
-
-    #[test]
-    fn a_token_is_whole_or_refused() {
-        let text = format!("{}.{}.{}", "0a".repeat(ID), "1b".repeat(SECRET), "2c".repeat(AUTHORITY));
-        assert_eq!(text.parse::<Token>().expect("whole").to_string(), text);
-        for wrong in ["", "a.b.c", &text[..text.len() - 1], &format!("{text}.x")] {
-            assert!(wrong.parse::<Token>().is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn a_token_from_before_there_were_roles_is_a_workers() {
-        let kept: Kept = serde_json::from_str(r#"{"secret_hash":"","expires":1}"#).expect("readable");
-        assert_eq!(kept.role, Role::Worker);
-    }
 
     #[test]
     fn times_have_a_bound() {

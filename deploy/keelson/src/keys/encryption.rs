@@ -1,13 +1,11 @@
 //! Turning the encryption of Secrets on, and rotating its key: the same steps, each of which may be cut short.
 
-use super::agreed::Agreed;
-use super::keyring::Encryption;
-use super::{rollout, secrets};
-use crate::backup;
-use crate::error::{Error, Result};
-use crate::output::say;
-use crate::progress::Progress;
-use crate::store::{self, Access, Endpoints};
+use keelson_cli::{Error, Progress, Result, say};
+use keelson_supervisor::keys::{Agreed, Encryption};
+use keelson_supervisor::store::Access;
+
+use super::{erasure, rollout, secrets};
+use crate::store;
 
 pub async fn turn_on(agreed: &mut Agreed<'_>) -> Result<()> {
     // A store snapshot that was restored may have brought plain Secrets back.
@@ -52,7 +50,7 @@ async fn run(agreed: &mut Agreed<'_>) -> Result<()> {
             Encryption::Rewritten { .. } => {
                 let erased = async {
                     everywhere().await?;
-                    store::erase_history(&Access::new(layout, Endpoints::default())?).await
+                    store::erase_history(&Access::own(layout)?).await
                 };
                 progress.step("Erasing earlier copies from the store's files", erased).await?;
             }
@@ -61,7 +59,7 @@ async fn run(agreed: &mut Agreed<'_>) -> Result<()> {
         if let Encryption::On { current } = &agreed.keyring.encryption {
             let key = current.prefix();
             let remaining =
-                progress.step("Replacing the local backups", backup::erase_other_keys(layout, &key)).await?;
+                progress.step("Replacing the local backups", erasure::erase_other_keys(layout, &key)).await?;
             say!("\nAll Secrets are encrypted with the key {}. Take a new backup.", current.name);
             say!(
                 "Earlier backups and store snapshots still hold the Secrets as they were. That includes the backup of"

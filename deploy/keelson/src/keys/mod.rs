@@ -1,29 +1,17 @@
-//! `keelson keys`: the key that encrypts Secrets at rest, and the key that signs service account tokens.
+//! `keelson keys`: changes the keyring step by step, and waits for every API server in between ([`rollout`]).
 //!
-//! Both are in one [`keyring`], from which each server writes its API server's files ([`local`]). A command changes it step by
-//! step ([`agreed`]) and waits for every API server in between ([`rollout`]). The keyring says which step comes next, so a command
-//! that was cut short goes on when it is run again, on any server.
-//!
-//! Servers agree through a sealed key of the store, because each must be able to read a key before any writes with it.
+//! The keyring says which step comes next, so a command that was cut short goes on when it is run again, on any server.
 
-mod agreed;
 mod encryption;
-mod keyring;
-mod local;
+mod erasure;
 mod rollout;
 mod secrets;
 mod signing;
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::{files, machine};
-use agreed::Agreed;
-
-pub use agreed::follow;
-pub use local::{FILE as KEYRING, ensure, load, sealing_secret, users_configuration, verify};
-pub use secrets::{PREFIX as SECRETS, prefix_of};
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::keys::{Agreed, follow, load, users_configuration};
+use keelson_supervisor::{files, machine};
 
 #[derive(clap::Subcommand)]
 pub enum Action {
@@ -53,9 +41,7 @@ pub enum Key {
 pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::demand(layout)?;
-    if !cluster.is_server() {
-        return Err(Error::new("this machine is a worker").hint("run the command on a server of the cluster"));
-    }
+    cluster.require_server("run the command on a server of the cluster")?;
     let Some(action) = action else { return show(layout, &cluster).await };
     if let (Action::Encrypt | Action::Rotate { key: Key::Encryption }, Some(file)) =
         (&action, users_configuration(&cluster))

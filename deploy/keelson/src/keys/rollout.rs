@@ -4,20 +4,17 @@
 //! are asked themselves: a file on a server's disk does not show that its API server has read it.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keelson_process::identity::TlsFiles;
+use keelson_cli::{Error, Result, retry};
+use keelson_supervisor::cluster::{Layout, Server};
+use keelson_supervisor::keys::{Encryption, Signing};
+use keelson_supervisor::store::Access;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use x509_parser::pem::Pem;
-
-use super::keyring::{Encryption, Signing};
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::servers::Server;
-use crate::store::{Access, Endpoints};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,26 +39,19 @@ pub async fn until_all_sign_as(layout: &Layout, signing: &Signing) -> Result<()>
 
 /// The `kid` of each public key in a PEM text.
 pub fn key_ids(public_keys: &str) -> Vec<String> {
-    let blocks = Pem::iter_from_buffer(public_keys.as_bytes()).map_while(std::result::Result::ok);
+    let blocks = Pem::iter_from_buffer(public_keys.as_bytes()).map_while(Result::ok);
     blocks.map(|block| URL_SAFE_NO_PAD.encode(Sha256::digest(block.contents))).collect()
 }
 
 async fn until_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> Result<()> {
-    let started = Instant::now();
-    loop {
-        let Err(why) = check_all(layout, path, is_wanted).await else { return Ok(()) };
-        if started.elapsed() > TIMEOUT {
-            return Err(Error::new(why).hint(
-                "start that server, run `keelson upgrade` on it, or remove it with `keelson node remove`; \
-                 then run this command again, which goes on where it stopped",
-            ));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let checked = retry(TIMEOUT, POLL_INTERVAL, async || check_all(layout, path, is_wanted).await).await;
+    let hint = "start that server, run `keelson upgrade` on it, or remove it with `keelson node remove`; \
+                then run this command again, which goes on where it stopped";
+    checked.map_err(|why| Error::new(why).hint(hint))
 }
 
-async fn check_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> std::result::Result<(), String> {
-    let members = async { Access::new(layout, Endpoints::default())?.members_now().await };
+async fn check_all(layout: &Layout, path: &str, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), String> {
+    let members = async { Access::own(layout)?.members_now().await };
     let mut checked = Vec::new();
     for member in members.await.map_err(|error| error.to_string())? {
         let server = member.peer_ur_ls.first().and_then(|url| api_server_beside(url));
@@ -85,13 +75,8 @@ fn api_server_beside(peer_url: &str) -> Option<SocketAddr> {
     Some(SocketAddr::new(peer.ip(), ports.api))
 }
 
-async fn get(
-    layout: &Layout,
-    server: SocketAddr,
-    path: &str,
-) -> std::result::Result<String, keelson_process::BoxError> {
-    let file = |name, extension| layout.pki_file(name, extension);
-    let tls = TlsFiles::new(file("ca", "crt"), file("operator", "crt"), file("operator", "key")).client_config()?;
+async fn get(layout: &Layout, server: SocketAddr, path: &str) -> Result<String, keelson_process::BoxError> {
+    let tls = layout.identity("operator").client_config()?;
     let client = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT);
     let request =
         client.resolve("kubernetes", server).build()?.get(format!("https://kubernetes:{}{path}", server.port()));

@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Secret;
+use keelson_cli::{Error, Result, in_time};
 use keelson_client::Patch;
-use keelson_wire::etcdserverpb::{RangeRequest, kv_client::KvClient};
+use keelson_supervisor::api;
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::keys::{EncryptionKey, SECRETS, prefix_of};
+use keelson_supervisor::store::Access;
+use keelson_wire::etcdserverpb::RangeRequest;
+use keelson_wire::etcdserverpb::kv_client::KvClient;
 
-use super::keyring::EncryptionKey;
-use crate::api;
-use crate::error::{Error, Result, in_time};
-use crate::layout::Layout;
-use crate::store::{Access, Endpoints};
-
-pub const PREFIX: &str = "/registry/secrets/";
 /// '0' is the character after '/'.
-const PREFIX_END: &str = "/registry/secrets0";
+const SECRETS_END: &str = "/registry/secrets0";
 const PAGE: i64 = 64;
 const PAGE_BYTES: usize = 256 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,15 +25,15 @@ const PASSES: usize = 3;
 
 /// `namespace/name` of every Secret, by the prefix of its stored value. That of plain ones is empty.
 pub async fn by_prefix(layout: &Layout) -> Result<BTreeMap<String, Vec<String>>> {
-    let channel = Access::new(layout, Endpoints::default())?.any().await?;
+    let channel = Access::own(layout)?.any().await?;
     let mut store = KvClient::new(channel).max_decoding_message_size(PAGE_BYTES);
-    let (mut found, mut start) = (BTreeMap::<String, Vec<String>>::new(), PREFIX.as_bytes().to_vec());
+    let (mut found, mut start) = (BTreeMap::<String, Vec<String>>::new(), SECRETS.as_bytes().to_vec());
     loop {
         let key = start.clone().into();
-        let request = RangeRequest { key, range_end: PREFIX_END.into(), limit: PAGE, ..RangeRequest::default() };
+        let request = RangeRequest { key, range_end: SECRETS_END.into(), limit: PAGE, ..RangeRequest::default() };
         let page = in_time("read the Secrets in the store", TIMEOUT, store.range(request)).await?.into_inner();
         for pair in page.kvs {
-            let name = String::from_utf8_lossy(&pair.key[PREFIX.len()..]).into_owned();
+            let name = String::from_utf8_lossy(&pair.key[SECRETS.len()..]).into_owned();
             found.entry(prefix_of(&pair.value)).or_default().push(name);
             start = [&pair.key[..], &[0]].concat();
         }
@@ -42,12 +41,6 @@ pub async fn by_prefix(layout: &Layout) -> Result<BTreeMap<String, Vec<String>>>
             return Ok(found);
         }
     }
-}
-
-/// `k8s:enc:PROVIDER:VERSION:NAME:`
-pub fn prefix_of(value: &[u8]) -> String {
-    let parts = value.split_inclusive(|byte| *byte == b':').take(if value.starts_with(b"k8s:enc:") { 5 } else { 0 });
-    parts.map(|part| part.escape_ascii().to_string()).collect()
 }
 
 /// Returns when the store shows every Secret under this key. Every API server must write with it already.

@@ -1,13 +1,10 @@
 //! Rotating the key that signs service account tokens, and retiring the keys before it.
 
 use jiff::Timestamp;
+use keelson_cli::{Error, Progress, Result, say};
+use keelson_supervisor::keys::{self, Agreed, Signing, SigningKey};
 
-use super::agreed::Agreed;
-use super::keyring::{Signing, SigningKey};
-use super::{local, rollout};
-use crate::error::{Error, Result};
-use crate::output::say;
-use crate::progress::Progress;
+use super::rollout;
 
 /// The lifetime of a pod's token, unless the pod asks for another. Its node replaces it before that.
 const POD_TOKEN_SECONDS: i64 = 3607;
@@ -17,7 +14,7 @@ const MAX_FORMER_KEYS: usize = 100;
 pub async fn rotate(agreed: &mut Agreed<'_>) -> Result<()> {
     let mut signing = match agreed.keyring.signing.clone() {
         Some(signing) => signing,
-        None => Signing::first(local::sealing_secret(agreed.layout)?)?,
+        None => Signing::first(keys::sealing_secret(agreed.layout)?)?,
     };
     if signing.former.len() >= MAX_FORMER_KEYS {
         return Err(Error::new(format!("{MAX_FORMER_KEYS} earlier signing keys still verify tokens"))

@@ -4,12 +4,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use keelson_cli::{Error, Result, say};
 use keelson_client::{Client, DeleteOptions, ListOptions, PartialObject, Patch, Resource};
 use keelson_objects::surge;
 use serde_json::{Value, json};
-
-use crate::error::{Error, Result};
-use crate::output::say;
 
 const PAUSE: Duration = Duration::from_millis(500);
 const UNFINISHED: &str = ",status.phase!=Succeeded,status.phase!=Failed";
@@ -96,11 +94,8 @@ pub async fn command(client: &Client, options: &Options) -> Result<()> {
     }
     let unmanaged = unmanaged(client, name).await?;
     if !unmanaged.is_empty() && !options.force {
-        return Err(Error::new(format!(
-            "nothing was changed, because no controller would replace {}",
-            unmanaged.join(", ")
-        ))
-        .hint("delete them first, or give them up with --force"));
+        let what = format!("nothing was changed, because no controller would replace {}", unmanaged.join(", "));
+        return Err(Error::new(what).hint("delete them first, or give them up with --force"));
     }
     let cordon = Patch::Merge(json!({ "spec": { "unschedulable": true } }));
     nodes.patch(name, &cordon).await.map_err(|error| Error::tried("cordon the node", error))?;
@@ -139,11 +134,7 @@ pub async fn drain(client: &Client, node: &str, means: Means, seconds: u32, repo
 }
 
 /// Returns the pod's state, or why it ends without a replacement.
-async fn send_away(
-    client: &Client,
-    pod: &Resident,
-    means: Means,
-) -> std::result::Result<String, keelson_client::Error> {
+async fn send_away(client: &Client, pod: &Resident, means: Means) -> Result<String, keelson_client::Error> {
     const ENDING: &str = "ending";
     let pods = client.namespaced::<Pod>(&pod.namespace);
     if pod.is_leaving {
@@ -169,7 +160,7 @@ pub async fn delete_all(client: &Client, node: &str) -> Result<()> {
     Ok(())
 }
 
-pub fn unless_gone(what: &str, outcome: std::result::Result<(), keelson_client::Error>) -> Result<()> {
+pub fn unless_gone(what: &str, outcome: Result<(), keelson_client::Error>) -> Result<()> {
     match outcome {
         Err(error) if !error.is_not_found() => Err(Error::tried(what, error).hint("type the command again")),
         _ => Ok(()),

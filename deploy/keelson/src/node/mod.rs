@@ -10,20 +10,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Error, Progress, Result, in_time, retry, say};
 use keelson_client::{Client, DeleteOptions, Patch};
-use keelson_process::terminal::quoted;
+use keelson_formats::terminal::quoted;
+use keelson_supervisor::cluster::{self, Cluster, Layout, REMOVED};
+use keelson_supervisor::store::{Access, Report};
+use keelson_supervisor::{api, machine};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result, in_time};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::progress::Progress;
-use crate::standing::REMOVED;
-use crate::store::{self, Access, Report};
-use crate::{api, certs, machine};
+use crate::backup::trial;
+use crate::{certs, store};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const REACH: Duration = Duration::from_secs(3);
@@ -52,10 +50,8 @@ pub struct Removal {
 pub async fn act(layout: &Layout, action: Action) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::demand(layout)?;
-    if !cluster.is_server() {
-        return Err(Error::new("this machine is a worker").hint("type the command on a server"));
-    }
-    crate::trial::refuse(&cluster)?;
+    cluster.require_server("type the command on a server")?;
+    trial::refuse(&cluster)?;
     match action {
         Action::Drain(options) => drain::command(&api::client(layout)?, &options).await,
         Action::Remove(removal) => remove(layout, &cluster, removal).await,
@@ -64,7 +60,7 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
 
 async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<()> {
     let name = &removal.name;
-    let access = Access::new(layout, store::Endpoints::default())?;
+    let access = Access::own(layout)?;
     let (leaving, staying): (Vec<_>, Vec<_>) =
         access.reports().await.into_iter().partition(|report| is_of(report, name));
     quorum::check(name, &leaving, &staying)?;
@@ -86,7 +82,7 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     if let Some(advice) = store::advice(voters).filter(|_| !leaving.is_empty()) {
         say!("Without {name}: {advice}");
     }
-    let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(agent_address);
+    let agent = node.as_ref().filter(|node| api::is_ready(node)).and_then(api::agent_address);
     let runs = is_open(agent).await;
     if !runs {
         say!("{name} does not respond, so its pods are deleted without waiting for their end.");
@@ -116,12 +112,7 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
 
 /// A machine that joined has a member of its own name. The first machine is `node-1`, with `member-1` and so on.
 fn is_of(report: &Report, node: &str) -> bool {
-    report.member.name == node || (node == "node-1" && crate::cluster::is_founders_name(&report.member.name))
-}
-
-fn agent_address(node: &Node) -> Option<SocketAddr> {
-    let port = node.status.as_ref()?.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port;
-    Some(SocketAddr::new(api::address(node)?, u16::try_from(port).ok()?))
+    report.member.name == node || (node == "node-1" && cluster::is_founders_name(&report.member.name))
 }
 
 async fn is_open(address: Option<SocketAddr>) -> bool {
@@ -145,17 +136,13 @@ async fn remove_members(access: &Access, name: &str) -> Result<()> {
     }
     leaving.sort_by_key(|report| report.status.is_ok());
     for report in leaving {
-        let started = std::time::Instant::now();
+        let id = report.member.id;
         // During an election a change is refused, or its response is lost.
-        while let Err(error) = in_time("change the store", TIMEOUT, store::remove(access, report.member.id)).await {
-            if access.members_now().await.is_ok_and(|all| all.iter().all(|member| member.id != report.member.id)) {
-                break;
-            }
-            if started.elapsed() > TIMEOUT {
-                return Err(error);
-            }
-            sleep(PAUSE).await;
-        }
+        let remove = async || match in_time("change the store", TIMEOUT, store::remove(access, id)).await {
+            Err(_) if access.members_now().await.is_ok_and(|all| all.iter().all(|member| member.id != id)) => Ok(()),
+            removed => removed,
+        };
+        retry(TIMEOUT, PAUSE, remove).await?;
     }
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Whether the store lives through the removal of a machine's members.
 
-use crate::error::{Error, Result};
-use crate::store::{Report, without_quorum};
+use keelson_cli::{Error, Result};
+use keelson_supervisor::store::Report;
+
+use crate::store::without_quorum;
 
 pub fn check(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
     let votes = |report: &&Report| !report.member.is_learner;
@@ -32,7 +34,7 @@ mod tests {
 
     use super::*;
 
-    /// `+` answers, `-` does not, `l` is a learner.
+    /// `+` responds, `-` does not, `l` is a learner.
     fn reports(signs: &str) -> Vec<Report> {
         let report = |sign| Report {
             member: Member { is_learner: sign == 'l', ..Member::default() },

@@ -1,121 +1,68 @@
-//! The REST API of any cluster, with the rights of a kubeconfig. It needs neither root nor a cluster on this machine.
-//!
-//! What a response holds is other people's text: print it through [`crate::output`].
+//! The commands that work from a kubeconfig, with what only this machine can add to them.
 
-mod credentials;
-mod discovery;
-mod kubeconfig;
-mod options;
+mod support;
+mod target;
+mod trace;
 
-use std::sync::Mutex;
-use std::time::Duration;
-
-use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Method, Response, StatusCode, Url};
-use serde::de::DeserializeOwned;
+use keelson_cli::explain::why;
+use keelson_cli::{Result, output};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::store::records;
+use keelson_supervisor::{duplicate, runtime};
 use serde_json::Value;
 
-pub use discovery::split_object;
-pub use options::Options;
+use crate::backup::trial;
+use crate::host::integrity;
+use crate::status::damaged_store;
+use crate::status::standing::refuse_stopped;
 
-use crate::error::{Error, Result, in_time};
-use credentials::Session;
-use kubeconfig::Context;
+pub use support::support;
+pub use target::Target;
+pub use trace::trace_here;
 
-/// A little longer than the API server's own, whose error says more.
-const TIMEOUT: Duration = Duration::from_secs(70);
-const KEELSON_API: &str = "/keelson/v1/";
-
-pub struct Remote {
-    context: Context,
-    /// Replaced when the server no longer takes its credentials.
-    session: Mutex<Session>,
-    /// From `--namespace`, else from the kubeconfig's context, else `default`.
-    pub namespace: String,
+pub async fn why(target: &Target, options: &why::Options) -> Result<()> {
+    explain(target, why_with_notes(target, options).await)
 }
 
-/// The path of a route of Keelson's own API, with its query.
-pub fn keelson_path(route: &str, query: &[(&str, &str)]) -> String {
-    let mut url = Url::parse("https://server").expect("a constant URL");
-    url.query_pairs_mut().extend_pairs(query.iter().filter(|(_, value)| !value.is_empty()));
-    format!("{KEELSON_API}{route}?{}", url.query().unwrap_or_default())
-}
-
-impl Remote {
-    /// Reads the kubeconfig and runs its credential plugin, if it has one. Nothing is sent yet.
-    pub async fn connect(options: &Options) -> Result<Remote> {
-        let mut context = Context::read(&options.kubeconfigs()?, options.context.as_deref())?;
-        if let Some(user) = &options.as_user {
-            context.user["as"] = user.as_str().into();
-            context.user["as-groups"] = options.as_groups.clone().into();
+async fn why_with_notes(target: &Target, options: &why::Options) -> Result<()> {
+    let own = own_cluster(target);
+    let mut report = match (why::fetch(&target.remote(), options).await, &own) {
+        (Ok(report), _) => report,
+        (Err(error), None) => return Err(error),
+        // An API server whose store does not start cannot say so.
+        (Err(error), Some((layout, cluster))) => {
+            return Err(damaged_store::failure(layout, cluster).await.unwrap_or(error));
         }
-        let session = Mutex::new(Session::open(&context).await?);
-        let namespace = options.namespace.clone().or(context.namespace.clone()).unwrap_or_else(|| "default".to_owned());
-        Ok(Remote { context, session, namespace })
+    };
+    if let (Some((layout, cluster)), None, Some(notes)) = (own, &options.object, report["notes"].as_array_mut()) {
+        let problems = [records::problems(&layout, &cluster), integrity::problems(&layout, &cluster)];
+        let problems = problems.into_iter().chain([runtime::problems(&layout, &cluster)]);
+        let problems = problems.flatten().map(|problem| format!("On this machine, {problem}."));
+        notes.extend(problems.chain(records::notes(&layout, &cluster)).map(Value::from));
     }
-
-    /// One request, whatever its status. `path` has its query. The response's body has no timeout, so it may be a watch.
-    pub async fn send(&self, method: Method, path: &str, headers: HeaderMap, body: Vec<u8>) -> Result<Response> {
-        let what = format!("reach {}", self.context.server());
-        let attempt = async |session: Session| {
-            let request = session.request(method.clone(), path).headers(headers.clone()).body(body.clone());
-            in_time(&what, TIMEOUT, async { request.send().await.map_err(|error| with_causes(&error)) }).await
-        };
-        let session = self.session.lock().expect("nothing panics under the lock").clone();
-        let response = attempt(session).await?;
-        if response.status() != StatusCode::UNAUTHORIZED || !Session::can_renew(&self.context) {
-            return Ok(response);
-        }
-        let session = Session::open(&self.context).await?;
-        *self.session.lock().expect("nothing panics under the lock") = session.clone();
-        attempt(session).await
-    }
-
-    /// JSON there and back. A status other than success is an error with the server's message.
-    pub async fn call<Reply: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> Result<Reply> {
-        let json = HeaderValue::from_static("application/json");
-        let headers = HeaderMap::from_iter([(ACCEPT, json.clone()), (CONTENT_TYPE, json)]);
-        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
-        decode(path, self.send(method, path, headers, body).await?).await
-    }
-
-    pub async fn get<Reply: DeserializeOwned>(&self, path: &str) -> Result<Reply> {
-        self.call(Method::GET, path, None).await
-    }
+    why::show(&report, target.given.output)
 }
 
-/// The JSON of a successful response to a request for `path`, or the message of its Status.
-pub async fn decode<Reply: DeserializeOwned>(path: &str, response: Response) -> Result<Reply> {
-    let status = response.status();
-    let body = in_time("read the response", TIMEOUT, response.bytes()).await?;
-    if status.is_success() {
-        return serde_json::from_slice(&body).map_err(|error| Error::tried("read the response", error));
-    }
-    let failure: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let route = path.split('?').next().unwrap_or(path);
-    Err(match failure["message"].as_str() {
-        _ if status == StatusCode::UNAUTHORIZED => {
-            Error::new("the API server does not accept the kubeconfig's credentials")
-                .hint("log in again, or get a new kubeconfig with `keelson kubeconfig` on a server")
-        }
-        Some(message) => Error::new(message),
-        None if status == StatusCode::NOT_FOUND && path.starts_with(KEELSON_API) => Error::new(format!(
-            "the API server does not serve {route}"
-        ))
-        .hint(
-            "this command needs a Keelson cluster as new as this binary: check the context, or run `keelson upgrade`",
-        ),
-        None => Error::new(format!("{route}: {status}")),
-    })
+/// The cluster on this machine, if it is the one that is asked, by its administrator.
+fn own_cluster(target: &Target) -> Option<(Layout, Cluster)> {
+    let layout = target.layout().filter(|_| target.given.as_user.is_none() && target.given.context.is_none())?;
+    let cluster = Cluster::load(&layout).ok()??;
+    (target.remote().kubeconfigs().ok()?.first() == Some(&layout.kubeconfig("admin"))).then_some((layout, cluster))
 }
 
-/// reqwest's own message names only the URL.
-fn with_causes(error: &reqwest::Error) -> String {
-    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
-    causes.last().map_or_else(|| error.to_string(), ToString::to_string)
+/// Adds to the outcome of `keelson why` what only this machine knows.
+fn explain(target: &Target, outcome: Result<()>) -> Result<()> {
+    let local = target.layout().and_then(|layout| Some((Cluster::load(&layout).ok()??, layout)));
+    let is_meant = |(_, layout): &(Cluster, Layout)| {
+        target.remote().kubeconfigs().is_ok_and(|files| files == [layout.kubeconfig("admin")])
+    };
+    // A worker has no kubeconfig of an administrator's.
+    if let (Err(_), Some((_, layout))) = (&outcome, local.as_ref().filter(|(cluster, _)| !cluster.is_server())) {
+        duplicate::refuse(layout)?;
+    }
+    let Some((cluster, layout)) = local.filter(is_meant) else { return outcome };
+    if cluster.is_trial {
+        output::warn(format_args!("{}", trial::NOTICE));
+    }
+    outcome.map_err(|error| refuse_stopped(&layout, &cluster).err().unwrap_or(error))
 }

@@ -3,9 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use crate::error::Result;
-use crate::layout::Layout;
-use crate::{files, relocate};
+use keelson_cli::Result;
+use keelson_supervisor::cluster::Layout;
+use keelson_supervisor::files::{self, relocate};
 
 const BEFORE: &str = "before-";
 

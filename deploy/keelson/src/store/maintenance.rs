@@ -1,14 +1,12 @@
 //! How the members are, and what they are asked to do now and then.
 
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::store::{Access, refused};
 use keelson_wire::etcdserverpb::kv_client::KvClient;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{
     CompactionRequest, DefragmentRequest, MoveLeaderRequest, RangeRequest, StatusResponse,
 };
-
-use super::access::{Access, refused};
-use crate::error::{Error, Result};
-use crate::output::say;
 
 /// The gRPC metadata by which a defragmentation is asked to empty the Raft log too, and by which the member confirms it.
 const ERASE_COMPACTED: &str = "keelson-erase-compacted";
@@ -24,29 +22,15 @@ fn line(url: &str, status: &StatusResponse) -> String {
         status if status.is_learner => "learner",
         _ => "follower",
     };
-    format!(
-        "{url:<28} {:<16x} {role:<9} {:>9} {:>11} {:>11} {:>10} {:>10}  {}",
-        header.member_id,
-        status.raft_term,
-        status.raft_index,
-        header.revision,
-        mebibytes(status.db_size),
-        mebibytes(status.db_size_in_use),
-        status.errors.join("; ")
-    )
+    let (id, revision, term, index) = (header.member_id, header.revision, status.raft_term, status.raft_index);
+    let (size, in_use, alarms) =
+        (mebibytes(status.db_size), mebibytes(status.db_size_in_use), status.errors.join("; "));
+    format!("{url:<28} {id:<16x} {role:<9} {term:>9} {index:>11} {revision:>11} {size:>10} {in_use:>10}  {alarms}")
 }
 
 pub async fn status(access: &Access) -> Result<()> {
     say!(
-        "{:<28} {:<16} {:<9} {:>9} {:>11} {:>11} {:>10} {:>10}  ALARMS",
-        "ENDPOINT",
-        "ID",
-        "ROLE",
-        "RAFT TERM",
-        "RAFT INDEX",
-        "REVISION",
-        "SIZE",
-        "IN USE"
+        "ENDPOINT                     ID               ROLE      RAFT TERM  RAFT INDEX    REVISION       SIZE     IN USE  ALARMS"
     );
     let mut reports = access.reports().await;
     for report in &reports {
@@ -56,12 +40,12 @@ pub async fn status(access: &Access) -> Result<()> {
         }
     }
     reports.retain(|report| !report.member.is_learner);
-    let answered = reports.iter().filter(|report| report.status.is_ok()).count();
+    let responding = reports.iter().filter(|report| report.status.is_ok()).count();
     let quorum = reports.len() / 2 + 1;
-    if answered >= quorum {
+    if responding >= quorum {
         return Ok(());
     }
-    Err(Error::new(format!("{answered} of {} members respond, {quorum} are needed", reports.len()))
+    Err(Error::new(format!("{responding} of {} members respond, {quorum} are needed", reports.len()))
         .hint("start the others (`keelson up`); if they are lost for good, see `keelson store recover --help`"))
 }
 

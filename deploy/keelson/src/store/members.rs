@@ -1,15 +1,13 @@
 //! Who belongs to the store.
 
 use clap::Subcommand;
-use keelson_process::terminal::quoted;
+use keelson_cli::{Result, say};
+use keelson_formats::terminal::quoted;
+use keelson_supervisor::store::{Access, refused};
 use keelson_wire::etcdserverpb::cluster_client::ClusterClient;
 use keelson_wire::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
-
-use super::access::{Access, refused};
-use crate::error::Result;
-use crate::output::say;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -87,18 +85,18 @@ pub async fn remove(access: &Access, id: u64) -> Result<()> {
     removed.map(drop).map_err(|status| refused("remove the member", &status))
 }
 
-pub(super) async fn update(access: &Access, id: u64, peer_ur_ls: Vec<String>) -> Result<()> {
+pub async fn update(access: &Access, id: u64, peer_ur_ls: Vec<String>) -> Result<()> {
     let updated = ClusterClient::new(access.any().await?).member_update(MemberUpdateRequest { id, peer_ur_ls }).await;
     updated.map(drop).map_err(|status| refused("update the member", &status))
 }
 
-pub(super) async fn promote(access: &Access, id: u64) -> Result<()> {
+pub async fn promote(access: &Access, id: u64) -> Result<()> {
     let mut client = ClusterClient::new(access.any().await?);
     let promoted = client.member_promote(MemberPromoteRequest { id }).await;
     promoted.map(drop).map_err(|status| refused("promote the member", &status))
 }
 
-pub(super) async fn announce(access: &Access, peer_ur_ls: Vec<String>) -> Result<MemberAddResponse> {
+pub async fn announce(access: &Access, peer_ur_ls: Vec<String>) -> Result<MemberAddResponse> {
     let mut client = ClusterClient::new(access.any().await?);
     let added = client.member_add(MemberAddRequest { peer_ur_ls, is_learner: true }).await;
     added.map(tonic::Response::into_inner).map_err(|status| refused("add the member", &status))

@@ -2,16 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use keelson_cli::{Error, Result};
+use keelson_supervisor::cluster::{Cluster, Layout, Mark};
+use keelson_supervisor::store::{Access, Report, records};
 use keelson_wire::etcdserverpb::Member;
 
-use super::Endpoints;
-use super::access::{Access, Report};
 use super::members::{announce, promote, update};
-use super::records;
-use crate::cluster::{self, Cluster};
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::standing::Mark;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -22,7 +18,7 @@ enum Step {
     Announce,
     /// A learner votes when it has caught up.
     Promote(u64),
-    /// The others know it at another place: the first server's was on loopback as long as it was alone, and a machine's address
+    /// The others know it at another URL: the first server's was on loopback as long as it was alone, and a machine's address
     /// may change.
     Move(u64),
     /// It has yet to say its name and where its clients go.
@@ -48,14 +44,9 @@ fn is_replaced(members: &[Member], name: &str, url: &str) -> bool {
     members.iter().any(|member| member.name == name && member.peer_ur_ls.iter().any(|own| own == url))
 }
 
-/// Whether a member of this machine has ever started.
-pub fn has_data(layout: &Layout, cluster: &Cluster) -> bool {
-    cluster.member_names().iter().any(|name| layout.store(name).join("member.json").exists())
-}
-
 /// Returns when all members of this machine vote and can be reached by the others. What an earlier call left undone is taken up.
 pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Result<()> {
-    let access = Access::new(layout, Endpoints::default())?;
+    let access = Access::own(layout)?;
     let started = Instant::now();
     // Founders that nobody else reaches are as they should be.
     let first = if cluster.open_store { 0 } else { cluster.founding_members() };
@@ -106,18 +97,8 @@ pub async fn settle(layout: &Layout, cluster: &Cluster, limit: Duration) -> Resu
     Ok(())
 }
 
-/// All members that have been started, as other machines reach them.
-pub async fn members(layout: &Layout) -> Result<Vec<cluster::Member>> {
-    let members = Access::new(layout, Endpoints::default())?.members_now().await?;
-    let known = members.into_iter().filter_map(|member| {
-        let (peer_url, client_url) = (member.peer_ur_ls.into_iter().next()?, member.client_ur_ls.into_iter().next()?);
-        Some(cluster::Member { name: member.name, peer_url, client_url })
-    });
-    Ok(known.collect())
-}
-
 pub async fn voters(layout: &Layout) -> Result<usize> {
-    let members = Access::new(layout, Endpoints::default())?.members_now().await?;
+    let members = Access::own(layout)?.members_now().await?;
     Ok(members.iter().filter(|member| !member.is_learner).count())
 }
 

@@ -1,17 +1,16 @@
-//! The programs from before an upgrade, which a package manager has removed by the time that anybody asks for them.
+//! The binaries from before an upgrade, which a package manager has removed by the time that anybody asks for them.
 //!
 //! `programs/current` has hard links to those that last came up well, which costs nothing. Where no link can be made, or the version
 //! made none, they are copied from the running processes. `programs/previous` is what `--back` runs.
 
 use std::path::{Path, PathBuf};
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::{COMPONENTS, Layout, program};
-use crate::output::say;
-use crate::plan::{self, Facts};
-use crate::supervisor::{self, Record};
-use crate::{backup, files, gateway, keys};
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::backup::take;
+use keelson_supervisor::cluster::{COMPONENTS, Cluster, Layout, binary};
+use keelson_supervisor::plan::{self, Facts, gateway};
+use keelson_supervisor::processes::{Record, supervisor};
+use keelson_supervisor::{files, keys, machine};
 
 /// Files in `previous`. The first: an upgrade has begun and not ended well, so what runs is nothing to go back to.
 const UNDER_WAY: &str = "under-way";
@@ -33,8 +32,8 @@ pub fn backup(layout: &Layout) -> PathBuf {
 }
 
 /// Those that are to run, by their names.
-fn programs(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
-    let components = COMPONENTS.into_iter().chain([gateway::NAME]).map(|name| (name, program(&cluster.binaries, name)));
+fn to_run(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
+    let components = COMPONENTS.into_iter().chain([gateway::NAME]).map(|name| (name, binary(&cluster.binaries, name)));
     components.chain(std::env::current_exe().map(|this| ("keelson", this))).collect()
 }
 
@@ -53,7 +52,7 @@ pub fn remember(layout: &Layout, cluster: &Cluster) -> Result<()> {
     }
     let current = path_of(layout, "current");
     files::remove(&current)?;
-    for (name, file) in programs(cluster) {
+    for (name, file) in to_run(cluster) {
         // Fails on another file system or a full one.
         let _ = std::fs::create_dir_all(&current)
             .and_then(|()| std::fs::hard_link(file.canonicalize()?, current.join(name)));
@@ -61,7 +60,7 @@ pub fn remember(layout: &Layout, cluster: &Cluster) -> Result<()> {
     files::remove(&previous(layout, UNDER_WAY))
 }
 
-/// Before any process is replaced. Does nothing if the programs are those that ran.
+/// Before any process is replaced. Does nothing if the binaries are those that ran.
 pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
     if previous(layout, UNDER_WAY).exists() {
         return Ok(());
@@ -72,11 +71,11 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
         _ => processes.iter().filter(|it| it.is(name)).find_map(|it| Record::of_running(layout, &it.name)),
     };
     let (mut old, mut is_changed) = (Vec::new(), false);
-    for (name, new) in programs(cluster) {
+    for (name, new) in to_run(cluster) {
         let link = path_of(layout, "current").join(name);
         let (file, stamp) = match running(name) {
             _ if link.exists() => (link.clone(), files::stamp(&link)),
-            Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.program),
+            Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.binary),
             None if name == "keelson" => return Ok(()),
             // The earlier release has none, or does without.
             None if name == gateway::NAME => continue,
@@ -99,7 +98,7 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
         files::sync(&draft.join(name))?;
     }
     if running("raftstore").is_some() {
-        match backup::take_as_it_is(layout).await {
+        match take::take_as_it_is(layout).await {
             Ok(taken) => files::copy(&taken.file, &draft.join(BACKUP), 0o600)?,
             // The new version may be what mends the store.
             Err(error) => say!("Going on without a backup: {error}"),
@@ -149,8 +148,7 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
 
 /// Encryption at rest and the rotation of keys came with one release.
 fn can_decrypt(apiserver: &Path) -> bool {
-    let help = std::process::Command::new(apiserver).arg("--help").output();
-    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--encryption-provider-config"))
+    machine::printed(apiserver, "--help").contains("--encryption-provider-config")
 }
 
 pub fn leave(layout: &Layout) -> Result<()> {
@@ -159,11 +157,12 @@ pub fn leave(layout: &Layout) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use keelson_supervisor::cluster::Network;
+
     use super::*;
-    use crate::cluster::Network;
 
     #[tokio::test]
-    async fn the_last_good_programs_are_kept_until_the_format_changes() -> Result<()> {
+    async fn the_last_good_binaries_are_kept_until_the_format_changes() -> Result<()> {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));

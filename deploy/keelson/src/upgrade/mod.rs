@@ -1,6 +1,6 @@
-//! New programs under a cluster that runs, and the way back.
+//! New binaries under a cluster that runs, and the way back.
 //!
-//! Every `up` looks whether the programs are others than those that ran. Then it keeps the old ones with a backup ([`kept`]) and
+//! Every `up` checks whether the binaries differ from those that ran. Then it keeps the old ones with a backup ([`kept`]) and
 //! replaces one process after the other ([`rolling`]). What is left to do is read from the processes themselves, so an upgrade that
 //! was cut short goes on with the next `up`.
 
@@ -11,11 +11,12 @@ use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::cluster::Cluster;
-use crate::error::{Error, Result};
-use crate::layout::Layout;
-use crate::output::say;
-use crate::{files, machine, supervisor};
+use keelson_cli::{Error, Result, say};
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::files;
+use keelson_supervisor::machine::{self, network};
+use keelson_supervisor::plan::gateway;
+use keelson_supervisor::processes::{self, supervisor};
 
 pub use kept::{backup, keep_old, remember, returned_to};
 pub use rolling::{outdated, roll};
@@ -27,8 +28,8 @@ pub fn hand_over(layout: &Layout, arguments: impl IntoIterator<Item = OsString>)
     Err(Error::file("run", &keelson, Command::new(&keelson).args(arguments).exec()))
 }
 
-fn is_this(program: &std::path::Path) -> bool {
-    std::env::current_exe().ok() == program.canonicalize().ok()
+fn is_this(binary: &std::path::Path) -> bool {
+    std::env::current_exe().ok() == binary.canonicalize().ok()
 }
 
 /// What `keelson upgrade` does before it is an `up`.
@@ -43,9 +44,9 @@ pub async fn turn(layout: &Layout, back: bool) -> Result<()> {
     supervisor::end(layout).await;
     if !kept::has_gateway(layout) {
         // The earlier release would neither stop it nor know it.
-        supervisor::end_gateways(layout, &cluster, &machine::facts(), |_| false).await;
-        crate::network::remove_gateway_address(&cluster).await?;
-        crate::gateway::forget_flags(&mut cluster);
+        processes::end_gateways(layout, &cluster, &machine::facts(), |_| false).await;
+        network::remove_gateway_address(&cluster).await?;
+        gateway::forget_flags(&mut cluster);
         cluster.save(layout)?;
     }
     drop(alone);

@@ -1,4 +1,4 @@
-//! One process after the other is ended, started by the supervisor from its new program, and seen to be well. Containers belong to
+//! One process after the other is ended, started by the supervisor from its new binary, and seen to be well. Containers belong to
 //! none of them and go on.
 
 use std::fs::File;
@@ -6,28 +6,24 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
+use keelson_cli::{Error, Progress, Result, in_time, output};
+use keelson_supervisor::api;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::plan::{self, Facts, ProcessSpec, Stage};
+use keelson_supervisor::processes::{self, Record};
+use keelson_supervisor::store::Access;
 use nix::sched::{CloneFlags, setns};
-
-use crate::api;
-use crate::cluster::Cluster;
-use crate::error::{Error, Result, in_time};
-use crate::layout::Layout;
-use crate::plan::{self, Facts, ProcessSpec, Stage};
-use crate::progress::Progress;
-use crate::store::{Access, Endpoints};
-use crate::supervisor::{self, Record};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
-/// A new program that has ended so often will not do better.
+/// A new binary that has ended so often will not do better.
 const ATTEMPTS: u32 = 4;
 
-/// Processes that run another program than they should, in the order of their start: servers before their clients.
+/// Processes that run another binary than they should, in the order of their start: servers before their clients.
 pub fn outdated(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Vec<ProcessSpec> {
     let mut processes = plan::processes(cluster, layout, facts);
-    let is_old =
-        |it: &ProcessSpec| Record::of_running(layout, &it.name).is_some_and(|record| !record.runs(&it.program));
+    let is_old = |it: &ProcessSpec| Record::of_running(layout, &it.name).is_some_and(|record| !record.runs(&it.binary));
     let any = processes.iter().any(is_old);
     // The one at which an earlier attempt stopped has to be well before others follow it.
     processes.retain(|it| is_old(it) || any && keeps_ending(layout, it));
@@ -36,14 +32,14 @@ pub fn outdated(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Vec<Proces
 
 fn keeps_ending(layout: &Layout, process: &ProcessSpec) -> bool {
     Record::read(layout, &process.name)
-        .is_some_and(|record| record.runs(&process.program) && record.restarts >= ATTEMPTS)
+        .is_some_and(|record| record.runs(&process.binary) && record.restarts >= ATTEMPTS)
 }
 
 /// Stops at the first that does not come back.
 pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) -> Result<()> {
     let mut progress = Progress::new(u32::try_from(outdated.len()).unwrap_or(u32::MAX));
     for process in outdated {
-        crate::output::tell(format_args!("  "));
+        output::tell(format_args!("  "));
         progress.step(&format!("Replacing {}", process.name), replace(layout, cluster, process)).await?;
     }
     Ok(())
@@ -59,7 +55,7 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
         }
         tokio::time::sleep(PAUSE * 10).await;
     }
-    supervisor::end_if_outdated(layout, process).await;
+    processes::end_if_outdated(layout, process).await;
     loop {
         let Err(why) = in_time("reach it", RESPONSE_TIMEOUT, is_well(layout, cluster, process)).await else {
             return Ok(());
@@ -77,7 +73,7 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
 }
 
 async fn is_needed(layout: &Layout, process: &ProcessSpec) -> Result<bool> {
-    let access = Access::new(layout, Endpoints::default())?;
+    let access = Access::own(layout)?;
     let mut voters = in_time("list the members", RESPONSE_TIMEOUT, access.members_now()).await?;
     voters.retain(|member| !member.is_learner);
     let others = voters.iter().filter(|member| member.name != process.owner());
@@ -92,7 +88,7 @@ fn costs_the_quorum(voters: usize, others_well: usize) -> bool {
 }
 
 async fn is_well(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
-    let record = Record::of_running(layout, &process.name).filter(|record| record.runs(&process.program));
+    let record = Record::of_running(layout, &process.name).filter(|record| record.runs(&process.binary));
     let pid = record.ok_or_else(|| Error::new("it does not run"))?.pid;
     let ports = cluster.ports();
     let listens = |port: u16| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(drop);

@@ -1,0 +1,169 @@
+//! `keelson why`: the cause first, then the way to it, then what to do.
+
+use clap::Args;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::Ref;
+use crate::error::{Error, Result};
+use crate::output::{self, Format};
+use crate::remote::{self, Remote, keelson_path};
+
+/// Causes that are shown in full. Further ones get a line each.
+const IN_FULL: usize = 3;
+
+/// Follow an object's trouble to its cause and say what to do; without an object, list all that is wrong
+#[derive(Args)]
+#[group(id = "why")]
+pub struct Options {
+    /// KIND/NAME, such as deployment/web [default: everything, in all namespaces that -n does not narrow]
+    #[arg(conflicts_with = "from")]
+    pub object: Option<String>,
+
+    /// The name, for who writes KIND NAME as with kubectl
+    #[arg(hide = true)]
+    name: Option<String>,
+
+    /// Ask whether this pod may connect to the Service of --to
+    #[arg(long, value_name = "POD", requires = "to")]
+    from: Option<String>,
+
+    /// The Service and its port, by number or name. One in another namespace is SERVICE.NAMESPACE:PORT
+    #[arg(long, value_name = "SERVICE:PORT", requires = "from")]
+    to: Option<String>,
+
+    /// What is done anyway without an object and without -n
+    #[arg(short = 'A', long, hide = true, conflicts_with = "object")]
+    all_namespaces: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Report {
+    object: Option<Ref>,
+    state: String,
+    allowed: Option<bool>,
+    causes: Vec<Cause>,
+    notes: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Cause {
+    object: Ref,
+    message: String,
+    details: Vec<String>,
+    log: Vec<String>,
+    next: String,
+    chain: Vec<Link>,
+    affected: Vec<Ref>,
+}
+
+#[derive(Deserialize)]
+struct Link {
+    object: Ref,
+    state: String,
+}
+
+pub fn show(report: &Value, format: Format) -> Result<()> {
+    match format {
+        Format::Json => output::json(report),
+        Format::Text => output::lines(lines(&super::read(report)?)),
+    }
+}
+
+pub async fn fetch(common: &remote::Options, options: &Options) -> Result<Value> {
+    let remote = Remote::connect(common).await?;
+    let path = match (&options.object, options.from.as_ref().zip(options.to.as_ref())) {
+        (Some(object), _) => {
+            let object = options.name.as_ref().map_or_else(|| object.clone(), |name| format!("{object}/{name}"));
+            keelson_path("why", &remote.resolve(&object).await?.query())
+        }
+        (None, Some((from, to))) => {
+            let (namespace, pod) = named(from, ["pod", "pods", "po"], &remote.namespace)?;
+            let (service, port) = to.rsplit_once(':').unwrap_or((to, ""));
+            let mut labels = service.split('.');
+            let (service, domain) = (labels.next().unwrap_or_default(), labels.next());
+            let (to_namespace, service) =
+                named(service, ["service", "services", "svc"], domain.unwrap_or(&remote.namespace))?;
+            let pod = [("resource", "pods"), ("namespace", namespace), ("name", pod)];
+            keelson_path("why", &[pod, [("to", service), ("toNamespace", to_namespace), ("port", port)]].concat())
+        }
+        (None, None) => overview_path(&remote, common.namespace.as_deref().filter(|_| !options.all_namespaces)),
+    };
+    remote.get(&path).await
+}
+
+fn overview_path(remote: &Remote, namespace: Option<&str>) -> String {
+    keelson_path("why", &[("namespace", namespace.unwrap_or_default()), ("fallbackNamespace", &remote.namespace)])
+}
+
+/// What the command prints without an object.
+pub async fn overview(remote: &Remote, namespace: Option<&str>) -> Result<Vec<String>> {
+    Ok(lines(&remote.get(&overview_path(remote, namespace)).await?))
+}
+
+/// The namespace and the name in NAME, KIND/NAME or NAMESPACE/NAME.
+fn named<'a>(text: &'a str, kinds: [&str; 3], namespace: &'a str) -> Result<(&'a str, &'a str)> {
+    let found = match text.split_once('/') {
+        Some((kind, name)) if kinds.contains(&kind) => (namespace, name),
+        Some(both) => both,
+        None => (namespace, text),
+    };
+    if found.0.is_empty() || found.1.is_empty() {
+        return Err(Error::new(format!("{text:?} names no {}", kinds[0])).hint("write --from POD --to SERVICE:PORT"));
+    }
+    Ok(found)
+}
+
+fn lines(report: &Report) -> Vec<String> {
+    let mut lines = match &report.object {
+        Some(object) if report.causes.is_empty() => vec![format!("{object} {}.", report.state)],
+        Some(object) => in_full(object, report),
+        None if report.causes.is_empty() => vec![format!("Nothing is wrong in {}.", report.state)],
+        None => {
+            let width = report.causes.iter().map(|cause| namespace(cause).len()).max().unwrap_or(0);
+            report.causes.iter().map(|cause| in_one_line(cause, width)).collect()
+        }
+    };
+    lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
+    lines
+}
+
+fn in_one_line(cause: &Cause, width: usize) -> String {
+    let others: Vec<String> =
+        cause.affected.iter().map(Ref::to_string).filter(|other| !cause.message.contains(other)).collect();
+    let affects = match others.as_slice() {
+        [] => String::new(),
+        [first, second, third, _, ..] => format!(" (affects {first}, {second}, {third} and {} more)", others.len() - 3),
+        few => format!(" (affects {})", few.join(", ")),
+    };
+    format!("{:<width$}  {}{affects}", namespace(cause), cause.message)
+}
+
+/// Of a cause outside any namespace, the one in which it is felt, if that is one.
+fn namespace(cause: &Cause) -> &str {
+    let mut all =
+        [&cause.object].into_iter().chain(&cause.affected).map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());
+    all.next().filter(|first| all.all(|other| other == *first)).unwrap_or("-")
+}
+
+fn in_full(object: &Ref, report: &Report) -> Vec<String> {
+    let mut lines = Vec::from_iter((report.allowed == Some(true)).then(|| format!("{object} {}.", report.state)));
+    for cause in report.causes.iter().take(IN_FULL) {
+        let heading = if lines.is_empty() { "Cause" } else { "Also" };
+        lines.extend((!lines.is_empty()).then(String::new));
+        lines.push(format!("{heading}: {}", cause.message));
+        lines.extend(cause.details.iter().map(|detail| format!("  {detail}")));
+        lines.extend(cause.log.iter().map(|line| format!("  | {line}")));
+        for (depth, link) in cause.chain.iter().enumerate() {
+            let branch = if depth == 0 { String::new() } else { format!("{}└ ", "  ".repeat(depth - 1)) };
+            let heading = if depth == 0 { "Chain:" } else { "      " };
+            lines.push(format!("{heading} {branch}{} {}", link.object, link.state));
+        }
+        lines.push(format!("Next:  {}", cause.next));
+    }
+    lines.extend((report.causes.len() > IN_FULL).then(String::new));
+    lines.extend(report.causes.iter().skip(IN_FULL).map(|cause| format!("Also: {}", cause.message)));
+    lines
+}

@@ -1,0 +1,37 @@
+//! `kubectl keelson` for machines without Keelson. On one that has it, the plugin is a link to `keelson`.
+
+#![forbid(unsafe_code)]
+
+use clap::Parser;
+use keelson_cli::command::{self, Nested, With};
+use keelson_cli::explain::{plan, why};
+use keelson_cli::remote::Options as Remote;
+use keelson_cli::{history, trace, ui};
+
+#[derive(Parser)]
+#[command(name = "kubectl-keelson", bin_name = "kubectl keelson", version, about = "Explain a Keelson cluster")]
+enum Command {
+    Why(With<Remote, why::Options>),
+    Plan(With<Remote, Nested<plan::Action>>),
+    Trace(With<Remote, trace::Options>),
+    History(With<Remote, history::Options>),
+    At(With<Remote, history::AtOptions>),
+    Undelete(With<Remote, history::UndeleteOptions>),
+    Revert(With<Remote, history::RevertOptions>),
+    Ui(With<Remote, ui::Options>),
+}
+
+fn main() -> std::process::ExitCode {
+    command::run(async {
+        match Command::parse() {
+            Command::Why(it) => why::show(&why::fetch(&it.cluster, &it.options).await?, it.cluster.output),
+            Command::Plan(it) => plan::plan(&it.cluster, it.options.action).await,
+            Command::Trace(it) => trace::trace(&it.cluster, &it.options.object).await,
+            Command::History(it) => history::history(&it.cluster, &it.options).await,
+            Command::At(it) => history::at(&it.cluster, &it.options).await,
+            Command::Undelete(it) => history::undelete(&it.cluster, &it.options).await,
+            Command::Revert(it) => history::revert(&it.cluster, &it.options).await,
+            Command::Ui(it) => ui::ui(&it.cluster, &it.options).await,
+        }
+    })
+}

@@ -1,0 +1,11 @@
+//! What differs between Unix and Windows.
+
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+#[cfg(unix)]
+pub use unix::{exit_code, keep_files_private, open_browser, run};
+#[cfg(windows)]
+pub use windows::{exit_code, keep_files_private, open_browser, run};

@@ -1,0 +1,62 @@
+//! The flags that all commands share which work from a kubeconfig, and which files they come to.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::error::{Error, Result};
+use crate::output::Format;
+
+#[derive(Args, Clone, Default)]
+#[group(id = "remote")]
+pub struct Options {
+    /// Namespace [default: that of the kubeconfig's context, or default]
+    #[arg(short, long, global = true)]
+    pub namespace: Option<String>,
+
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t, global = true)]
+    pub output: Format,
+
+    /// Kubeconfig to use [default: the files in KUBECONFIG; for root, the cluster of this machine; ~/.kube/config]
+    #[arg(long, value_name = "FILE", global = true)]
+    pub kubeconfig: Option<PathBuf>,
+
+    /// Context of the kubeconfig [default: its current context]
+    #[arg(long, value_name = "NAME", global = true)]
+    pub context: Option<String>,
+
+    /// User to impersonate
+    #[arg(long = "as", value_name = "USER", global = true)]
+    pub as_user: Option<String>,
+
+    /// Group to impersonate; may be given again
+    #[arg(long = "as-group", value_name = "GROUP", requires = "as_user", global = true)]
+    pub as_groups: Vec<String>,
+}
+
+impl Options {
+    /// The files to merge; the first has precedence.
+    pub fn kubeconfigs(&self) -> Result<Vec<PathBuf>> {
+        if let Some(file) = &self.kubeconfig {
+            return Ok(vec![file.clone()]);
+        }
+        let named = match variable("KUBECONFIG") {
+            Some(list) => std::env::split_paths(&list).collect(),
+            None => Vec::from_iter(std::env::home_dir().map(|home| home.join(".kube/config"))),
+        };
+        // As for kubectl, a file of the list may be missing.
+        let found: Vec<PathBuf> = named.iter().filter(|file| file.try_exists().unwrap_or(true)).cloned().collect();
+        if found.is_empty() {
+            let tried: Vec<String> = named.iter().map(|file| file.display().to_string()).collect();
+            return Err(Error::new(format!("there is no kubeconfig at {}", tried.join(" or ")))
+                .hint("give --kubeconfig or set KUBECONFIG; `keelson kubeconfig` on a server prints one"));
+        }
+        Ok(found)
+    }
+}
+
+/// An empty one counts as not set.
+pub fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}

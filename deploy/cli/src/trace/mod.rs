@@ -1,0 +1,52 @@
+//! `keelson trace KIND/NAME`: the timeline of what made an object.
+//!
+//! The object carries the context of the request that made it (annotation `keelson.dev/traceparent`), and every process
+//! keeps its newest spans in files. The API server joins the two, from all machines that took part.
+
+mod timeline;
+
+use keelson_formats::span::SpanRecord;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::output::{self, Format};
+use crate::remote::{self, Remote};
+
+#[derive(Serialize, Deserialize)]
+pub struct Trace {
+    pub trace: String,
+    pub spans: Vec<SpanRecord>,
+    pub omitted: usize,
+    #[serde(default)]
+    pub notes: Vec<String>,
+}
+
+/// Show the trace of an object as a timeline: from the request through the store, the controllers and the scheduler
+/// to running containers
+#[derive(clap::Args)]
+pub struct Options {
+    /// KIND/NAME, such as deployment/test-nginx
+    pub object: String,
+}
+
+pub async fn trace(common: &remote::Options, object: &str) -> Result<()> {
+    let remote = Remote::connect(common).await?;
+    let target = remote.resolve(object).await?;
+    show(remote.get(&remote::keelson_path("trace", &target.query())).await?, object, common.output)
+}
+
+pub fn show(trace: Trace, object: &str, format: Format) -> Result<()> {
+    if trace.spans.is_empty() {
+        return Err(Error::new(format!("no process remembers the trace {} of {object}", trace.trace))
+            .listing(trace.notes)
+            .hint("processes keep their newest spans only; change the object and run the command again"));
+    }
+    match format {
+        Format::Json => output::json(&trace),
+        Format::Text => {
+            let mut lines = timeline::draw(object, &trace.trace, &trace.spans);
+            lines.extend(trace.notes.iter().map(|note| format!("Note: {note}")));
+            output::lines(lines)
+        }
+    }
+}

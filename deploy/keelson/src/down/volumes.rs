@@ -1,0 +1,78 @@
+//! The volumes on this machine's disk, as a purge has to name them.
+
+use std::collections::HashMap;
+use std::io::{BufRead, IsTerminal, Read};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use keelson_cli::{Error, Result, output, say};
+use keelson_client::ListOptions;
+use keelson_objects::storage::directories::NODE;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::{api, files};
+
+/// The cluster may be down, and the claims' names are only a help.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Names the volumes that a purge deletes, and asks if a person is there. `unmounted` are the mounts that it leaves whole.
+pub async fn confirm_purge(
+    layout: &Layout,
+    cluster: &Cluster,
+    unmounted: &[PathBuf],
+    is_confirmed: bool,
+) -> Result<()> {
+    let doomed = doomed(layout, cluster, unmounted);
+    if doomed.is_empty() {
+        return Ok(());
+    }
+    let claims = tokio::time::timeout(TIMEOUT, claims(layout, cluster)).await.ok().flatten().unwrap_or_default();
+    let line = |path: &PathBuf| match claims.get(&*path.file_name().unwrap_or_default().to_string_lossy()) {
+        Some(claim) => format!("    {}  (PersistentVolumeClaim {claim})", path.display()),
+        None => format!("    {}", path.display()),
+    };
+    let mut lines = vec![format!("The purge deletes the data of {} volume(s), which no backup has:", doomed.len())];
+    lines.extend(doomed.iter().map(line));
+    if is_confirmed || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        lines.iter().for_each(|line| say!("{line}"));
+        return Ok(());
+    }
+    // Standard output may be redirected.
+    lines.iter().for_each(output::warn);
+    output::warn("Delete them? [y/N]");
+    let mut reply = String::new();
+    std::io::stdin().lock().take(64).read_line(&mut reply).map_err(|error| Error::tried("read the reply", error))?;
+    match reply.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Error::new("nothing was stopped or deleted")
+            .hint("copy what you need, then purge again; --yes does not ask")),
+    }
+}
+
+fn doomed(layout: &Layout, cluster: &Cluster, unmounted: &[PathBuf]) -> Vec<PathBuf> {
+    let folders = cluster.node_names().into_iter().map(|node| layout.node_state(&node).join("agent/volumes"));
+    let is_deleted = |volume: &PathBuf| {
+        // A purge follows no link.
+        let is_linked =
+            volume.ancestors().take_while(|path| path.starts_with(layout.state())).any(|path| path.is_symlink());
+        let is_on_a_mount =
+            volume.canonicalize().is_ok_and(|real| unmounted.iter().any(|mount| real.starts_with(mount)));
+        let is_hidden = volume.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        volume.is_dir() && !is_linked && !is_on_a_mount && !is_hidden
+    };
+    folders.flat_map(|folder| files::entries(&folder)).filter(is_deleted).collect()
+}
+
+/// `NAMESPACE/NAME` by the name of the volume.
+async fn claims(layout: &Layout, cluster: &Cluster) -> Option<HashMap<String, String>> {
+    let (client, mut claims) = (api::client(layout).ok()?, HashMap::new());
+    for node in cluster.node_names() {
+        let own = ListOptions::labels(format!("{NODE}={node}"));
+        for volume in client.all::<PersistentVolume>().list(&own).await.ok()?.items {
+            if let Some(claim) = volume.spec.and_then(|spec| spec.claim_ref) {
+                claims.insert(volume.metadata.name?, format!("{}/{}", claim.namespace?, claim.name?));
+            }
+        }
+    }
+    Some(claims)
+}

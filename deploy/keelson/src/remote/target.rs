@@ -1,0 +1,44 @@
+//! Which cluster a command with a kubeconfig means. For root, that is by default the one on this machine.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use keelson_cli::remote::{Options, variable};
+use keelson_supervisor::cluster::Layout;
+
+#[derive(Args)]
+pub struct Target {
+    #[command(flatten)]
+    pub given: Options,
+    /// Use the cluster whose files are below this directory, as its administrator [default: KEELSON_ROOT, or /]
+    #[arg(long, value_name = "DIR", global = true, conflicts_with = "kubeconfig")]
+    root: Option<PathBuf>,
+}
+
+impl Target {
+    /// Where a cluster on this machine would be.
+    pub fn layout(&self) -> Option<Layout> {
+        let root =
+            self.root.clone().or_else(|| variable("KEELSON_ROOT").map(PathBuf::from)).unwrap_or_else(|| "/".into());
+        std::path::absolute(root).ok().map(Layout::new)
+    }
+
+    /// The cluster on this machine, if that is the one which is meant and its files can be read.
+    pub fn machine(&self) -> Option<Layout> {
+        let layout = self.layout()?;
+        // `kubectl keelson` speaks with the cluster that kubectl does.
+        let is_plugin =
+            std::env::args_os().next().is_some_and(|binary| Path::new(&binary).ends_with("kubectl-keelson"));
+        let names_other =
+            self.given.kubeconfig.is_some() || self.given.context.is_some() || variable("KUBECONFIG").is_some();
+        let is_readable = std::fs::File::open(layout.pki_file("ca", "crt")).is_ok() && nix::unistd::geteuid().is_root();
+        Some(layout).filter(|_| self.root.is_some() || is_readable && !is_plugin && !names_other)
+    }
+
+    /// The flags, with the administrator's kubeconfig where this machine's cluster is meant.
+    pub fn remote(&self) -> Options {
+        let admin = self.machine().map(|layout| layout.kubeconfig("admin"));
+        let admin = admin.filter(|admin| self.root.is_some() || admin.exists());
+        Options { kubeconfig: self.given.kubeconfig.clone().or(admin), ..self.given.clone() }
+    }
+}

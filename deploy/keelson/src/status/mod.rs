@@ -1,0 +1,311 @@
+//! `keelson status`: what runs, what is ready, and what is wrong.
+
+pub mod damaged_store;
+pub mod standing;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Error, Format, Result, output};
+use keelson_supervisor::backup::report;
+use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::plan::{self, ProcessSpec};
+use keelson_supervisor::processes::{Record, supervisor};
+use keelson_supervisor::store::{Access, Report, records};
+use keelson_supervisor::{api, machine, manifests};
+use serde::Serialize;
+
+use crate::host::{health, integrity, logs};
+use crate::{images, store};
+use standing::Standing;
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Status {
+    version: &'static str,
+    #[serde(flatten)]
+    standing: Standing,
+    healthy: bool,
+    problems: Vec<String>,
+    /// What is not wrong now, and worth knowing.
+    notes: Vec<String>,
+    supervisor_running: bool,
+    supervisor_restarted_actors: Vec<Actor>,
+    processes: Vec<Process>,
+    store_members: Vec<Member>,
+    api_servers: Vec<ApiServer>,
+    nodes: Vec<NodeSummary>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Process {
+    name: String,
+    ready: bool,
+    /// None if it is not running.
+    pid: Option<i32>,
+    memory_bytes: Option<u64>,
+    restarts: u32,
+    age_seconds: i64,
+    log: String,
+    restarted_actors: Vec<Actor>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Actor {
+    name: String,
+    restarts: u64,
+    last_cause: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Member {
+    name: String,
+    role: &'static str,
+    raft_term: u64,
+    raft_index: u64,
+    size_bytes: i64,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ApiServer {
+    url: String,
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+struct NodeSummary {
+    name: String,
+    ready: bool,
+    address: String,
+    #[serde(rename = "podCIDR")]
+    pod_cidr: String,
+    version: String,
+}
+
+pub async fn status(layout: &Layout, format: Format) -> Result<()> {
+    integrity::refuse_store_without_settings(layout)?;
+    let cluster = Cluster::demand(layout)?;
+    let supervisor_running = supervisor::is_running(layout);
+    let mut status = Status { version: keelson_process::VERSION, supervisor_running, ..Status::default() };
+    status.standing = Standing::of(layout, &cluster)?;
+    status.problems.append(&mut status.standing.problems);
+    if let Err(error) = standing::refuse_stopped(layout, &cluster) {
+        let shown = if format == Format::Json { output::json(&status) } else { Ok(()) };
+        return shown.and(Err(error));
+    }
+    if supervisor_running {
+        status.supervisor_restarted_actors = restarted_actors(layout, supervisor::NAME);
+    } else {
+        status.problems.push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
+    }
+    status.problems.extend(damaged_store::problems(layout, &cluster).await);
+    status.notes.extend(records::notes(layout, &cluster));
+    let specs = plan::processes(&cluster, layout, &machine::facts());
+    let probes = futures::future::join_all(specs.iter().map(|spec| health::probe(layout, spec)));
+    let (probes, members, servers) =
+        tokio::join!(probes, members(layout, &cluster), api::nodes_by_server(layout, &cluster));
+    for (spec, probe) in specs.iter().zip(probes) {
+        status.add_process(layout, spec, probe.err());
+    }
+    let reports = members?;
+    status.problems.extend(damaged_store::lost_quorum(layout, &cluster, &reports));
+    status.store_members = summaries(reports);
+    for Member { name, error, .. } in &status.store_members {
+        status.problems.extend(error.iter().map(|error| format!("store member {name}: {error}")));
+    }
+    let nodes = servers.iter().find_map(|(_, nodes)| nodes.as_ref().ok());
+    status.nodes = nodes.into_iter().flatten().map(summary).collect();
+    status.problems.extend(images::problems(layout, &cluster, nodes.into_iter().flatten()));
+    status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
+    status.problems.extend(integrity::problems(layout, &cluster));
+    for (url, nodes) in servers {
+        let error = nodes.err().map(|error| error.to_string());
+        status.problems.extend(error.iter().map(|error| format!("API server {url}: {error}")));
+        status.api_servers.push(ApiServer { url, error });
+    }
+    for NodeSummary { name, .. } in status.nodes.iter().filter(|node| !node.ready) {
+        status.problems.push(format!("node {name} is NotReady; see `kubectl describe node {name}`"));
+    }
+    status.problems.extend(manifests::errors(layout));
+    status.problems.extend(report::problems(layout));
+    status.healthy = status.problems.is_empty();
+    match format {
+        Format::Json => output::json(&status)?,
+        Format::Text => output::lines(status.lines())?,
+    }
+    let hint = match status.processes.iter().all(|process| process.ready) {
+        true => "what the lines above say; `keelson why` may know more",
+        false => "read the log of what is not ready: keelson logs COMPONENT",
+    };
+    match status.problems.len() {
+        0 => Ok(()),
+        count => Err(Error::new(format!("{count} problem(s)")).listing(status.problems).hint(hint)),
+    }
+}
+
+fn disk_pressure(node: &Node) -> Option<String> {
+    let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == "DiskPressure" && condition.status == "True")?;
+    Some(format!("Node {} is short of disk space, and takes no new pods.", node.metadata.name.as_ref()?))
+}
+
+fn restarted_actors(layout: &Layout, process: &str) -> Vec<Actor> {
+    let actors = keelson_process::supervision::read_actors(&layout.actors(process)).into_iter();
+    let restarted = actors.filter(|(_, actor)| actor.restarts > 0);
+    restarted.map(|(name, actor)| Actor { name, restarts: actor.restarts, last_cause: actor.last_cause }).collect()
+}
+
+impl Status {
+    fn add_process(&mut self, layout: &Layout, spec: &ProcessSpec, fault: Option<String>) {
+        let (name, log) = (&spec.name, layout.log(&spec.name));
+        let mut process = Process {
+            name: name.clone(),
+            ready: fault.is_none(),
+            log: log.display().to_string(),
+            ..Process::default()
+        };
+        if let Some(record) = Record::of_running(layout, name) {
+            (process.pid, process.memory_bytes, process.restarts) =
+                (Some(record.pid), resident_bytes(record.pid), record.restarts);
+            process.age_seconds = jiff::Timestamp::now().as_second() - record.started_at;
+            process.restarted_actors = restarted_actors(layout, name);
+        }
+        // Without a supervisor, that is the one thing to say.
+        if let Some(fault) = fault.filter(|_| self.supervisor_running) {
+            let said = if process.pid.is_none() { logs::last_error(&log) } else { String::new() };
+            let said = said.lines().next().map(|line| format!(" ({line})")).unwrap_or_default();
+            self.problems.push(format!("{name}: {fault}{said}; see {}", process.log));
+        }
+        self.processes.push(process);
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mebibytes = |bytes: f64| format!("{:.1} MiB", bytes / f64::from(1 << 20));
+        let supervisor = if self.supervisor_running { "running" } else { "not running" };
+        let mut lines = vec![format!("keelson {}   supervisor: {supervisor}", self.version)];
+        lines.extend(self.standing.lines.iter().cloned().chain([String::new()]));
+        lines.push(format!("{:<24} {:>8} {:>10} {:>9} {:>9}", "PROCESS", "PID", "MEMORY", "RESTARTS", "AGE"));
+        for Process { name, pid, memory_bytes, restarts, age_seconds, .. } in &self.processes {
+            let memory = memory_bytes.map_or_else(|| "?".to_owned(), |bytes| mebibytes(bytes as f64));
+            lines.push(match pid {
+                Some(pid) => format!("{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}", duration(*age_seconds)),
+                None => format!("{name:<24} not running"),
+            });
+        }
+        let mut restarted = vec![(supervisor::NAME, &self.supervisor_restarted_actors)];
+        restarted.extend(self.processes.iter().map(|process| (process.name.as_str(), &process.restarted_actors)));
+        if restarted.iter().any(|(_, actors)| !actors.is_empty()) {
+            lines.extend([String::new(), format!("{:<56} {:>9}  LAST CAUSE", "RESTARTED ACTOR", "RESTARTS")]);
+        }
+        for (process, actors) in restarted {
+            for Actor { name, restarts, last_cause } in actors {
+                // A panic's message may quote an object.
+                let (name, cause) = (format!("{process}/{name}"), last_cause.replace(char::is_control, " "));
+                lines.push(format!("{name:<56} {restarts:>9}  {cause}"));
+            }
+        }
+        if !self.store_members.is_empty() {
+            lines.push(String::new());
+            lines.push(format!(
+                "{:<24} {:<10} {:>10} {:>12} {:>10}",
+                "STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE"
+            ));
+        }
+        for Member { name, role, raft_term, raft_index, size_bytes, error } in &self.store_members {
+            lines.push(match error {
+                Some(error) if *raft_term == 0 => format!("{name:<24} unreachable: {error}"),
+                _ => format!(
+                    "{name:<24} {role:<10} {raft_term:>10} {raft_index:>12} {:>10}",
+                    mebibytes(*size_bytes as f64)
+                ),
+            });
+        }
+        lines.extend(store::advice(self.store_members.iter().filter(|member| member.role != "learner").count()));
+        lines.extend(self.notes.iter().cloned());
+        lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
+        lines.extend(self.api_servers.iter().map(|ApiServer { url, error }| match error {
+            None => format!("{url:<32} answers"),
+            Some(error) => format!("{url:<32} unreachable: {error}"),
+        }));
+        lines.extend([
+            String::new(),
+            format!("{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"),
+        ]);
+        for NodeSummary { name, ready, address, pod_cidr, version } in &self.nodes {
+            let state = if *ready { "Ready" } else { "NotReady" };
+            lines.push(format!("{name:<24} {state:<10} {address:<18} {pod_cidr:<18} {version}"));
+        }
+        lines
+    }
+}
+
+async fn members(layout: &Layout, cluster: &Cluster) -> Result<Vec<Report>> {
+    if !cluster.is_server() {
+        return Ok(Vec::new());
+    }
+    Ok(Access::own(layout)?.reports().await)
+}
+
+fn summaries(reports: Vec<Report>) -> Vec<Member> {
+    let mut members = Vec::new();
+    for report in reports {
+        let name = if report.member.name.is_empty() { report.url() } else { &report.member.name }.to_owned();
+        let mut member =
+            Member { name, role: if report.member.is_learner { "learner" } else { "follower" }, ..Member::default() };
+        match &report.status {
+            Ok(status) => {
+                if report.leads() {
+                    member.role = "leader";
+                }
+                (member.raft_term, member.raft_index, member.size_bytes) =
+                    (status.raft_term, status.raft_index, status.db_size);
+                let errors: Vec<String> = status.errors.iter().map(|error| explained(error)).collect();
+                member.error = Some(errors.join(", ")).filter(|alarms| !alarms.is_empty());
+            }
+            Err(error) => member.error = Some(error.to_string()),
+        }
+        members.push(member);
+    }
+    members
+}
+
+/// The store names its alarms as etcd does.
+fn explained(error: &str) -> String {
+    let meaning = match error {
+        _ if error.contains("alarm:NOSPACE") => {
+            "(the store is full: free space on that member's disk, or delete objects)"
+        }
+        _ if error.contains("alarm:CORRUPT") => "(the members have different data: start those that are down)",
+        _ => "",
+    };
+    format!("{error}{meaning}")
+}
+
+fn resident_bytes(pid: i32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
+    line.split_whitespace().nth(1)?.parse().ok().map(|kib: u64| kib << 10)
+}
+
+fn summary(node: &Node) -> NodeSummary {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    NodeSummary {
+        name: node.metadata.name.clone().unwrap_or_default(),
+        ready: api::is_ready(node),
+        address: api::address(node).map(|address| address.to_string()).unwrap_or_default(),
+        pod_cidr: node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone()).unwrap_or_default(),
+        version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
+    }
+}
+
+/// Seconds as kubectl shows an age: two units at most.
+fn duration(seconds: i64) -> String {
+    match seconds.max(0) {
+        seconds if seconds < 120 => format!("{seconds}s"),
+        seconds if seconds < 7200 => format!("{}m{}s", seconds / 60, seconds % 60),
+        seconds if seconds < 172_800 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
+        seconds => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}

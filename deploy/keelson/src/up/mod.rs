@@ -1,0 +1,219 @@
+//! `keelson up`: from nothing, or from what was there before, to a cluster whose nodes are Ready.
+
+mod firewalld;
+mod options;
+pub mod restart;
+mod rollout;
+mod waiting;
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use keelson_cli::{Error, Progress, Result, output, say};
+use keelson_supervisor::backup::local;
+use keelson_supervisor::certs::renewal;
+use keelson_supervisor::cluster::{self, Cluster, Layout, Part, networking, servers};
+use keelson_supervisor::daemon::second_family;
+use keelson_supervisor::machine::{self, binaries, firewall, network};
+use keelson_supervisor::pki::{self, kubeconfig};
+use keelson_supervisor::plan::{self, Facts, containerd};
+use keelson_supervisor::processes::supervisor;
+use keelson_supervisor::{api, duplicate, files, keys};
+
+use crate::backup::{self, trial};
+use crate::config::{self, node_metadata};
+use crate::host::{integrity, permissions, person};
+use crate::status::damaged_store;
+use crate::{doctor, store, upgrade};
+use options::configure;
+
+pub use options::Options;
+
+/// The names under which configurations ask for the CNI plugin.
+const PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
+const MEMBERS_LIMIT: Duration = Duration::from_secs(120);
+
+pub async fn up(layout: &Layout, options: Options) -> Result<()> {
+    let binaries = binaries(options.binaries.as_deref())?;
+    backup::refuse_half_restored(layout)?;
+    doctor::preflight(layout)?;
+    let mut progress = Progress::new(8);
+    let facts = progress.step("Checking the machine", async { machine::check(&binaries) }).await?;
+    duplicate::check(layout, options.moved).await?;
+    let taken_up =
+        async { Ok((files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
+    // Held to the end: of two that make one cluster, the second takes up what the first has made.
+    let (_alone, cluster) = progress.step("Loading the cluster's configuration", taken_up).await?;
+    integrity::check(layout, &cluster)?;
+    renewal::check(layout, &cluster)?;
+    waiting::unless_superseded(layout, &cluster, replace_binaries(layout, &cluster, &facts)).await?;
+    if !cluster.is_server() {
+        work(layout, &cluster, &mut progress).await?;
+        return upgrade::remember(layout, &cluster);
+    }
+    serve(layout, &cluster, &facts, &mut progress).await?;
+    upgrade::remember(layout, &cluster)?;
+    if cluster.is_trial {
+        say!("\n{}\n\n    export KUBECONFIG={}\n", trial::NOTICE, layout.kubeconfig("admin").display());
+        return Ok(());
+    }
+    if !cluster.ranges.is_default() {
+        say!("\nPods have addresses in {}, and Services in {}.", cluster.ranges.pods, cluster.ranges.services);
+    }
+    if !cluster.networking.has(Part::Cni) {
+        say!(
+            "\nThe built-in pod network is off: a node is Ready once {} has a configuration.",
+            networking::CNI_CONFIGURATIONS
+        );
+    }
+    let (nodes, members) = (cluster.nodes, cluster.members);
+    say!("\nThe cluster is up: {nodes} node(s), {members} store member(s) on this machine. Next:\n");
+    next_commands(layout, &cluster)
+}
+
+/// Brings what runs already to the binaries that are installed.
+async fn replace_binaries(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
+    upgrade::keep_old(layout, cluster, facts).await?;
+    let outdated = upgrade::outdated(layout, cluster, facts);
+    if !outdated.is_empty() {
+        config::validate(cluster, layout, facts)?;
+    }
+    if supervisor::is_outdated(layout) {
+        supervisor::end(layout).await;
+    }
+    if outdated.is_empty() {
+        return Ok(());
+    }
+    if cluster.is_server() {
+        issue(layout, cluster, facts)?;
+    }
+    network::ensure(cluster).await?;
+    start(layout, cluster)?;
+    upgrade::roll(layout, cluster, &outdated).await
+}
+
+/// Starts a server and what else runs on its machine, and returns when all of it is well. Takes six steps.
+pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
+    let started = rollout::guarded(layout, cluster, start_server(layout, cluster, facts, progress));
+    let started = damaged_store::explaining(layout, cluster, started);
+    waiting::unless_superseded(layout, cluster, started).await?;
+    if cluster.is_trial {
+        return Ok(());
+    }
+    second_family::publish(&api::client(layout)?, cluster).await;
+    node_metadata::apply(&api::client(layout)?, cluster).await;
+    Ok(())
+}
+
+async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
+    progress.step("Issuing identities", async { issue(layout, cluster, facts) }).await?;
+    progress.step("Preparing the network", network::ensure(cluster)).await?;
+    if let Some(advice) = firewalld::advice(&firewall::networks(cluster)).filter(|_| !cluster.is_trial) {
+        output::show(&format!("\n{advice}\n"))?;
+    }
+    progress.step("Starting the processes", async { start(layout, cluster) }).await?;
+    // One that joins has to be let in before its API server finds anything.
+    progress.step("Waiting for the store's members", store::settle(layout, cluster, MEMBERS_LIMIT)).await?;
+    let client = api::client(layout)?;
+    progress.step("Waiting for the API server", waiting::wait_until_served(layout, &client)).await?;
+    progress.step("Waiting for the nodes", wait_for_nodes(layout, cluster)).await
+}
+
+/// The processes first: a node that an agent with earlier settings has reported Ready says nothing.
+async fn wait_for_nodes(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    rollout::wait_for_processes(layout, cluster).await?;
+    if cluster.is_trial {
+        return Ok(());
+    }
+    waiting::wait_until_ready(layout, cluster, &api::client(layout)?).await
+}
+
+/// Starts a worker, and returns when its node is Ready.
+pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
+    rollout::guarded(layout, cluster, start_worker(layout, cluster, progress)).await?;
+    node_metadata::apply(&api::client(layout)?, cluster).await;
+    say!("\nThis machine is the node {} of the cluster.\n", cluster.node_names()[0]);
+    Ok(())
+}
+
+async fn start_worker(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -> Result<()> {
+    let names = cluster.node_names();
+    let prepared = async {
+        kubeconfig::write_for_components(layout, cluster, &servers::known(layout))?;
+        containerd::write_configuration(layout, &names[0])?;
+        network::ensure(cluster).await
+    };
+    progress.left(4);
+    progress.step("Preparing the network", prepared).await?;
+    progress.step("Starting the processes", async { start(layout, cluster) }).await?;
+    let client = api::client(layout)?;
+    progress.step("Reaching the API server", waiting::wait_until_served(layout, &client)).await?;
+    progress.step("Waiting for the node", wait_for_nodes(layout, cluster)).await
+}
+
+/// How the person at the terminal goes on.
+pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    match person::give(layout, cluster)? {
+        Some(given) if given.is_default => {}
+        Some(given) => say!("    export KUBECONFIG={}", given.file.display()),
+        None => say!("    export KUBECONFIG={}", layout.kubeconfig("admin").display()),
+    }
+    say!("    kubectl create deployment test-nginx --image=nginx:alpine --replicas=3\n");
+    Ok(())
+}
+
+/// Lets members of the store on other machines reach those on this one. What an earlier call left undone is taken up.
+pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
+    let facts = machine::facts();
+    // The supervisor gives such a process no new flags.
+    if !cluster.open_store && upgrade::outdated(layout, cluster, &facts).iter().any(|process| process.is("raftstore")) {
+        return Err(Error::new("the store runs another binary than the one that is installed")
+            .hint("type `keelson upgrade` first"));
+    }
+    let address = plan::host_address(cluster, &facts);
+    (cluster.open_store, cluster.address) = (true, Some(address));
+    cluster.save(layout)?;
+    issue(layout, cluster, &facts)?;
+    start(layout, cluster)?;
+    store::settle(layout, cluster, MEMBERS_LIMIT).await
+}
+
+fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
+    keys::ensure(layout, cluster)?;
+    local::enable_backups_if_new(layout, cluster)?;
+    pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
+    let ports = cluster.ports();
+    let local = IpAddr::from([127, 0, 0, 1]);
+    kubeconfig::write(layout, "admin", &format!("https://{local}:{}", ports.api), true)?;
+    kubeconfig::write(layout, "operator", &format!("https://{local}:{}", ports.api_grpc), false)?;
+    kubeconfig::write_for_components(layout, cluster, &servers::known(layout))?;
+    for node in cluster.node_names() {
+        containerd::write_configuration(layout, &node)?;
+    }
+    Ok(())
+}
+
+pub fn start(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    install_plugins(layout, &cluster.binaries)?;
+    permissions::restrict(layout, cluster)?;
+    supervisor::start(layout)
+}
+
+/// Puts the CNI plugin where the node agents look for it, under each of its names.
+fn install_plugins(layout: &Layout, binaries: &Path) -> Result<()> {
+    let directory = layout.state().join("cni/bin");
+    let binary = cluster::binary(binaries, "cni-bridge");
+    let content = files::read(&binary)?;
+    files::write(&directory.join("cni-bridge"), &content, 0o755)?;
+    for name in PLUGINS {
+        let link = directory.join(name);
+        // An agent may be about to call it.
+        if link.read_link().is_ok_and(|target| target == Path::new("cni-bridge")) {
+            continue;
+        }
+        files::remove(&link)?;
+        std::os::unix::fs::symlink("cni-bridge", &link).map_err(|error| Error::file("create", &link, error))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! What `keelson up` waits for.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Error, Result};
+use keelson_client::Client;
+use keelson_supervisor::api::{is_ready, nodes, ready_condition};
+use keelson_supervisor::cluster::{Cluster, Layout, Part};
+use keelson_supervisor::incarnation::{self, superseded};
+use keelson_supervisor::processes::{Record, supervisor};
+use keelson_supervisor::{machine, plan};
+use tokio::time::{sleep, timeout};
+
+const SERVED_LIMIT: Duration = Duration::from_secs(60);
+const READY_LIMIT: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(100);
+
+/// Does the work of a start, unless the server is superseded or turns out to be meanwhile.
+pub async fn unless_superseded(
+    layout: &Layout,
+    cluster: &Cluster,
+    start: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    incarnation::check(layout, cluster)?;
+    let noticed = async {
+        while !incarnation::successor(layout, cluster).is_ok_and(|successor| successor.is_some()) {
+            sleep(POLL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = noticed => {}
+        outcome = start => return outcome,
+    }
+    if !supervisor::is_running(layout) {
+        supervisor::start(layout)?;
+    }
+    let runs = |name: &str| Record::of_running(layout, name).is_some();
+    let processes = plan::processes(cluster, layout, &machine::facts());
+    let stopped = async {
+        while !runs(supervisor::NAME) || processes.iter().any(|it| !it.is("containerd") && runs(&it.name)) {
+            sleep(POLL).await;
+        }
+    };
+    let _ = timeout(STOP_TIMEOUT, stopped).await;
+    superseded::refuse(layout, cluster)
+}
+
+/// Waits until the API server responds.
+pub async fn wait_until_served(layout: &Layout, client: &Client) -> Result<()> {
+    let mut last = String::from("no response");
+    let served = async {
+        loop {
+            match timeout(Duration::from_secs(2), nodes(client)).await {
+                Ok(Ok(_)) => return,
+                Ok(Err(error)) => last = error.to_string(),
+                Err(_) => last = "no response".to_owned(),
+            }
+            sleep(POLL).await;
+        }
+    };
+    let served = timeout(SERVED_LIMIT, served).await;
+    served.map_err(|_| late(layout, "the API server does not respond", SERVED_LIMIT, &last))
+}
+
+/// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an earlier agent reported
+/// stays in the API while none runs. A CNI plugin of others is not waited for: it is installed through the API afterwards.
+pub async fn wait_until_ready(layout: &Layout, cluster: &Cluster, client: &Client) -> Result<()> {
+    let is_up = |node: &Node| is_ready(node) || !cluster.networking.has(Part::Cni) && lacks_only_a_network(node);
+    let has_reported = |node: &Node, name: &str| {
+        Record::of_running(layout, &plan::agent_process(name)).is_some_and(|agent| reported_since(node, &agent))
+    };
+    let mut waiting = cluster.node_names();
+    let ready = async {
+        loop {
+            if let Ok(mut nodes) = nodes(client).await {
+                nodes.retain(|node| is_up(node));
+                waiting = cluster.node_names();
+                waiting.retain(|name| {
+                    !nodes.iter().any(|node| node.metadata.name.as_ref() == Some(name) && has_reported(node, name))
+                });
+                if waiting.is_empty() {
+                    return;
+                }
+            }
+            sleep(POLL).await;
+        }
+    };
+    let ready = timeout(READY_LIMIT, ready).await;
+    ready.map_err(|_| late(layout, "not Ready", READY_LIMIT, &waiting.join(", ")))
+}
+
+fn late(layout: &Layout, what: &str, limit: Duration, details: &str) -> Error {
+    Error::new(format!("{what} after {} s: {details}", limit.as_secs()))
+        .hint(format!("check {}", layout.logs().display()))
+}
+
+fn lacks_only_a_network(node: &Node) -> bool {
+    let message = ready_condition(node).and_then(|condition| condition.message.as_deref());
+    message.is_some_and(|message| message.starts_with("container runtime network not ready"))
+}
+
+/// Whether this agent, rather than one before it, was the last to report. Both times are of this machine's clock, in
+/// whole seconds.
+fn reported_since(node: &Node, agent: &Record) -> bool {
+    let heartbeat = ready_condition(node).and_then(|condition| condition.last_heartbeat_time.as_ref());
+    heartbeat.is_some_and(|heartbeat| heartbeat.0.as_second() >= agent.started_at)
+}

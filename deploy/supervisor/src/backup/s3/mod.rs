@@ -1,0 +1,290 @@
+//! Backups in S3, with the bucket in the path. The crate `object_store` signs, retries and speaks the protocol.
+//!
+//! It runs over our HTTP client, because its own would switch HTTP/2 on for image pulls, and send the metadata service's requests
+//! through a proxy.
+
+mod checksums;
+mod credentials;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod transport;
+
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use futures::StreamExt;
+use keelson_cli::{Error, Result};
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::multipart::MultipartStore;
+use object_store::path::Path as Key;
+use object_store::{ObjectStoreExt, RetryConfig};
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use super::workspace::temporary;
+use checksums::Checksums;
+use credentials::Credentials;
+use transport::Transport;
+
+pub use credentials::lasting;
+
+/// A larger file is uploaded in parts of this size. S3 takes 10,000 parts.
+const PART_BYTES: u64 = 8 << 20;
+const RETRIES: usize = 5;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
+/// Of one listing, with up to 1,000 keys each.
+const MAX_PAGES: usize = 1000;
+const MAX_ERROR_CHARS: usize = 600;
+
+#[derive(Args)]
+pub struct Server {
+    /// URL of the S3 service, such as https://s3.eu-west-1.amazonaws.com
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL")]
+    s3_endpoint: Option<String>,
+
+    /// The bucket's region
+    #[arg(long, value_name = "NAME", env = "AWS_REGION", default_value = "us-east-1")]
+    s3_region: String,
+
+    /// Certificates in PEM that are trusted beside the machine's: a private CA, or the server's own; automatic backups read the
+    /// file each time [default: the variables AWS_CA_BUNDLE and SSL_CERT_FILE]
+    #[arg(long, value_name = "FILE")]
+    s3_ca_file: Vec<PathBuf>,
+
+    #[command(flatten)]
+    credentials: credentials::Options,
+}
+
+impl Server {
+    /// Also the variables count here, since the supervisor does not have them.
+    fn ca_files(&self) -> Result<Vec<PathBuf>> {
+        if self.s3_ca_file.is_empty() {
+            let variables = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].into_iter().filter_map(std::env::var_os);
+            return Ok(variables.filter_map(|file| lasting(file.as_ref())).collect());
+        }
+        let not_lasting = |file: &Path| Error::new(format!("--s3-ca-file: {} is not a regular file", file.display()));
+        self.s3_ca_file.iter().map(|file| lasting(file).ok_or_else(|| not_lasting(file))).collect()
+    }
+}
+
+/// Why a request did not succeed.
+enum Failure {
+    Service(object_store::Error),
+    Own(Error),
+}
+
+impl From<object_store::Error> for Failure {
+    fn from(error: object_store::Error) -> Self {
+        Failure::Service(error)
+    }
+}
+
+/// Stored with the schedule of automatic backups.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Bucket {
+    endpoint: String,
+    region: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ca_files: Vec<PathBuf>,
+    #[serde(flatten)]
+    credentials: Credentials,
+    pub name: String,
+    /// Empty, or with a slash at its end.
+    pub prefix: String,
+}
+
+impl Bucket {
+    /// `location` is `BUCKET/PREFIX`.
+    pub fn new(location: &str, server: &Server) -> Result<Self> {
+        let mut parts = location.split('/').filter(|part| !part.is_empty());
+        let name = parts.next().ok_or_else(|| Error::new("bucket or key is missing").hint("write s3://BUCKET/KEY"))?;
+        let endpoint = server.s3_endpoint.as_ref();
+        let endpoint = endpoint.ok_or_else(|| Error::new("no server of S3 is named").hint("give --s3-endpoint"))?;
+        Ok(Self {
+            endpoint: endpoint.trim_end_matches('/').to_owned(),
+            region: server.s3_region.clone(),
+            ca_files: server.ca_files()?,
+            credentials: server.credentials.find()?,
+            name: name.to_owned(),
+            prefix: parts.flat_map(|part| [part, "/"]).collect(),
+        })
+    }
+
+    /// Whether its credentials expire and nothing renews them.
+    pub fn has_temporary_keys(&self) -> bool {
+        self.credentials.are_temporary()
+    }
+
+    /// Whether a command has to be given its keys in the environment.
+    pub fn has_stored_keys(&self) -> bool {
+        self.credentials.flags().is_empty()
+    }
+
+    /// By which a command reaches it, each with its value.
+    pub fn flags(&self) -> Vec<(&'static str, String)> {
+        let mut flags = vec![("--s3-endpoint", self.endpoint.clone()), ("--s3-region", self.region.clone())];
+        flags.extend(self.ca_files.iter().map(|file| ("--s3-ca-file", file.display().to_string())));
+        [flags, self.credentials.flags()].concat()
+    }
+
+    /// The names below the prefix that begin so.
+    pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
+        let (client, prefix) = (self.client()?, format!("{}{beginning}", self.prefix));
+        let (mut names, mut page_token) = (Vec::new(), None);
+        for _ in 0..MAX_PAGES {
+            let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
+            let page = client.list_paginated(Some(&prefix), options).await.map_err(self.failed("list"))?;
+            let own = page.result.objects.iter().filter_map(|it| it.location.as_ref().strip_prefix(&self.prefix));
+            names.extend(own.filter(|name| !name.contains('/')).map(str::to_owned));
+            page_token = page.page_token.filter(|token| !token.is_empty());
+            if page_token.is_none() {
+                return Ok(names);
+            }
+        }
+        Err(Error::new(format!("the listing of s3://{}/{prefix} has more than {MAX_PAGES} pages", self.name))
+            .hint("give the backups a prefix of their own"))
+    }
+
+    pub async fn put(&self, name: &str, file: &Path) -> Result<()> {
+        let (builder, key) = (self.builder()?, self.key(name)?);
+        self.with_checksums("upload to", &checksums::OF_UPLOADS, async |sums| upload(&builder, sums, &key, file).await)
+            .await
+    }
+
+    /// Tries one choice after the other, as long as the service asks for another. If none helps, the first error is shown.
+    async fn with_checksums(
+        &self,
+        verb: &str,
+        choices: &[Checksums],
+        request: impl AsyncFn(Checksums) -> Result<(), Failure>,
+    ) -> Result<()> {
+        let mut first = None;
+        for choice in choices {
+            match request(*choice).await {
+                Ok(()) => return Ok(()),
+                Err(Failure::Own(error)) => return Err(error),
+                Err(Failure::Service(error)) if checksums::are_refused(&reason(&error)) => {
+                    first = first.or(Some(error));
+                }
+                Err(Failure::Service(error)) => return Err(self.failed(verb)(error)),
+            }
+        }
+        Err(self.failed(verb)(first.expect("there is a choice")))
+    }
+
+    pub async fn get(&self, name: &str, file: &Path) -> Result<()> {
+        let unwritable = |error| Error::file("write", file, error);
+        let object = self.client()?.get(&self.key(name)?).await.map_err(self.failed("download from"))?;
+        let (mut chunks, mut output) = (object.into_stream(), temporary(file).map_err(unwritable)?);
+        while let Some(chunk) = chunks.next().await {
+            output.write_all(&chunk.map_err(self.failed("download from"))?).map_err(unwritable)?;
+        }
+        output.commit().map_err(unwritable)
+    }
+
+    pub async fn remove(&self, name: &str) -> Result<()> {
+        let (builder, key) = (self.builder()?, self.key(name)?);
+        let delete = async |sums: Checksums| Ok(sums.of_body(&builder, &[]).build()?.delete(&key).await?);
+        self.with_checksums("delete from", &checksums::OF_DELETIONS, delete).await
+    }
+
+    /// Parsed, and not converted: a conversion would escape some characters, and so name other objects than earlier releases did.
+    fn key(&self, name: &str) -> Result<Key> {
+        Key::parse(format!("{}{name}", self.prefix)).map_err(|error| Error::tried("use this as a key in S3", error))
+    }
+
+    fn client(&self) -> Result<AmazonS3> {
+        self.builder()?.build().map_err(self.failed("use"))
+    }
+
+    fn builder(&self) -> Result<AmazonS3Builder> {
+        // The library panics at what cannot stand in a URL or a header.
+        for (what, text) in [("bucket", &self.name), ("region", &self.region)] {
+            if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte)) {
+                return Err(Error::new(format!("{text:?} is not the name of a {what}")));
+            }
+        }
+        let endpoint = base_url(&self.endpoint, "--s3-endpoint")?;
+        let builder = AmazonS3Builder::new()
+            .with_http_connector(Transport::new(&endpoint, &self.ca_files)?)
+            .with_endpoint(endpoint)
+            .with_region(&self.region)
+            .with_bucket_name(&self.name)
+            // Not every service that speaks S3 has it.
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() });
+        let builder = self.credentials.give(builder)?;
+        // Its clients share the keys of the machine's role.
+        let keys = builder.clone().build().map_err(self.failed("use"))?.credentials().clone();
+        Ok(builder.with_credentials(keys))
+    }
+
+    fn failed<'a>(&'a self, verb: &'a str) -> impl Fn(object_store::Error) -> Error + 'a {
+        move |error| {
+            let (what, reason) =
+                (format!("cannot {verb} the bucket {} at {}", self.name, self.endpoint), reason(&error));
+            let hint = match reason.contains("invalid peer certificate") {
+                true => {
+                    "give its CA, or its own certificate, with --s3-ca-file, and use the name that the certificate has"
+                        .to_owned()
+                }
+                false => self.credentials.hint(),
+            };
+            Error::new(what).quoting(&reason).hint(hint)
+        }
+    }
+}
+
+fn reason(error: &object_store::Error) -> String {
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    cause.to_string().chars().take(MAX_ERROR_CHARS).collect()
+}
+
+async fn upload(builder: &AmazonS3Builder, sums: Checksums, key: &Key, file: &Path) -> Result<(), Failure> {
+    let unreadable = |error| Failure::Own(Error::file("read", file, error));
+    let source = std::fs::File::open(file).map_err(unreadable)?;
+    let next_part = || {
+        let mut part = Vec::new();
+        (&source).take(PART_BYTES).read_to_end(&mut part).map(|_| part).map_err(unreadable)
+    };
+    if source.metadata().map_err(unreadable)?.len() <= PART_BYTES {
+        let body = next_part()?;
+        return Ok(sums.of_body(builder, &body).build()?.put(key, body.into()).await.map(drop)?);
+    }
+    let client = sums.of_parts(builder).build()?;
+    let id = client.create_multipart(key).await?;
+    let uploaded = async {
+        let mut parts = Vec::new();
+        loop {
+            let part = next_part()?;
+            if part.is_empty() {
+                return Ok(client.complete_multipart(key, &id, parts).await.map(drop)?);
+            }
+            parts.push(sums.of_body(builder, &part).build()?.put_part(key, &id, parts.len(), part.into()).await?);
+        }
+    };
+    let uploaded = uploaded.await;
+    if uploaded.is_err() {
+        // Parts are billed until then. The first error is the one to show.
+        let _ = client.abort_multipart(key, &id).await;
+    }
+    uploaded
+}
+
+/// Without a slash at its end.
+fn base_url(text: &str, flag: &str) -> Result<String> {
+    let is_plain = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.as_str().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]".contains(&byte))
+    };
+    let url = Url::parse(text).ok().filter(is_plain);
+    let url = url.ok_or_else(|| Error::new(format!("{flag} is not a URL")).hint("write https://HOST[:PORT]"))?;
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}

@@ -1,0 +1,101 @@
+//! The HTTP client below `object_store`: timeouts, a limit on responses, and no proxy on the way to the metadata service.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use keelson_cli::{Error, Result};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+};
+use reqwest::header::{ETAG, HeaderValue};
+use reqwest::{Body, Client, Method};
+
+use super::tls;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Of one upload, part or download.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Of everything but a download.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Transport {
+    /// With a slash at its end.
+    endpoint: String,
+    to_s3: Client,
+    to_metadata: Client,
+}
+
+impl Transport {
+    pub fn new(endpoint: &str, ca_files: &[PathBuf]) -> Result<Self> {
+        let builder = || Client::builder().connect_timeout(CONNECT_TIMEOUT).redirect(reqwest::redirect::Policy::none());
+        // Plain HTTP also works on a machine without CA certificates.
+        let to_s3 = match endpoint.starts_with("https:") {
+            true => builder().tls_backend_preconfigured(tls::client_config(ca_files)?),
+            false => builder().tls_certs_only([]),
+        };
+        let failed = |error| Error::tried("make an HTTP client", error);
+        Ok(Self {
+            endpoint: format!("{endpoint}/"),
+            to_s3: to_s3.build().map_err(failed)?,
+            to_metadata: builder().no_proxy().tls_certs_only([]).build().map_err(failed)?,
+        })
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (head, body) = request.into_parts();
+        let url = head.uri.to_string();
+        let is_for_s3 = url.starts_with(&self.endpoint);
+        let is_download = is_for_s3 && head.method == Method::GET && head.uri.query().is_none();
+        let (client, timeout) = match head.method {
+            _ if !is_for_s3 => (&self.to_metadata, METADATA_TIMEOUT),
+            Method::GET | Method::DELETE if !is_download => (&self.to_s3, REQUEST_TIMEOUT),
+            _ => (&self.to_s3, TRANSFER_TIMEOUT),
+        };
+        let request = client.request(head.method, url).headers(head.headers).timeout(timeout).body(Body::wrap(body));
+        let mut received = request.send().await.map_err(classified)?;
+
+        let mut response = HttpResponse::new(Vec::new().into());
+        (*response.status_mut(), *response.headers_mut()) = (received.status(), received.headers().clone());
+        if is_download && received.status().is_success() {
+            let frames = received.bytes_stream().map_ok(http_body::Frame::data).map_err(classified);
+            *response.body_mut() = HttpResponseBody::new(http_body_util::StreamBody::new(frames));
+            return Ok(response);
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = received.chunk().await.map_err(classified)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > MAX_RESPONSE_BYTES {
+                return Err(HttpError::new(HttpErrorKind::Decode, Error::new("the response is larger than 4 MiB")));
+            }
+        }
+        *response.body_mut() = body.into();
+        // The library insists on one after an upload. Backups do not need it, and have always worked with services that send none.
+        response.headers_mut().entry(ETAG).or_insert(HeaderValue::from_static("\"\""));
+        Ok(response)
+    }
+}
+
+/// The kind decides whether the request is sent again.
+fn classified(error: reqwest::Error) -> HttpError {
+    let kind = match &error {
+        error if error.is_connect() => HttpErrorKind::Connect,
+        error if error.is_timeout() => HttpErrorKind::Timeout,
+        error if error.is_builder() => HttpErrorKind::Unknown,
+        _ => HttpErrorKind::Interrupted,
+    };
+    HttpError::new(kind, error)
+}

@@ -1,0 +1,152 @@
+//! The records in a snapshot file of the store. `raftstore snapshot status` has checked the file before it is read here.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+
+use bytes::Bytes;
+use keelson_cli::{Error, Result};
+use keelson_wire::mvccpb::KeyValue;
+use keelson_wire::raft::{Record, StateHead};
+use prost::Message;
+
+use crate::keys;
+
+/// The magic and the format, before the records. Zeros and a checksum follow them.
+const HEAD_BYTES: u64 = 12;
+const SUM_BYTES: u64 = 32;
+const MAX_RECORD_BYTES: usize = 16 << 20;
+/// Stands for Secrets that are not encrypted.
+const PLAIN: &str = "plain";
+
+#[derive(Default)]
+pub struct Summary {
+    pub revision: i64,
+    /// How the values of Secrets begin, also those of revisions that were replaced.
+    pub encryption_keys: BTreeSet<String>,
+    /// Of the Secrets, and of whatever else is encrypted: the last revision.
+    newest: HashMap<Bytes, i64>,
+}
+
+fn is_secret(pair: &KeyValue) -> bool {
+    pair.key.starts_with(keys::SECRETS.as_bytes())
+}
+
+pub fn summary(file: &Path) -> Result<Summary> {
+    let mut summary = Summary::default();
+    summary.revision = each_pair(file, |pair| {
+        let prefix = keys::prefix_of(&pair.value);
+        if is_secret(&pair) || !prefix.is_empty() || summary.newest.contains_key(&pair.key) {
+            let newest = summary.newest.entry(Bytes::copy_from_slice(&pair.key)).or_default();
+            *newest = pair.mod_revision.max(*newest);
+        }
+        if is_secret(&pair) && pair.version != 0 {
+            summary.encryption_keys.insert(if prefix.is_empty() { PLAIN.to_owned() } else { prefix });
+        }
+        Ok(())
+    })?;
+    Ok(summary)
+}
+
+impl Summary {
+    /// Hands over the present values that an API server would have to decrypt.
+    pub fn each_secret(&self, file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> Result<()> {
+        // Version 0 marks a deletion.
+        let is_present = |pair: &KeyValue| pair.version != 0 && self.newest.get(&pair.key) == Some(&pair.mod_revision);
+        each_pair(file, |pair| if is_present(&pair) { each(pair) } else { Ok(()) }).map(drop)
+    }
+}
+
+/// The revisions of one key come in their order. Returns the snapshot's revision.
+fn each_pair(file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> Result<i64> {
+    let mut read = || {
+        let file = File::open(file)?;
+        let length = file.metadata()?.len().saturating_sub(SUM_BYTES);
+        let (mut reader, mut revision) = (BufReader::with_capacity(1 << 20, file.take(length)), None);
+        reader.read_exact(&mut [0; HEAD_BYTES as usize])?;
+        while let Some(Record { key, value }) = next_record(&mut reader)? {
+            match &key[..] {
+                b"h" => revision = Some(StateHead::decode(value)?.revision),
+                [b'r', ..] => each(KeyValue::decode(value)?)?,
+                _ => {}
+            }
+        }
+        revision.ok_or_else(|| io::Error::other("it has no header"))
+    };
+    read().map_err(|error| Error::tried("read the store's snapshot", error))
+}
+
+fn next_record(reader: &mut impl Read) -> io::Result<Option<Record>> {
+    let (mut prefix, mut byte) = (Vec::new(), [0]);
+    while prefix.len() < 5 && prefix.last().is_none_or(|last| last & 0x80 != 0) && reader.read(&mut byte)? == 1 {
+        prefix.push(byte[0]);
+    }
+    if matches!(prefix[..], [] | [0]) {
+        return Ok(None);
+    }
+    let length = prost::decode_length_delimiter(&prefix[..])?;
+    if length > MAX_RECORD_BYTES {
+        return Err(io::Error::other("a record is too large"));
+    }
+    let mut bytes = vec![0; length];
+    reader.read_exact(&mut bytes)?;
+    Ok(Some(Record::decode(Bytes::from(bytes))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn snapshot() -> Vec<u8> {
+        let mut bytes = b"KEELSNAP\0\0\0\x01".to_vec();
+        let mut add = |key: &'static [u8], value: Vec<u8>| {
+            bytes.extend(Record { key: key.into(), value: value.into() }.encode_length_delimited_to_vec());
+        };
+        add(b"h", StateHead { revision: 9, ..StateHead::default() }.encode_to_vec());
+        for (key, mod_revision, value) in [
+            ("/registry/secrets/a/deleted", 2, "{}"),
+            ("/registry/secrets/a/deleted", 3, ""),
+            ("/registry/secrets/a/rotated", 4, "k8s:enc:secretbox:v1:old:x"),
+            ("/registry/secrets/a/rotated", 5, "k8s:enc:secretbox:v1:new:x"),
+            ("/registry/configmaps/a/encrypted", 6, "k8s:enc:aesgcm:v1:own:x"),
+            ("/registry/configmaps/a/plain", 7, "{}"),
+        ] {
+            let version = i64::from(!value.is_empty());
+            let pair = KeyValue { key: key.into(), value: value.into(), mod_revision, version, ..Default::default() };
+            add(b"r", pair.encode_to_vec());
+        }
+        [bytes, vec![0; 7], vec![0xff; 32]].concat()
+    }
+
+    #[test]
+    fn only_present_values_are_checked_and_every_key_is_named() -> Result<()> {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, snapshot()).expect("written");
+        let (summary, mut revisions) = (summary(file.path())?, Vec::new());
+        summary.each_secret(file.path(), |pair| {
+            revisions.push(pair.mod_revision);
+            Ok(())
+        })?;
+        assert_eq!((summary.revision, revisions), (9, vec![5, 6]));
+        let expected = ["k8s:enc:secretbox:v1:new:", "k8s:enc:secretbox:v1:old:", "plain"];
+        assert_eq!(Vec::from_iter(summary.encryption_keys), expected);
+        Ok(())
+    }
+
+    #[test]
+    fn any_bytes_are_read_or_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let mut random = rand::rngs::StdRng::seed_from_u64(2);
+        for _ in 0..1000 {
+            let mut bytes = snapshot();
+            let at = random.random_range(0..bytes.len());
+            bytes[at] = random.random();
+            bytes.truncate(random.random_range(at..bytes.len() * 2));
+            std::fs::write(&file, bytes).expect("written");
+            assert!(summary(file.path()).map_or(0, |summary| summary.newest.len()) <= 6);
+        }
+    }
+}

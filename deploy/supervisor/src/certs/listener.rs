@@ -1,0 +1,136 @@
+//! Where a worker learns which CAs count, and gets its next certificate by showing the one that it has.
+//!
+//! One JSON document goes each way, over mutual TLS. Unlike any other listener it admits a worker of an earlier incarnation, which
+//! gets here the certificate of the present one. The port also serves the exchange of statements about incarnations.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Error, Result, in_time};
+use keelson_process::identity::{ClientAuth, Identity, TlsMaterial};
+use serde::{Deserialize, Serialize};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::revoked;
+use crate::cluster::{Cluster, Layout, Server};
+use crate::pki::{Authority, Certificate, Subject};
+use crate::{api, files, incarnation};
+
+const AT_ONCE: usize = 128;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    signing_request: Option<String>,
+    /// The one that the worker follows. None: it is of a release that knows of none.
+    #[serde(default)]
+    incarnation: Option<u64>,
+    #[serde(default)]
+    slot: u8,
+}
+
+/// In PEM.
+#[derive(Serialize, Deserialize)]
+pub struct Reply {
+    pub authorities: String,
+    pub certificate: Option<String>,
+    #[serde(default)]
+    pub cluster_id: Option<String>,
+    #[serde(default)]
+    pub virtual_ip: Option<IpAddr>,
+}
+
+/// Its configurations do not compare incarnations.
+fn identity(layout: &Layout, name: &str) -> io::Result<TlsMaterial> {
+    layout.identity(name).load().map_err(io::Error::other)
+}
+
+fn incarnation_of(certificate: &[u8]) -> u64 {
+    Certificate::of_der(certificate).map_or(0, |certificate| certificate.incarnation)
+}
+
+/// A worker's side. It calls from its own address, since that is the one that it gets a certificate for.
+pub async fn ask(
+    layout: &Layout,
+    cluster: &Cluster,
+    server: SocketAddr,
+    signing_request: Option<String>,
+) -> Result<Reply> {
+    let current = incarnation::current(layout, cluster)?;
+    let asked = async {
+        let config = identity(layout, &cluster.node_names()[0])?.client_config().map_err(io::Error::other)?;
+        let socket = if server.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if let Some(address) = cluster.address {
+            socket.bind(SocketAddr::new(address, 0))?;
+        }
+        let name = "kubernetes".try_into().expect("a name");
+        let mut stream = TlsConnector::from(Arc::new(config)).connect(name, socket.connect(server).await?).await?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        if shown.map(|certificate| incarnation_of(certificate)) != Some(current) {
+            return Err(io::Error::other("it is of another incarnation of the cluster"));
+        }
+        incarnation::send(&mut stream, &Request { signing_request, incarnation: Some(current), slot: cluster.slot })
+            .await?;
+        incarnation::receive::<Result<Reply, String>>(&mut stream).await?.map_err(io::Error::other)
+    };
+    in_time(&format!("ask {server} for certificates"), TIMEOUT, asked).await
+}
+
+/// A server's side. Returns only if the listener fails.
+pub async fn serve(layout: &Layout, cluster: &Cluster) -> io::Result<()> {
+    let listener = TcpListener::bind((cluster.ranges.primary().unspecified(), cluster.ports().certificates)).await?;
+    let callers = futures::stream::poll_fn(|context| listener.poll_accept(context).map(io::Result::ok));
+    let served = callers.for_each_concurrent(AT_ONCE, |(stream, peer)| async move {
+        if let Err(error) = in_time("respond", TIMEOUT, converse(layout, cluster, stream)).await {
+            tracing::debug!(%peer, %error, "a caller for certificates went away");
+        }
+    });
+    served.await;
+    Err(io::Error::other("it accepts no more connections"))
+}
+
+async fn converse(layout: &Layout, cluster: &Cluster, stream: TcpStream) -> io::Result<()> {
+    if incarnation::is_exchange(&stream).await? {
+        return incarnation::respond(layout, stream).await;
+    }
+    let config = identity(layout, "apiserver")?.server_config(ClientAuth::Required).map_err(io::Error::other)?;
+    let peer = stream.peer_addr()?.ip().to_canonical();
+    let mut stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|der| der.to_vec());
+    let request = incarnation::receive(&mut stream).await?;
+    let response = respond(layout, cluster, &shown.unwrap_or_default(), peer, request).await;
+    incarnation::send(&mut stream, &response.map_err(|error| error.to_string())).await
+}
+
+async fn respond(layout: &Layout, cluster: &Cluster, shown: &[u8], peer: IpAddr, request: Request) -> Result<Reply> {
+    let caller = Identity::of_certificate(shown).unwrap_or_default();
+    let node = caller.common_name.strip_prefix("system:node:").filter(|_| caller.organizations == ["system:nodes"]);
+    let node = node.ok_or_else(|| Error::new(format!("{} is no node", caller.common_name)))?;
+    if incarnation_of(shown) > cluster.incarnation || request.incarnation.is_some_and(|it| it != cluster.incarnation) {
+        return Err(Error::new("this server is of another incarnation of the cluster"));
+    }
+    // It may have joined after the backup was taken.
+    let follows = request.incarnation.is_some() && incarnation_of(shown) < cluster.incarnation;
+    if request.incarnation.is_some() {
+        incarnation::note_worker(layout, Server { address: peer, slot: request.slot });
+    }
+    let mut certificate = None;
+    if let Some(pem) = request.signing_request {
+        let known = api::client(layout)?.all::<Node>().find(node).await;
+        if known.map_err(|error| Error::tried("find the node", error))?.is_none() && !follows {
+            return Err(Error::new(format!("the cluster has no node {node}")).hint("join again with a new token"));
+        }
+        let subject = Subject { incarnation: request.incarnation.unwrap_or(0), ..Subject::of_node(node, peer) };
+        certificate = Some(Authority::ensure(layout)?.sign(&pem, &subject)?);
+        // After signing: a revocation that comes between covers the new certificate, too.
+        revoked::refuse(layout, shown).await?;
+        tracing::info!(node, %peer, "renewed a worker's certificate");
+    }
+    let (authorities, cluster_id) = (files::text(&layout.pki_file("ca", "crt"))?, incarnation::cluster_id(layout).ok());
+    Ok(Reply { authorities, certificate, cluster_id, virtual_ip: cluster.virtual_ip })
+}

@@ -1,0 +1,143 @@
+//! Keeps this machine's certificates fresh.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use keelson_cli::{Error, Result, say};
+use rand::seq::SliceRandom;
+
+use super::report::{self, Report};
+use super::{authorities, listener};
+use crate::cluster::{Cluster, Layout, Network, servers};
+use crate::pki::{self, Certificate, Pair, Pairs, SigningRequest, kubeconfig};
+use crate::{files, incarnation, keys, machine};
+
+/// Short, and by the monotonic clock, so that a step in the change of the CA or a jump of the wall clock is seen soon.
+const ROUND: Duration = Duration::from_secs(3);
+/// After so many rounds all is said again: a Node may have been made anew, a log set aside.
+const ROUNDS: u32 = 100;
+const CA_WARNING: SignedDuration = SignedDuration::from_hours(24 * 365);
+
+/// Before a start: says what no renewal can put right.
+pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
+    let _pairs = Pairs::lock(layout)?;
+    let Ok(ca) = Certificate::read(layout, "ca") else { return Ok(()) };
+    let now = Timestamp::now();
+    if ca.ends.duration_since(now) < CA_WARNING {
+        say!("The cluster's CA is valid until {}. Change it: keelson certs ca add", ca.ends.strftime("%F"));
+    }
+    if cluster.is_server() {
+        return Ok(());
+    }
+    let Certificate { begins, ends, .. } = Certificate::read(layout, &cluster.node_names()[0])?;
+    if (begins..ends).contains(&now) {
+        return Ok(());
+    }
+    Err(Error::new(format!("this node's certificate is valid from {begins} to {ends}, and the clock says {now:.0}"))
+        .hint("set the clock; if it is right, join again with a new token"))
+}
+
+/// The supervisor's part; never returns.
+pub async fn keep(layout: &Layout, cluster: &Cluster) {
+    let listening = async {
+        while cluster.is_server() && cluster.network == Network::Host {
+            if let Err(error) = listener::serve(layout, cluster).await {
+                tracing::error!(%error, "workers cannot renew their certificates here");
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+    };
+    tokio::join!(listening, rounds(layout));
+}
+
+async fn rounds(layout: &Layout) {
+    loop {
+        let (mut reported, mut logged) = (None, None);
+        for _ in 0..ROUNDS {
+            tokio::time::sleep(ROUND).await;
+            let error = round(layout, &mut reported).await.err().map(|error| error.to_string());
+            if error.is_some() && error != logged {
+                tracing::warn!(error, "cannot keep the certificates and keys up to date");
+            }
+            logged = error;
+        }
+    }
+}
+
+async fn round(layout: &Layout, reported: &mut Option<Report>) -> Result<()> {
+    // Read anew, or names that an `up` has just put into a certificate would be taken out again.
+    let cluster = Cluster::demand(layout)?;
+    // Neither may hold up the other.
+    let renewed = renew(layout, &cluster, false).await;
+    keys::follow(layout, &cluster).await.and(renewed)?;
+    let report = report::of_this_machine(layout, &cluster)?;
+    if reported.as_ref() != Some(&report) {
+        report::send(layout, &cluster, &report).await?;
+        *reported = Some(report);
+    }
+    Ok(())
+}
+
+/// Replaces the certificates that are due, or `all`.
+pub async fn renew(layout: &Layout, cluster: &Cluster, all: bool) -> Result<()> {
+    if cluster.is_server() {
+        // Its own come first: with one that has ended the store cannot be asked.
+        sign(layout, all)?;
+        if !all {
+            authorities::follow(layout).await?;
+            sign(layout, false)?;
+        }
+        return Ok(());
+    }
+    let mut servers = server_addresses(layout);
+    servers.shuffle(&mut rand::rng());
+    let mut outcome = Err(Error::new("this machine knows no server").hint("run `keelson up`"));
+    for server in servers {
+        outcome = ask(layout, cluster, server, all).await;
+        if outcome.is_ok() {
+            break;
+        }
+        incarnation::inquire(layout, cluster).await;
+    }
+    outcome
+}
+
+fn server_addresses(layout: &Layout) -> Vec<SocketAddr> {
+    servers::known(layout).iter().map(|server| SocketAddr::new(server.address, server.ports().certificates)).collect()
+}
+
+fn sign(layout: &Layout, all: bool) -> Result<()> {
+    let pairs = Pairs::lock(layout)?;
+    let cluster = Cluster::demand(layout)?;
+    let address = cluster.address.unwrap_or_else(|| machine::facts().host_address);
+    pki::renew(&pairs, &cluster, &[address].into_iter().chain(cluster.second_address).collect::<Vec<_>>(), all)?;
+    kubeconfig::write(layout, "admin", &format!("https://127.0.0.1:{}", cluster.ports().api), true)
+}
+
+async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: bool) -> Result<()> {
+    let node = &cluster.node_names()[0];
+    let odd =
+        || Error::new(format!("{socket} sent no certificate that is valid now")).hint("compare the machines' clocks");
+    let listener::Reply { authorities, cluster_id, virtual_ip, .. } =
+        listener::ask(layout, cluster, socket, None).await?;
+    if cluster_id.is_some() {
+        incarnation::Contacts::change(layout, |known| (known.cluster_id, known.virtual_ip) = (cluster_id, virtual_ip))?;
+    }
+    let current = incarnation::current(layout, cluster)?;
+    let signer = Certificate::all(&authorities).into_iter().next().ok_or_else(odd)?;
+    Pairs::lock(layout)
+        .and_then(|_pairs| files::write(&layout.pki_file("ca", "crt"), authorities.as_bytes(), 0o644))?;
+    let is_good = |certificate: &Certificate| {
+        certificate.is_fresh(&signer, Timestamp::now())
+            && certificate.incarnation == current
+            && cluster.address.is_none_or(|address| certificate.addresses.contains(&address))
+    };
+    if !anyway && is_good(&Certificate::read(layout, node)?) {
+        return Ok(());
+    }
+    let SigningRequest { key, pem } = SigningRequest::new(node)?;
+    let certificate = listener::ask(layout, cluster, socket, Some(pem)).await?.certificate;
+    let certificate = certificate.filter(|pem| Certificate::all(pem).first().is_some_and(is_good)).ok_or_else(odd)?;
+    Pairs::lock(layout)?.write(node, &Pair { certificate, key })
+}

@@ -1,0 +1,72 @@
+//! What a machine says of its certificates, in annotations of its Nodes.
+
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Error, Result, in_time};
+use keelson_client::Patch;
+use serde_json::json;
+
+use crate::cluster::{Cluster, Layout};
+use crate::pki::Certificate;
+use crate::{api, files};
+
+const TRUSTS: &str = "keelson.dev/authorities";
+const ENDS: &str = "keelson.dev/certificate-ends";
+const TIMEOUT: Duration = Duration::from_secs(15);
+const ALL_MACHINES: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(PartialEq, Eq)]
+pub struct Report {
+    /// The names of the CAs; the machine's certificates are of the first.
+    pub trusts: String,
+    /// A date.
+    pub ends: String,
+}
+
+fn names(bundle: &str) -> String {
+    Certificate::all(bundle).into_iter().map(|ca| ca.name).collect::<Vec<_>>().join(",")
+}
+
+/// True after a renewal that succeeded.
+pub fn of_this_machine(layout: &Layout, cluster: &Cluster) -> Result<Report> {
+    let ends = Certificate::read(layout, &cluster.node_names()[0])?.ends.strftime("%F").to_string();
+    Ok(Report { trusts: names(&files::text(&layout.pki_file("ca", "crt"))?), ends })
+}
+
+pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result<()> {
+    let nodes = api::client(layout)?.all::<Node>();
+    let patch = Patch::Merge(json!({ "metadata": { "annotations": { TRUSTS: report.trusts, ENDS: report.ends } } }));
+    for node in cluster.node_names() {
+        in_time("note the certificates on the node", TIMEOUT, nodes.patch(&node, &patch)).await?;
+    }
+    Ok(())
+}
+
+/// By the names of the nodes.
+pub async fn all(layout: &Layout) -> Result<Vec<(String, Report)>> {
+    let nodes = in_time("ask the cluster", TIMEOUT, api::nodes(&api::client(layout)?)).await?;
+    let report = |node: Node| {
+        let mut annotations = node.metadata.annotations.unwrap_or_default();
+        let [trusts, ends] = [TRUSTS, ENDS].map(|key| annotations.remove(key).unwrap_or_else(|| "unknown".to_owned()));
+        (node.metadata.name.unwrap_or_default(), Report { trusts, ends })
+    };
+    Ok(nodes.into_iter().map(report).collect())
+}
+
+pub async fn until_all_have(layout: &Layout, bundle: &str) -> Result<()> {
+    let (wanted, started) = (names(bundle), Instant::now());
+    loop {
+        let behind = all(layout).await?.into_iter().filter(|(_, report)| report.trusts != wanted);
+        let behind: Vec<String> = behind.map(|(node, _)| node).collect();
+        if behind.is_empty() {
+            return Ok(());
+        }
+        if started.elapsed() > ALL_MACHINES {
+            return Err(Error::new(format!("these nodes have not taken the last step: {}", behind.join(", ")))
+                .hint("start or upgrade their machines and see supervisor.log there; --force leaves them behind"));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

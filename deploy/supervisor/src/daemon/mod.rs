@@ -1,0 +1,138 @@
+//! The supervisor's own process, `keelson supervise`: it keeps the processes of the plan running, and does the machine's chores.
+//!
+//! Keelson supervises its processes itself, so that it needs no systemd.
+
+mod boot;
+mod fencing;
+mod restarts;
+pub mod second_family;
+mod stopping;
+mod surveillance;
+mod trial_relay;
+
+use keelson_cli::{Error, Result};
+use keelson_process::{supervised, supervision};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use crate::backup::automatic;
+use crate::certs::renewal;
+use crate::cluster::{Cluster, Layout};
+use crate::join::listener;
+use crate::machine::{self, firewall};
+use crate::plan::{self, Stage, gateway};
+use crate::processes::supervisor::{NAME, lock};
+use crate::processes::{Record, end_gateways};
+use crate::store::room;
+use crate::{files, incarnation, manifests, runtime};
+
+pub use boot::boot;
+pub use stopping::{SHORT_GRACE, end_containers, stop, stop_agents};
+
+/// As in the systemd unit.
+const OPEN_FILES: u64 = 1 << 20;
+
+/// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
+pub async fn run(layout: Layout) -> Result<()> {
+    let facts = machine::facts();
+    let Some(_lock) = lock(&layout)? else {
+        return Err(Error::new("a supervisor runs for this cluster already"));
+    };
+    let failed = |error: std::io::Error| Error::tried("listen for signals", error);
+    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+    let mut reload = signal(SignalKind::hangup()).map_err(failed)?;
+    files::remove(&layout.actors(NAME))?;
+    supervision::report_to(layout.actors(NAME)).map_err(failed)?;
+    // Only now: who finds the record sends signals.
+    Record::of_this_process().save(&layout, NAME)?;
+    limit_open_files();
+    incarnation::inquire_before_start(&layout, &Cluster::demand(&layout)?).await;
+    let mut running_chores: Option<tokio::task::JoinHandle<()>> = None;
+    loop {
+        let cluster = Cluster::load(&layout)?
+            .ok_or_else(|| Error::new("there is no cluster here").hint("make one with `keelson up`"))?;
+        if incarnation::successor(&layout, &cluster)?.is_some() {
+            running_chores.take().inspect(|chores| chores.abort());
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+                _ = reload.recv() => continue,
+                () = supervised!("superseded", fencing::stay_stopped(&layout, &cluster, &facts)) => {}
+            }
+            return stop(&layout, &cluster, &facts).await;
+        }
+        if !cluster.is_trial {
+            running_chores.get_or_insert_with(|| tokio::spawn(chores(layout.clone())));
+        }
+        end_gateways(&layout, &cluster, &facts, |node| gateway::runs_on(&cluster, node)).await;
+        let (stage, stages) = watch::channel(None::<Stage>);
+        let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
+            .into_iter()
+            .map(|spec| (spec.stage, tokio::spawn(restarts::keep(layout.clone(), spec, stages.clone()))))
+            .collect();
+        let own = (layout.clone(), cluster.clone(), facts.clone());
+        let listener = move || listener::serve(own.0.clone(), own.1.clone(), own.2.clone());
+        let listener = tokio::spawn(async move { supervised!("join-listener", listener()).await });
+        let stop = tokio::select! {
+            _ = terminate.recv() => true,
+            _ = interrupt.recv() => true,
+            () = supervised!("certificates", renewal::keep(&layout, &cluster)), if !cluster.is_trial => false,
+            _ = reload.recv() => false,
+            () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
+            () = supervised!("firewall", firewall::keep(&cluster)), if !cluster.is_trial => false,
+            () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
+            () = supervised!("trial-relay", trial_relay::relay(&cluster)), if cluster.is_trial => false,
+        };
+        listener.abort();
+        // Its port has to be free for the next one.
+        let _ = listener.await;
+        if !stop {
+            // The processes run on; the next round takes them up, or replaces those whose arguments changed. One that is just
+            // being started is waited for, or there would be two.
+            tasks.iter().for_each(|(_, task)| task.abort());
+            for (_, task) in tasks {
+                let _ = task.await;
+            }
+            continue;
+        }
+        tracing::info!("stopping the cluster's processes");
+        let mut tasks = tasks;
+        tasks.sort_by_key(|(stage, _)| *stage);
+        while let Some(current) = tasks.first().map(|(stage, _)| *stage) {
+            let _ = stage.send(Some(current));
+            let rest = tasks.iter().position(|(other, _)| *other != current).unwrap_or(tasks.len());
+            for (_, task) in tasks.drain(..rest) {
+                let _ = task.await;
+            }
+        }
+        return files::remove(&layout.process_record(NAME));
+    }
+}
+
+/// Processes and containers inherit the limit, which must not depend on the shell that typed `up`. Without CAP_SYS_RESOURCE
+/// the hard limit is the most there is.
+fn limit_open_files() {
+    let up_to = |limit| setrlimit(Resource::RLIMIT_NOFILE, limit, limit);
+    if let Err(error) = up_to(OPEN_FILES).or_else(|_| up_to(getrlimit(Resource::RLIMIT_NOFILE)?.1)) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+}
+
+/// What does not hang on the plan.
+async fn chores(layout: Layout) {
+    let own_log = || async {
+        loop {
+            tokio::time::sleep(restarts::LOG_CHECK).await;
+            restarts::bound_log(&layout, NAME);
+        }
+    };
+    tokio::join!(
+        supervised!("backups", automatic::keep(&layout)),
+        supervised!("disk-space", room::keep(&layout)),
+        supervised!("containerd-files", runtime::keep(&layout)),
+        supervised!("manifests", manifests::keep(&layout)),
+        supervised!("log-rotation", own_log()),
+    );
+}

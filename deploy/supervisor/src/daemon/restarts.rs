@@ -1,0 +1,147 @@
+//! Keeps one process running.
+
+use std::fs::OpenOptions;
+use std::time::Duration;
+
+use keelson_cli::{Error, Result};
+use keelson_process::{Backoff, SocketStore, supervised};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::stopping::note_stop;
+use crate::cluster::Layout;
+use crate::files;
+use crate::plan::{ProcessSpec, Stage, gateway};
+use crate::processes::{Child, GRACE, Record};
+use crate::runtime::{self, images};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// A process that ran this long was well: its next restart is quick again.
+const STEADY: Duration = Duration::from_secs(30);
+/// When a gateway's restart takes longer, its ports are closed, so that clients go elsewhere.
+const PORTS_KEPT: Duration = Duration::from_secs(1);
+const BINARY_CHECK: Duration = Duration::from_secs(3);
+const LOG_LIMIT: u64 = 16 << 20;
+pub const LOG_CHECK: Duration = Duration::from_secs(20);
+
+/// Resolves when a package upgrade has replaced containerd's binary: the old daemon cannot start the new shims. Containers outlive
+/// its restart. Keelson's own binaries are left to `keelson upgrade`.
+async fn replaced(layout: &Layout, spec: &ProcessSpec) {
+    if !spec.is("containerd") {
+        return std::future::pending().await;
+    }
+    let mut seen = None;
+    loop {
+        tokio::time::sleep(BINARY_CHECK).await;
+        // The same file twice in a row is not being written any more.
+        let now = files::stamp(&spec.binary);
+        if now.is_some() && now == seen && Record::read(layout, &spec.name).is_some_and(|record| record.binary != now) {
+            return;
+        }
+        seen = now;
+    }
+}
+
+/// An agent finds the images of the directory there, or it would ask a registry for them.
+async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Child> {
+    if spec.is("containerd") || spec.is("nodeagent") {
+        let (layout, node) = (layout.clone(), spec.owner().to_owned());
+        let repaired = tokio::task::spawn_blocking(move || runtime::repair(&layout, &node)).await;
+        repaired.map_err(|error| Error::tried("check containerd's databases", error))??;
+    }
+    if spec.is("nodeagent") {
+        let (layout, node) = (layout.clone(), spec.owner().to_owned());
+        let _ = tokio::task::spawn_blocking(move || images::load_directory(&layout, &node)).await;
+    }
+    Child::start(layout, spec, restarts, sockets)
+}
+
+/// Keeps one process running until its stage is stopped.
+pub async fn keep(layout: Layout, spec: ProcessSpec, stages: watch::Receiver<Option<Stage>>) {
+    supervised!(spec.name.clone(), keep_running(layout.clone(), spec.clone(), stages.clone())).await;
+}
+
+/// The store that keeps a gateway's ports open from one process to the next.
+fn socket_store(spec: &ProcessSpec, running: Option<&Child>) -> Option<SocketStore> {
+    if !spec.is(gateway::NAME) {
+        return None;
+    }
+    let failed =
+        |error: &std::io::Error| tracing::warn!(%error, "the gateway's ports will be closed while it restarts");
+    running.and_then(Child::socket_store).or_else(|| SocketStore::new().inspect_err(failed).ok())
+}
+
+async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Option<Stage>>) {
+    let (mut restarts, mut quick_ends) = (0, 0);
+    let mut found = Child::adopt(&layout, &spec);
+    let sockets = socket_store(&spec, found.as_ref().map(|(child, _)| child));
+    if let Some((child, record)) = found.take_if(|(_, record)| !Child::fits(record, &spec)) {
+        tracing::info!(process = spec.name, pid = record.pid, "replacing a process of an older plan");
+        child.stop(GRACE).await;
+    }
+    loop {
+        let child = match found.take() {
+            Some((child, record)) => {
+                tracing::info!(process = spec.name, pid = record.pid, "took up a running process");
+                restarts = record.restarts;
+                Ok(child)
+            }
+            None => start(&layout, &spec, restarts, sockets.as_ref()).await,
+        };
+        let since = Instant::now();
+        match child {
+            Err(error) => tracing::error!(process = spec.name, %error, "cannot start"),
+            Ok(child) => {
+                let mut check = tokio::time::interval(LOG_CHECK);
+                let outcome = loop {
+                    tokio::select! {
+                        outcome = child.ended() => break outcome,
+                        () = replaced(&layout, &spec) => {
+                            child.stop(GRACE).await;
+                            break "its binary was replaced".to_owned();
+                        }
+                        _ = check.tick() => bound_log(&layout, &spec.name),
+                        () = stopping(&mut stages, spec.stage) => {
+                            child.stop(GRACE).await;
+                            note_stop(&layout, &spec);
+                            let _ = files::remove(&layout.process_record(&spec.name));
+                            return;
+                        }
+                    }
+                };
+                if Record::read(&layout, &spec.name).is_some_and(|record| !record.runs(&spec.binary)) {
+                    tracing::info!(process = spec.name, outcome, "starting its new binary");
+                    (restarts, quick_ends) = (0, 0);
+                    continue;
+                }
+                tracing::error!(process = spec.name, outcome, "process ended; starting it again");
+            }
+        }
+        quick_ends = if since.elapsed() > STEADY { 0 } else { quick_ends + 1 };
+        let backoff = BACKOFF.after(quick_ends + 1);
+        restarts += 1;
+        if let Some(sockets) = sockets.as_ref().filter(|_| backoff > PORTS_KEPT) {
+            sockets.take();
+        }
+        tokio::select! {
+            () = tokio::time::sleep(backoff) => {}
+            () = stopping(&mut stages, spec.stage) => return,
+        }
+    }
+}
+
+/// Resolves when the turn of a stage to stop has come, or when the supervisor is gone.
+async fn stopping(stages: &mut watch::Receiver<Option<Stage>>, own: Stage) {
+    let _ = stages.wait_for(|current| current.is_some_and(|current| current >= own)).await;
+}
+
+/// Sets a log that has grown too large aside. The process appends, so emptying its file is safe.
+pub fn bound_log(layout: &Layout, process: &str) {
+    let path = layout.log(process);
+    let too_large = std::fs::metadata(&path).is_ok_and(|metadata| metadata.len() > LOG_LIMIT);
+    if too_large {
+        // On a full disk the room is worth more than the lines.
+        let _ = std::fs::copy(&path, path.with_extension("log.1"));
+        let _ = OpenOptions::new().write(true).open(&path).and_then(|file| file.set_len(0));
+    }
+}

@@ -1,0 +1,78 @@
+//! Stops all processes and containers of the machine, in order.
+
+use std::time::Duration;
+
+use keelson_cli::{Result, output};
+
+use crate::cluster::{Cluster, Layout};
+use crate::machine::containers::{self, processes_in};
+use crate::plan::{self, ProcessSpec};
+use crate::processes::supervisor::{NAME, end};
+use crate::processes::{self, end_process};
+use crate::{files, runtime};
+
+/// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
+pub const SHORT_GRACE: u32 = 10;
+
+/// No agent may run.
+pub async fn end_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, grace: u32) {
+    if grace > 0 {
+        let processes = plan::processes(cluster, layout, facts);
+        let mut nodes = cluster.node_names();
+        nodes.retain(|node| !processes_in(&cluster.cgroup_root(node)).is_empty());
+        let agents =
+            processes.iter().filter(|process| nodes.iter().any(|node| process.name == plan::agent_process(node)));
+        futures::future::join_all(agents.map(|agent| end_pods(layout, agent, grace))).await;
+    }
+    for node in cluster.node_names() {
+        containers::end_all(layout, cluster, &node, grace.min(SHORT_GRACE)).await;
+    }
+}
+
+/// The agent's binary knows of hooks, stop signals and sidecars. What it cannot end gets plain signals afterwards.
+async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
+    let mut ending = agent.clone();
+    ending.arguments.push(format!("--end-pods={grace}"));
+    // Critical pods have their turn after the others.
+    let limit = Duration::from_secs(2 * u64::from(grace) + 30);
+    match processes::Child::start(layout, &ending, 0, None) {
+        Ok(child) => {
+            if tokio::time::timeout(limit, child.ended()).await.is_err() {
+                child.stop(Duration::ZERO).await;
+            }
+        }
+        Err(error) => output::warn(format_args!("Pods end without their hooks: {error}")),
+    }
+}
+
+/// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
+pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
+    end(layout).await;
+    for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
+        end_process(layout, process).await;
+    }
+}
+
+/// Stops every process that the supervisor left, in order. Returns when all have ended.
+pub async fn stop(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Result<()> {
+    stop_processes(layout, cluster, facts).await?;
+    files::remove(&layout.process_record(NAME))
+}
+
+/// The same for a supervisor that goes on.
+pub async fn stop_processes(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Result<()> {
+    let mut processes = plan::possible_processes(cluster, layout, facts);
+    processes.sort_by_key(|process| process.stage);
+    for process in processes {
+        end_process(layout, &process).await;
+        note_stop(layout, &process);
+        files::remove(&layout.process_record(&process.name))?;
+    }
+    Ok(())
+}
+
+pub fn note_stop(layout: &Layout, process: &ProcessSpec) {
+    if process.is("containerd") {
+        runtime::note_stop(layout, process.owner());
+    }
+}

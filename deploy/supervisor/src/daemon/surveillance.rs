@@ -1,0 +1,149 @@
+//! What the supervisor keeps an eye on beside its processes: which servers the cluster has, whether the machine still has its
+//! addresses, whether the cluster has gained an IP family, and whether the machine was removed from the cluster or is a duplicate.
+
+use std::ffi::OsStr;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use keelson_cli::{Error, Result};
+use keelson_client::Client;
+use keelson_process::identity::incarnation::ANNOTATION;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::second_family;
+use crate::cluster::{Cluster, Layout, Mark, Network, REMOVED, Server, servers};
+use crate::pki::kubeconfig;
+use crate::processes::supervisor;
+use crate::{api, duplicate, incarnation, machine};
+
+const PERIOD: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// After this machine could not take up the second family.
+const RETRY: Duration = Duration::from_secs(60);
+/// Where the API servers list those of them that work.
+const SERVERS: &str = "keelson.dev/servers";
+
+/// Never returns.
+pub async fn keep(layout: &Layout, cluster: &Cluster) {
+    if cluster.network == Network::Host {
+        tokio::join!(follow_cluster(layout, cluster), follow_address(layout, cluster));
+    }
+    std::future::pending().await
+}
+
+async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
+    if cluster.is_alone() {
+        return;
+    }
+    let client = match api::client_of_any_server(layout, cluster) {
+        Ok(client) => client,
+        Err(error) => return tracing::error!(%error, "this machine will not discover other servers"),
+    };
+    let mut next_attempt = Instant::now();
+    loop {
+        let learnt = timeout(TIMEOUT, learn_servers(layout, cluster, &client)).await;
+        if !matches!(learnt, Ok(Ok(()))) {
+            tracing::debug!(?learnt, "the servers stay as they are known");
+        }
+        let node =
+            timeout(TIMEOUT, client.all::<Node>().get(&cluster.node_names()[0])).await.ok().and_then(|node| node.ok());
+        if node.as_ref().is_some_and(is_removed) {
+            tracing::warn!("this machine was removed from the cluster, and stops");
+            if let Err(error) = Mark::Removed.set(layout) {
+                tracing::error!(%error, "the next `keelson up` will bring the node back");
+            }
+            keelson(layout, cluster, &["down".as_ref()]).await;
+        }
+        stop_if_duplicate(layout, cluster, node.as_ref()).await;
+        if may_lack_a_family(cluster, node.as_ref())
+            && Instant::now() >= next_attempt
+            && let Ok(Some(ranges)) = timeout(TIMEOUT, second_family::published(&client, &cluster.ranges)).await
+        {
+            tracing::info!(pods = %ranges.pods, services = %ranges.services, "the cluster has a second IP family");
+            up(layout, cluster, &ranges.as_flags()).await;
+            next_attempt = Instant::now() + RETRY;
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+async fn learn_servers(layout: &Layout, cluster: &Cluster, client: &Client) -> Result<()> {
+    let slice = client.namespaced::<EndpointSlice>("default").get("kubernetes").await;
+    let notes = slice.map_err(|error| Error::tried("ask for the servers", error))?.metadata.annotations;
+    let (mut notes, incarnation) = (notes.unwrap_or_default(), incarnation::current(layout, cluster)?);
+    // A restored store lists the servers of its backup, until its API server has replaced them.
+    let is_current = notes.get(ANNOTATION).map_or(Ok(0), |number| number.parse()) == Ok(incarnation);
+    let Some(listed) = notes.remove(SERVERS).filter(|_| is_current) else { return Ok(()) };
+    let working: Vec<Server> = listed.split(',').filter_map(|address| Server::at(address.parse().ok()?)).collect();
+    let known = servers::known(layout);
+    let mut all = known.clone();
+    // One that is away may be the first to come back: it is forgotten with its node.
+    if known.iter().any(|server| !working.contains(server)) {
+        let nodes: Vec<_> = api::nodes(client).await?.iter().filter_map(api::address).collect();
+        all.retain(|server| working.contains(server) || nodes.contains(&server.address));
+    }
+    all.extend(working.iter().filter(|server| !known.contains(server)));
+    all.retain(|server| Some(*server) != Server::own(cluster));
+    if all == known {
+        return Ok(());
+    }
+    tracing::info!(servers = ?all, "the cluster's other servers");
+    kubeconfig::write_for_components(layout, cluster, &all)?;
+    servers::remember(layout, &all, incarnation)
+}
+
+fn is_removed(node: &Node) -> bool {
+    node.metadata.annotations.as_ref().is_some_and(|notes| notes.contains_key(REMOVED))
+}
+
+/// A worker waits for its node's second podCIDR, which costs no request. A server cannot: its controllers may be the leaders.
+fn may_lack_a_family(cluster: &Cluster, node: Option<&Node>) -> bool {
+    let pod_cidrs = node.and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref());
+    cluster.ranges.pods.second.is_none() && (cluster.is_server() || pod_cidrs.is_some_and(|all| all.len() > 1))
+}
+
+async fn follow_address(layout: &Layout, cluster: &Cluster) {
+    loop {
+        sleep(PERIOD).await;
+        stop_if_duplicate(layout, cluster, None).await;
+        let (own, before) = (layout.clone(), cluster.clone());
+        let choose = move || {
+            machine::choose_address(&own, &before).map(|first| (first, machine::choose_second_address(&before)))
+        };
+        // A machine that is off every network waits for the next one.
+        if let Ok(Ok((address, second))) = tokio::task::spawn_blocking(choose).await
+            && !address.is_loopback()
+            && (Some(address) != cluster.address || second.is_some() && second != cluster.second_address)
+        {
+            tracing::warn!(%address, ?second, before = ?cluster.address, "this machine has another address");
+            up(layout, cluster, &[]).await;
+        }
+    }
+}
+
+async fn stop_if_duplicate(layout: &Layout, cluster: &Cluster, node: Option<&Node>) {
+    if let Err(error) = duplicate::watch(layout, cluster, node).await {
+        tracing::error!("{error}");
+        // A pod's preStop hook would speak for the pod on the other machine.
+        keelson(layout, cluster, &["down".as_ref(), "--grace-period=0".as_ref()]).await;
+    }
+}
+
+async fn up(layout: &Layout, cluster: &Cluster, flags: &[String]) {
+    let mut words: Vec<&OsStr> = vec!["up".as_ref(), "--binaries".as_ref(), cluster.binaries.as_ref()];
+    words.extend(flags.iter().map(OsStr::new));
+    keelson(layout, cluster, &words).await;
+}
+
+/// As a process of its own, since it ends or reloads the supervisor. What it prints goes into the supervisor's log.
+async fn keelson(layout: &Layout, cluster: &Cluster, words: &[&OsStr]) {
+    // A package may have replaced this binary's file.
+    let binary = std::env::current_exe().ok().filter(|binary| binary.exists());
+    let mut command = tokio::process::Command::new(binary.unwrap_or_else(|| cluster.binaries.join("keelson")));
+    if let Err(error) =
+        command.args(words).arg("--root").arg(layout.root()).env(supervisor::STORED_SETTINGS, "1").status().await
+    {
+        tracing::error!(%error, ?words, "cannot run keelson");
+    }
+}

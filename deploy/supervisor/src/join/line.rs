@@ -1,0 +1,85 @@
+//! What is read from a machine that has no identity yet: its token, and the one line of JSON with which it asks to join.
+//!
+//! This file depends on no other of the crate, because the fuzz targets include it.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// The bytes of a token's three parts.
+pub const ID: usize = 4;
+pub const SECRET: usize = 16;
+/// Bytes of the CA's hash in a token: so many that nobody can make another CA with the same.
+pub const AUTHORITY: usize = 16;
+
+/// What a machine is given. Written as `id.secret.authority`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Token {
+    pub id: String,
+    pub secret: String,
+    /// The beginning of the hash of the CA's certificate.
+    pub authority: String,
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}.{}.{}", self.id, self.secret, self.authority)
+    }
+}
+
+impl FromStr for Token {
+    type Err = String;
+
+    fn from_str(text: &str) -> std::result::Result<Token, String> {
+        let parts: Vec<&str> = text.trim().split('.').collect();
+        let is_hex = |part: &str, bytes: usize| part.len() == 2 * bytes && hex::decode(part).is_ok();
+        match parts[..] {
+            [id, secret, authority] if is_hex(id, ID) && is_hex(secret, SECRET) && is_hex(authority, AUTHORITY) => {
+                Ok(Token { id: id.to_owned(), secret: secret.to_owned(), authority: authority.to_owned() })
+            }
+            _ => Err("this is no whole token: copy all that `keelson token create` printed".to_owned()),
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Request {
+    pub protocol: u32,
+    /// Of the binary, for a sentence about two that do not fit together.
+    pub version: String,
+    pub id: String,
+    pub secret: String,
+    pub node: String,
+    pub address: IpAddr,
+    /// Unix seconds: certificates are worth nothing on a machine whose clock is elsewhere.
+    pub now: i64,
+    /// In PEM.
+    pub signing_request: String,
+    /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
+    #[serde(default)]
+    pub slot: Option<u8>,
+    /// Whether it takes the address ranges from the response. An earlier release would use the default ones.
+    #[serde(default)]
+    pub knows_ranges: bool,
+    /// Whether it can read ranges of IPv6 in the response.
+    #[serde(default)]
+    pub knows_ipv6: bool,
+    /// Whether it will ask for a new certificate after a restore.
+    #[serde(default)]
+    pub knows_incarnations: bool,
+    #[serde(default)]
+    pub returning: Option<Returning>,
+}
+
+/// What a machine says of itself that has been in a cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Returning {
+    /// It joins no other cluster than this one.
+    pub cluster_id: Option<String>,
+    /// A server's, and the IDs of its members of the store.
+    pub incarnation: u64,
+    pub members: Vec<u64>,
+}

@@ -1,0 +1,304 @@
+//! Where machines that want to join knock. It is open while there is a token that is valid.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use keelson_cli::{Error, Result};
+use keelson_formats::family::Family;
+use keelson_formats::terminal::quoted;
+use keelson_process::VERSION;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+use super::line::Request;
+use super::protocol::{ForServer, PROTOCOL, Reply, TIMEOUT, Welcome, receive, send};
+use super::token::{self, Role};
+use super::{pinned, reach, shared};
+use crate::cluster::{self, Cluster, Layout, Member, OfFamily, Server, is_founders_name, servers, url};
+use crate::pki::{Authority, Subject, api_names};
+use crate::store::{self, Access};
+use crate::{api, incarnation, keys, plan};
+
+/// Machines that are spoken with at once.
+const AT_ONCE: usize = 8;
+const AFTER_ERROR: Duration = Duration::from_secs(1);
+/// Clocks that differ by more make certificates and tokens end at odd times.
+const CLOCKS: u64 = 300;
+
+/// Why a machine is sent away, and what its administrator can do.
+type Rejection = (String, String);
+
+/// Returns when the last token has ended.
+pub async fn serve(layout: Layout, cluster: Cluster, facts: plan::Facts) {
+    let socket = SocketAddr::new(cluster.any_address(), cluster.ports().join);
+    if !cluster.is_server() || token::last_end(&layout).is_none() {
+        return;
+    }
+    let listener = match TcpListener::bind(socket).await {
+        Ok(listener) => listener,
+        Err(error) => return tracing::error!(address = %socket, %error, "no machine can join"),
+    };
+    let shared = Arc::new((layout, cluster, facts));
+    let permits = Arc::new(Semaphore::new(AT_ONCE));
+    while let Some(end) = token::last_end(&shared.0) {
+        let left = Duration::try_from(end - Timestamp::now()).unwrap_or_default();
+        let (stream, peer) = match timeout(left, listener.accept()).await {
+            Err(_) => continue,
+            Ok(Ok(accepted)) => accepted,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "a machine cannot be let in");
+                tokio::time::sleep(AFTER_ERROR).await;
+                continue;
+            }
+        };
+        let Ok(socket) = permits.clone().acquire_owned().await else { return };
+        let shared = shared.clone();
+        tokio::spawn(async move {
+            match timeout(TIMEOUT, converse(stream, &shared)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::info!(%peer, %error, "a machine went away"),
+                Err(_) => tracing::warn!(%peer, "a machine said nothing"),
+            }
+            drop(socket);
+        });
+    }
+}
+
+async fn converse(stream: TcpStream, (layout, cluster, facts): &(Layout, Cluster, plan::Facts)) -> std::io::Result<()> {
+    let peer = stream.peer_addr()?.ip().to_canonical();
+    // Certificates are renewed while a token is valid.
+    let acceptor = TlsAcceptor::from(Arc::new(pinned::server(layout).map_err(std::io::Error::other)?));
+    let mut stream = acceptor.accept(stream).await?;
+    let request: Request = receive(&mut stream).await?;
+    let response = match check(layout, cluster, &request, peer).await {
+        _ if is_of_another_cluster(layout, &request) => Reply::OtherCluster,
+        Err((why, what_to_do)) => Reply::Refused { why, what_to_do },
+        Ok(server) => match welcome(layout, cluster, facts, &request, server) {
+            Ok(welcome) => Reply::Welcome(Box::new(welcome)),
+            Err(error) => Reply::Refused { why: error.to_string(), what_to_do: "try again".to_owned() },
+        },
+    };
+    match &response {
+        Reply::Welcome(_) => tracing::info!(node = request.node, address = %request.address, "a machine joins"),
+        Reply::OtherCluster => {
+            tracing::warn!(node = request.node, address = %request.address, "a machine of another cluster was refused")
+        }
+        Reply::Refused { why, .. } => {
+            tracing::warn!(node = request.node, address = %request.address, why, "a machine was refused")
+        }
+    }
+    send(&mut stream, &response).await?;
+    tokio::io::AsyncWriteExt::shutdown(&mut stream).await
+}
+
+fn is_of_another_cluster(layout: &Layout, request: &Request) -> bool {
+    let named = request.returning.as_ref().and_then(|returning| returning.cluster_id.as_ref());
+    token::role(layout, &request.id, &request.secret).is_some()
+        && named.is_some_and(|named| incarnation::cluster_id(layout).is_ok_and(|own| own != *named))
+}
+
+/// What a server gets beyond what every machine gets; nothing for a worker.
+async fn check(
+    layout: &Layout,
+    cluster: &Cluster,
+    request: &Request,
+    peer: IpAddr,
+) -> Result<Option<ForServer>, Rejection> {
+    let refuse = |why: String, what_to_do: &str| Err((why, what_to_do.to_owned()));
+    // Before anything else: who has no token learns nothing of the cluster.
+    let Some(role) = token::role(layout, &request.id, &request.secret) else {
+        return refuse(
+            "the token is wrong, was revoked, or has expired".to_owned(),
+            "make a new one on a server of the cluster: sudo keelson token create",
+        );
+    };
+    may_be_called(&request.node, request.address, peer, &api_names(cluster))?;
+    let version = request.version.trim_end_matches(shared::KNOWS_KEYRING);
+    if request.protocol != PROTOCOL || !are_neighbours(version, VERSION) {
+        let why = format!("this machine has keelson {version}, and the cluster {VERSION}");
+        return refuse(why, "install the cluster's version here: only versions next to each other work together");
+    }
+    if !(request.knows_ranges || cluster.ranges.is_default() && cluster.networking.is_default()) {
+        let why = format!("this machine's keelson {version} knows only the default address ranges and network");
+        return refuse(why, "install the cluster's version here");
+    }
+    if cluster.ranges.has(Family::V6) && !request.knows_ipv6 {
+        return refuse(format!("this machine's keelson {version} knows no IPv6"), "install the cluster's version here");
+    }
+    if role == Role::Server && cluster.incarnation > 0 && !request.knows_incarnations {
+        let why =
+            format!("this machine's keelson {version} cannot serve a cluster that has been restored or recovered");
+        return refuse(why, "install the cluster's version here");
+    }
+    let primary = cluster.ranges.primary();
+    if peer.family() != primary {
+        let why = format!("this machine came by {}, and the cluster's machines connect by {primary}", peer.family());
+        return refuse(why, "use the address that `keelson token create` printed");
+    }
+    let apart = Timestamp::now().as_second().abs_diff(request.now);
+    if apart > CLOCKS {
+        return refuse(format!("the clocks of the two machines differ by {apart} s"), "let both follow a time server");
+    }
+    let nodes = match async { api::nodes(&api::client(layout)?).await }.await {
+        Ok(nodes) => nodes,
+        Err(error) => return refuse(format!("the cluster is not well: {error}"), "see `keelson status` there"),
+    };
+    let same = nodes.iter().find(|node| node.metadata.name.as_deref() == Some(&request.node));
+    // The store may be from before a server got another address.
+    let may_have_moved = |node| role == Role::Server && request.returning.is_some() && !api::is_ready(node);
+    if cluster.node_names().contains(&request.node) && Some(request.address) != cluster.address
+        || same.is_some_and(|node| api::address(node) != Some(request.address) && !may_have_moved(node))
+    {
+        let why = format!("the cluster has a node {} already, on another machine", request.node);
+        let remove = format!("keelson node remove {}", quoted(&request.node));
+        return refuse(why, &format!("give this one a name of its own with --name; if the other is gone: {remove}"));
+    }
+    let not_well =
+        |error: Error| (format!("the cluster's store is not well: {error}"), "see `keelson status` there".to_owned());
+    let members = store::members(layout).await.map_err(not_well)?;
+    let has_member = has_member(layout, cluster, request).await.map_err(not_well)? && role == Role::Server;
+    if let Some(before) = member_before(&members, &request.node, request.address).filter(|_| !has_member) {
+        let why = format!(
+            "a machine of this name or address was the server {before}, and the store still counts on its data"
+        );
+        return refuse(why, &format!("first type on a server: keelson node remove {}", quoted(before)));
+    }
+    if let Some(machine) = request.slot.map(|slot| Server { address: peer, slot })
+        && let Some(closed) = reach::closed(machine, reach::ports(machine, role == Role::Server)).await
+    {
+        let what_to_do = "open that in this machine's firewall, or name another of its addresses with --node-ip";
+        return refuse(format!("the cluster cannot reach this machine, {closed}"), what_to_do);
+    }
+    if role == Role::Worker {
+        return Ok(None);
+    }
+    let keys = shared::keys(layout).map_err(not_well)?;
+    if keys.contains_key(keys::KEYRING) && !request.version.ends_with(shared::KNOWS_KEYRING) {
+        let why = format!("this machine's keelson {version} cannot use the cluster's encryption and signing keys");
+        return refuse(why, "install the cluster's version here");
+    }
+    let (tls_sans, virtual_ip) = (cluster.tls_sans.clone(), cluster.virtual_ip);
+    Ok(Some(ForServer { keys, members, tls_sans, virtual_ip, has_member }))
+}
+
+async fn has_member(layout: &Layout, cluster: &Cluster, request: &Request) -> Result<bool> {
+    let Some(returning) = request.returning.as_ref().filter(|it| it.incarnation == cluster.incarnation) else {
+        return Ok(false);
+    };
+    let members = Access::own(layout)?.members_now().await?;
+    Ok(members.iter().any(|member| returning.members.contains(&member.id)))
+}
+
+/// The node whose member of the store has this name or address.
+fn member_before<'a>(members: &'a [Member], name: &str, address: IpAddr) -> Option<&'a str> {
+    let at = |member: &Member| member.peer_url.strip_prefix("https://")?.parse::<SocketAddr>().ok();
+    let is_here = |member: &Member| at(member).is_some_and(|peer| peer.ip() == address);
+    let same = members.iter().find(|member| member.name == name || is_here(member))?;
+    Some(if is_founders_name(&same.name) { "node-1" } else { &same.name })
+}
+
+/// The same major version, and minor ones that differ by one at most.
+fn are_neighbours(one: &str, other: &str) -> bool {
+    let numbers = |version: &str| {
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+        numbers.next()?.zip(numbers.next()?)
+    };
+    numbers(one).zip(numbers(other)).is_some_and(|(one, other)| one.0 == other.0 && one.1.abs_diff(other.1) <= 1)
+}
+
+/// A machine gets a certificate for its own name and address, or it could pass for another one.
+fn may_be_called(node: &str, address: IpAddr, peer: IpAddr, api_names: &[String]) -> Result<(), Rejection> {
+    let other_name = "give the machine another name: --name".to_owned();
+    if let Err(why) = cluster::any_node_name(node) {
+        return Err((format!("{node:?} cannot be a node's name: {why}"), other_name));
+    }
+    if api_names.iter().any(|name| name == node) {
+        return Err((format!("{node} is a name of the API server"), other_name));
+    }
+    if is_founders_name(node) || cluster::COMPONENT_NAMES.contains(&node) {
+        return Err((format!("{node} is the name of a part of the cluster"), other_name));
+    }
+    if address != peer {
+        let why = format!("the machine calls itself {address}, and the cluster sees it as {peer}");
+        return Err((why, "let the machines reach each other without a translation of addresses".to_owned()));
+    }
+    Ok(())
+}
+
+fn welcome(
+    layout: &Layout,
+    cluster: &Cluster,
+    facts: &plan::Facts,
+    request: &Request,
+    server: Option<ForServer>,
+) -> Result<Welcome> {
+    let incarnation = if request.knows_incarnations { cluster.incarnation } else { 0 };
+    let subject = Subject { incarnation, ..Subject::of_node(&request.node, request.address) };
+    let certificate = Authority::ensure(layout)?.sign(&request.signing_request, &subject)?;
+    let file = layout.pki_file("ca", "crt");
+    let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
+    Ok(Welcome {
+        cluster_id: Some(incarnation::cluster_id(layout)?),
+        incarnation,
+        statements: incarnation::statements(layout)?,
+        certificate,
+        authority,
+        api: url(plan::api_address(cluster, facts), cluster.ports().api_grpc),
+        servers: Server::own(cluster).into_iter().chain(servers::known(layout)).collect(),
+        cluster_dns: cluster.dns_address(),
+        cluster_domain: cluster.cluster_domain.clone(),
+        ranges: cluster.ranges,
+        networking: cluster.networking.clone(),
+        server,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_of_the_store_is_one_machine() {
+        let member = Member {
+            name: "blue".to_owned(),
+            peer_url: "https://192.0.2.1:2479".to_owned(),
+            client_url: "https://192.0.2.1:2379".to_owned(),
+        };
+        let [own, other] = [1, 11].map(|last| IpAddr::from([192, 0, 2, last]));
+        let members = [member];
+        assert_eq!(member_before(&members, "green", own), Some("blue"));
+        assert_eq!(member_before(&members, "blue", other), Some("blue"));
+        assert_eq!(member_before(&members, "green", other), None);
+    }
+
+    #[test]
+    fn only_versions_next_to_each_other_join() {
+        for (version, fits) in
+            [("1.4.9", true), ("1.3.0", true), ("1.5.0-rc.1", true), ("1.6.0", false), ("2.4.0", false), ("", false)]
+        {
+            assert_eq!(are_neighbours(version, "1.4.0"), fits, "{version}");
+        }
+    }
+
+    #[test]
+    fn a_machine_gets_no_name_or_address_of_others() {
+        let [own, others] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let api = ["kubernetes.default.svc".to_owned()];
+        assert_eq!(may_be_called("blue.example", own, own, &api), Ok(()));
+        for (node, address) in [
+            ("kubernetes.default.svc", own),
+            ("ca", own),
+            ("member-1", own),
+            ("Blue", own),
+            ("a\nb", own),
+            ("", own),
+            ("blue", others),
+        ] {
+            assert!(may_be_called(node, address, own, &api).is_err(), "{node} {address}");
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The supervisor of a machine, with all that it keeps running. Internal: nothing here is promised to other programs.
+//!
+//! [`daemon`] is its process. The commands of `keelson` work with the same settings, keys and processes, and find them here.
+
+#![doc(hidden)]
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod api;
+pub mod backup;
+pub mod certs;
+pub mod cluster;
+pub mod daemon;
+pub mod duplicate;
+pub mod files;
+pub mod incarnation;
+pub mod join;
+pub mod keys;
+pub mod machine;
+pub mod manifests;
+pub mod pki;
+pub mod plan;
+pub mod processes;
+pub mod runtime;
+pub mod store;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;

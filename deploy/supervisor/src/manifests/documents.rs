@@ -1,0 +1,37 @@
+//! The objects in the files of the manifests directory.
+
+use std::path::PathBuf;
+
+use keelson_cli::manifests::{self, parse};
+use serde_json::Value;
+
+use crate::cluster::Layout;
+use crate::files;
+
+const LARGEST_FILE: u64 = 32 << 20;
+
+pub fn paths(layout: &Layout) -> Vec<PathBuf> {
+    files::entries(&layout.manifests()).into_iter().filter(|path| manifests::is_yaml(path)).collect()
+}
+
+/// Each object with the file and line where it begins, and what could not be read. What others need comes first.
+pub fn read(layout: &Layout) -> (Vec<(String, Value)>, Vec<String>) {
+    let (mut objects, mut errors) = (Vec::new(), Vec::new());
+    if let Err(error) = std::fs::read_dir(layout.manifests())
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        errors.push(format!("{}: {error}", layout.manifests().display()));
+    }
+    for path in paths(layout) {
+        if path.metadata().is_ok_and(|file| !file.is_file() || file.len() > LARGEST_FILE) {
+            errors.push(format!("{}: expected a regular file of at most {} MiB", path.display(), LARGEST_FILE >> 20));
+            continue;
+        }
+        match files::text(&path).map_err(|error| error.to_string()).and_then(|text| parse(&path, &text)) {
+            Ok(found) => objects.extend(found),
+            Err(error) => errors.push(error),
+        }
+    }
+    objects.sort_by_key(|(_, object)| object["kind"] != "Namespace" && object["kind"] != "CustomResourceDefinition");
+    (objects, errors)
+}

@@ -1,0 +1,47 @@
+//! Whether this machine runs the gateway. It can be switched off, and earlier releases have none.
+
+use crate::cluster::{Cluster, Flags, binary};
+
+/// Of its binary, and of its processes' kind.
+pub const NAME: &str = "gateway";
+
+pub fn is_installed(cluster: &Cluster) -> bool {
+    binary(&cluster.binaries, NAME).exists()
+}
+
+pub fn runs_on(cluster: &Cluster, node: &str) -> bool {
+    let flags = cluster.extra_flags.get(&format!("{NAME}-{node}")).or_else(|| cluster.extra_flags.get(NAME));
+    let enabled = flags.into_iter().flatten().rev().find_map(|flag| flag.strip_prefix("--enabled="));
+    enabled != Some("false") && is_installed(cluster)
+}
+
+/// A release without a gateway refuses flags for a component that it does not know.
+pub fn forget_flags(cluster: &mut Cluster) {
+    let forget = |flags: &mut Flags| flags.retain(|component, _| component.split('-').next() != Some(NAME));
+    forget(&mut cluster.extra_flags);
+    cluster.settings.iter_mut().for_each(|settings| forget(&mut settings.given));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::{Layout, Network};
+    use crate::plan::{self, Facts};
+
+    #[test]
+    fn it_is_planned_where_it_is_installed_and_not_switched_off() {
+        let binaries = tempfile::tempdir().expect("a directory");
+        let mut cluster = Cluster::new(1, Network::Namespaces, 2, 1, binaries.path().to_owned());
+        let facts = Facts { host_address: [192, 0, 2, 1].into(), containerd: "containerd".into() };
+        let planned = |cluster: &Cluster| -> Vec<String> {
+            let all = plan::processes(cluster, &Layout::new("/tmp/x"), &facts);
+            all.into_iter().filter(|process| process.is(NAME)).map(|process| process.name).collect()
+        };
+        assert!(planned(&cluster).is_empty());
+        std::fs::write(binaries.path().join(NAME), "").expect("a file");
+        cluster.extra_flags.insert("gateway-node-2".into(), vec!["--enabled=false".into()]);
+        assert_eq!(planned(&cluster), ["gateway-node-1"]);
+        forget_flags(&mut cluster);
+        assert_eq!(planned(&cluster).len(), 2);
+    }
+}

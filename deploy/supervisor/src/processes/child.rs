@@ -1,0 +1,144 @@
+//! One running process: started here, or found again.
+
+use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use keelson_cli::{Error, Result};
+use keelson_process::SocketStore;
+use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::stat::{Mode, umask};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{Pid, sethostname, setsid};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use super::record::start_time;
+use super::{Record, supervisor};
+use crate::cluster::{Cluster, Layout};
+use crate::files;
+use crate::machine::network;
+use crate::plan::ProcessSpec;
+
+pub struct Child {
+    pid: Pid,
+    descriptor: AsyncFd<OwnedFd>,
+}
+
+impl Child {
+    /// Starts a process in a session of its own, with its output appended to its log, and records it.
+    pub fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Self> {
+        let (log, errors) = supervisor::open_log(layout, &spec.name)?;
+        let namespace = match &spec.namespace {
+            Some(name) => {
+                let path = network::namespace_file(name);
+                let file = std::fs::File::open(&path).map_err(|error| Error::file("open", &path, error))?;
+                Some((file, Cluster::node_of_namespace(name).to_owned()))
+            }
+            None => None,
+        };
+        let mut command = Command::new(&spec.binary);
+        let sockets = sockets.map(|store| store.as_fd().try_clone_to_owned()).transpose();
+        let sockets = sockets.map_err(|error| Error::file("start", &spec.binary, error))?;
+        command.args(&spec.arguments).stdin(sockets.map_or_else(Stdio::null, Stdio::from)).stdout(log).stderr(errors);
+        let actors = layout.actors(&spec.name);
+        files::remove(&actors)?;
+        command.env(keelson_process::supervision::ACTORS_FILE, actors);
+        for (name, value) in &spec.inputs.environment {
+            // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
+            command.env(name, value).env(name.to_lowercase(), value);
+        }
+        // SAFETY: between fork and exec the closure makes only system calls and touches no memory that other threads may
+        // have left in an odd state.
+        unsafe {
+            command.pre_exec(move || {
+                setsid()?;
+                // What the components create for containers is read by any user.
+                umask(Mode::from_bits_truncate(0o022));
+                if let Some((namespace, node)) = &namespace {
+                    setns(namespace.as_fd(), CloneFlags::CLONE_NEWNET)?;
+                    // Pods with `hostNetwork` have their node's hostname.
+                    unshare(CloneFlags::CLONE_NEWUTS)?;
+                    sethostname(node)?;
+                }
+                Ok(())
+            });
+        }
+        let mut record = Record { revision: spec.inputs.revision(), ..Record::of_a_start(command_of(spec), restarts) };
+        record.save(layout, &spec.name)?;
+        let child = command.spawn().map_err(|error| Error::file("start", &spec.binary, error))?;
+        record.pid = i32::try_from(child.id()).expect("the kernel's pids are positive");
+        // Gone already: then no record is right, and the pidfd tells of the end.
+        record.start_time = start_time(record.pid).unwrap_or(0);
+        // It runs, and must not be started twice: the first record finds it, too.
+        if let Err(error) = record.save(layout, &spec.name) {
+            tracing::warn!(process = spec.name, %error, "its pid is not written down");
+        }
+        Self::open(record.pid)
+    }
+
+    /// Takes up a process that runs from before, if it is the one that the plan wants.
+    pub fn adopt(layout: &Layout, spec: &ProcessSpec) -> Option<(Self, Record)> {
+        let record = Record::of_running(layout, &spec.name)?;
+        Some((Self::open(record.pid).ok()?, record))
+    }
+
+    /// Whether it may run on. One of another binary is left to `up`, which replaces those one after the other.
+    pub fn fits(record: &Record, spec: &ProcessSpec) -> bool {
+        let is_as_planned =
+            record.command.get(1..) == Some(&spec.arguments[..]) && record.revision == spec.inputs.revision();
+        is_as_planned || !record.runs(&spec.binary)
+    }
+
+    fn open(pid: i32) -> Result<Self> {
+        // SAFETY: pidfd_open takes two integers and returns a new descriptor or an error.
+        let descriptor = unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_open, pid, 0) };
+        let descriptor = i32::try_from(descriptor).unwrap_or(-1);
+        if descriptor < 0 {
+            return Err(Error::tried(format!("watch process {pid}"), std::io::Error::last_os_error()));
+        }
+        // SAFETY: the descriptor was made one line above and belongs to nobody else.
+        let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
+        // SAFETY: the descriptor is owned by the AsyncFd from here on and stays open as long as it.
+        let descriptor = unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }
+            .map_err(std::io::Error::from)
+            .map_err(|error| Error::tried(format!("watch process {pid}"), error))?;
+        Ok(Self { pid: Pid::from_raw(pid), descriptor })
+    }
+
+    /// The store that an earlier supervisor has given it as standard input.
+    pub fn socket_store(&self) -> Option<SocketStore> {
+        // SAFETY: pidfd_getfd takes three integers and returns a new descriptor or an error.
+        let copy = unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_getfd, self.descriptor.as_raw_fd(), 0, 0) };
+        let copy = i32::try_from(copy).ok().filter(|copy| *copy >= 0)?;
+        // SAFETY: the descriptor was just made and belongs to nobody else.
+        SocketStore::from_descriptor(unsafe { OwnedFd::from_raw_fd(copy) })
+    }
+
+    /// Waits for the end; says how it ended where the kernel tells (it does for children).
+    pub async fn ended(&self) -> String {
+        let _ = self.descriptor.readable().await;
+        match waitpid(self.pid, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::Exited(_, code)) => format!("exited with code {code}"),
+            Ok(WaitStatus::Signaled(_, signal, _)) => format!("was killed by {signal}"),
+            _ => "ended".to_owned(),
+        }
+    }
+
+    /// Asks the process to end, and kills it if it has not done so in time.
+    pub async fn stop(&self, grace: Duration) {
+        let _ = kill(self.pid, Signal::SIGTERM);
+        if tokio::time::timeout(grace, self.ended()).await.is_err() {
+            let _ = kill(self.pid, Signal::SIGKILL);
+            self.ended().await;
+        }
+    }
+}
+
+fn command_of(spec: &ProcessSpec) -> Vec<String> {
+    let mut command = vec![spec.binary.display().to_string()];
+    command.extend(spec.arguments.iter().cloned());
+    command
+}

@@ -1,0 +1,12 @@
+//! The Raft store as the supervisor and the commands reach it: over gRPC, and by its members' files.
+
+mod access;
+pub mod key;
+pub mod records;
+pub mod room;
+mod sealed;
+mod snapshot;
+
+pub use access::{Access, Endpoints, Report, members, refused};
+pub use sealed::SealedKey;
+pub use snapshot::{download, raftstore, snapshot_status};

@@ -1,0 +1,50 @@
+//! A disk that was full. The store raises an alarm then and, like etcd, takes no writes until somebody lifts it: here the supervisor
+//! is that somebody.
+
+use std::path::Path;
+use std::time::Duration;
+
+use keelson_cli::{Result, in_time};
+use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
+use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
+use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
+
+use super::Access;
+use crate::cluster::{Cluster, Layout};
+
+/// Twice what the store keeps in reserve.
+pub const ENOUGH: u64 = 128 << 20;
+const PERIOD: Duration = Duration::from_secs(5);
+
+fn is_short(directory: &Path) -> bool {
+    nix::sys::statvfs::statvfs(directory)
+        .is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < ENOUGH)
+}
+
+/// The supervisor's part; never returns.
+pub async fn keep(layout: &Layout) {
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        let Ok(cluster) = Cluster::demand(layout) else { continue };
+        for (index, member) in (0..).zip(cluster.member_names()).filter(|(_, member)| !is_short(&layout.store(member)))
+        {
+            if let Err(error) = lift(layout, &cluster.client_url(index)).await {
+                tracing::debug!(member, %error, "its alarms are not known");
+            }
+        }
+    }
+}
+
+/// The member's own alarm. A store that is over its quota refuses to grow all the same, and raises it again.
+async fn lift(layout: &Layout, url: &str) -> Result<()> {
+    let access = Access::own(layout)?;
+    let status = access.status(url).await?;
+    let member_id = status.header.map_or(0, |header| header.member_id);
+    if status.errors.iter().any(|alarm| alarm.contains("NOSPACE") && alarm.contains(&member_id.to_string())) {
+        let request =
+            AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm: AlarmType::Nospace.into() };
+        in_time("lift the alarm", PERIOD, MaintenanceClient::new(access.connect(url).await?).alarm(request)).await?;
+        tracing::info!(url, "lifted the store's alarm: the disk has room");
+    }
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! Snapshot files of the store. The `raftstore` binary knows their format.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use keelson_cli::{Error, Result, in_time};
+use keelson_wire::etcdserverpb::SnapshotRequest;
+use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
+
+use super::Access;
+use super::access::refused;
+use crate::{files, machine};
+
+/// A member that sends nothing of its snapshot for so long has stopped.
+const SILENCE: Duration = Duration::from_secs(120);
+
+/// Runs the `raftstore` binary, and returns what it prints.
+pub fn raftstore(arguments: &[String]) -> Result<String> {
+    let binary = machine::component("raftstore")?;
+    let output = Command::new(&binary).args(arguments).output();
+    let output = output.map_err(|error| Error::file("run", &binary, error))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    Err(Error::new(said.trim().trim_start_matches("raftstore: ").to_owned()))
+}
+
+/// Writes a snapshot, checks it, and says what is in it.
+pub async fn download(access: &Access, file: &Path) -> Result<String> {
+    let mut client = MaintenanceClient::new(access.any().await?);
+    let what = "take a backup";
+    let mut blobs = client.snapshot(SnapshotRequest {}).await.map_err(|status| refused(what, &status))?.into_inner();
+    let io = |error: std::io::Error| Error::file("write", file, error);
+    let mut out = std::io::BufWriter::new(files::draft(file, 0o600)?);
+    while let Some(blob) = in_time(what, SILENCE, blobs.message()).await? {
+        out.write_all(&blob.blob).map_err(io)?;
+    }
+    out.into_inner().map_err(|error| io(error.into_error()))?.commit().map_err(io)?;
+    snapshot_status(file)
+}
+
+/// Checks the file, and says what is in it.
+pub fn snapshot_status(file: &Path) -> Result<String> {
+    raftstore(&["snapshot".to_owned(), "status".to_owned(), file.display().to_string()])
+}
