@@ -56,7 +56,7 @@ impl PlainConnection {
                 return Ok(end + END_OF_HEAD.len());
             }
             if self.response.len() > MAX_HEAD {
-                return Err(format!("{path}: the answer's head has no end").into());
+                return Err(format!("{path}: the response's head has no end").into());
             }
             self.read().await?;
         }

@@ -102,16 +102,16 @@ impl Wires {
     /// Waits for a response's head, and for nothing else. It is to be a success.
     pub fn succeed(&mut self, id: WireId, timeout: Duration) -> Result<()> {
         let until = Instant::now() + timeout;
-        let mut answered = false;
-        while !answered {
+        let mut responded = false;
+        while !responded {
             if Instant::now() > until {
-                return Err("the server does not answer".into());
+                return Err("the server does not respond".into());
             }
             self.wait(until, |at, bytes| {
                 if at != id || find(bytes, END_OF_HEAD).is_none() {
                     return Ok(0);
                 }
-                answered = true;
+                responded = true;
                 succeeded(bytes)?;
                 Ok(0)
             })?;

@@ -98,7 +98,7 @@ async fn an_extension_api_server_serves_its_group() {
     let mut stream = TokioIo::new(hyper::upgrade::on(&mut response).await.expect("an upgrade"));
     stream.write_all(b"hello").await.expect("room");
     let mut heard = [0; 5];
-    stream.read_exact(&mut heard).await.expect("an answer");
+    stream.read_exact(&mut heard).await.expect("a response");
     assert_eq!(&heard, b"hello");
 }
 

@@ -19,7 +19,7 @@ fn target(group: &str, resource: &str, name: &str) -> Option<Target> {
 }
 
 async fn call(client: &mut ApiClient<Channel>, request: CallRequest) -> CallResponse {
-    client.call(request).await.expect("an answer").into_inner()
+    client.call(request).await.expect("a response").into_inner()
 }
 
 async fn create(

@@ -349,7 +349,7 @@ impl Rest {
         }
         let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).expect("a request");
         self.sender.ready().await.expect("an open connection");
-        self.sender.send_request(request).await.expect("an answer")
+        self.sender.send_request(request).await.expect("a response")
     }
 
     pub async fn send(

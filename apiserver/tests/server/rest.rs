@@ -280,8 +280,8 @@ async fn a_watch_ends_when_its_client_goes() {
         let request = Request::get(uri).body(Full::default()).expect("a request");
         several.send_request(request)
     };
-    let stays = watch_beside_others().await.expect("an answer");
-    let goes = watch_beside_others().await.expect("an answer");
+    let stays = watch_beside_others().await.expect("a response");
+    let goes = watch_beside_others().await.expect("a response");
     let mut alone = cluster.rest(ADMIN).await;
     let goes_with_its_connection = alone.open(Method::GET, &path, &[], "").await;
     assert_eq!(open_watches(&mut client).await, 3);

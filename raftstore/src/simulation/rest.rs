@@ -40,19 +40,19 @@ impl Cluster {
     pub fn rest(&mut self) -> Outcome {
         let healed = self.net().now();
         let mut asked = BTreeSet::new();
-        let answered: Arc<Mutex<BTreeSet<Id>>> = Arc::default();
+        let responded: Arc<Mutex<BTreeSet<Id>>> = Arc::default();
         loop {
             self.step()?;
             let spent = self.net().now() - healed;
             if spent > REST_MILLIS {
-                return Err(self.restlessness(&answered.lock()));
+                return Err(self.restlessness(&responded.lock()));
             }
             let Some(leader) = self.leader() else { continue };
             let (voters, learners) = self.voters_and_learners(leader);
-            self.probe(&voters, &mut asked, &answered);
+            self.probe(&voters, &mut asked, &responded);
             let members: BTreeSet<Id> = voters.iter().chain(&learners).copied().collect();
             self.leave_strangers(&members);
-            if voters.iter().all(|voter| answered.lock().contains(voter))
+            if voters.iter().all(|voter| responded.lock().contains(voter))
                 && self.is_converged(&members)
                 && self.are_up_to_date()
                 && self.have_ended(leader)
@@ -64,16 +64,16 @@ impl Cluster {
     }
 
     /// Each voter is asked for a write, once it is there.
-    fn probe(&self, voters: &[Id], asked: &mut BTreeSet<Id>, answered: &Arc<Mutex<BTreeSet<Id>>>) {
+    fn probe(&self, voters: &[Id], asked: &mut BTreeSet<Id>, responded: &Arc<Mutex<BTreeSet<Id>>>) {
         for id in voters.iter().copied() {
             let Some(process) = self.members.get(&id).and_then(|member| member.process.as_ref()) else { continue };
             let Some(requests) = process.requests().filter(|_| !asked.contains(&id)) else { continue };
             asked.insert(id);
-            let (history, answered) = (self.surroundings.history.clone(), answered.clone());
+            let (history, responded) = (self.surroundings.history.clone(), responded.clone());
             process.spawn(async move {
                 let key = format!("probe-{id}").into_bytes();
                 while probe(&requests, &history, key.clone()).await.is_err() {}
-                answered.lock().insert(id);
+                responded.lock().insert(id);
             });
         }
     }
@@ -108,8 +108,8 @@ impl Cluster {
     }
 
     /// What is still not as it shall be.
-    fn restlessness(&self, answered: &BTreeSet<Id>) -> String {
-        let mut lines = vec![format!("no rest {REST_MILLIS} ms after the healing: took writes {answered:?}")];
+    fn restlessness(&self, responded: &BTreeSet<Id>) -> String {
+        let mut lines = vec![format!("no rest {REST_MILLIS} ms after the healing: took writes {responded:?}")];
         if let Some(leader) = self.leader() {
             let leases = self.state(leader).map(|state| state.leases);
             let (voters, learners) = self.voters_and_learners(leader);

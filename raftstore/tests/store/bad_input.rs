@@ -79,7 +79,7 @@ async fn call(member: &Member, path: &str, pieces: &[&[u8]]) -> (u16, Option<Str
         let _ = sender.send_data(piece.to_vec().into(), false);
     }
     let _ = sender.send_data(bytes::Bytes::new(), true);
-    let response = response.await.expect("answered");
+    let response = response.await.expect("a response");
     let status = response.status().as_u16();
     let in_head = response.headers().get("grpc-status").cloned();
     let mut body = response.into_body();

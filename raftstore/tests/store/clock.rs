@@ -72,7 +72,7 @@ async fn clocks_that_jump_end_no_lease_and_lose_nothing() {
     let mut turns = 0;
     while kv.range(get("leased2")).await.expect("read").into_inner().count > 0 {
         renew.send(etcd::LeaseKeepAliveRequest { id: 1 }).await.expect("asked");
-        let renewed = responses.message().await.expect("an answer").expect("an answer");
+        let renewed = responses.message().await.expect("a response").expect("a response");
         assert_eq!((renewed.id, renewed.ttl), (1, 2), "after {turns} turns");
         kv.put(put(&format!("k{turns}"), "v")).await.expect("put");
         turns += 1;

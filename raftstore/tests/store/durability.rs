@@ -52,7 +52,7 @@ async fn no_write_is_acknowledged_without_a_durability_barrier() {
         let before = barriers();
         kv.put(put("key", number.to_string())).await.expect("put");
         let after = barriers();
-        assert!(after > before, "put {number} was answered without fdatasync on the log");
+        assert!(after > before, "put {number} was acknowledged without fdatasync on the log");
     }
     let before = barriers();
     let all = futures::future::join_all((0..64).map(|number| {

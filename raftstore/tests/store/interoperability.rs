@@ -170,7 +170,7 @@ async fn a_health_check_gets_a_response() {
     let cluster = Cluster::started(1);
     let mut health = HealthClient::new(cluster.members[0].channel().await);
     let all = HealthCheckRequest { service: String::new() };
-    let response = health.check(all).await.expect("an answer").into_inner();
+    let response = health.check(all).await.expect("a response").into_inner();
     assert_eq!(response.status(), ServingStatus::Serving);
     let unknown = HealthCheckRequest { service: "no such service".to_owned() };
     assert_eq!(health.check(unknown).await.expect_err("it is unknown").code(), tonic::Code::NotFound);

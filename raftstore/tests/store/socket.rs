@@ -69,7 +69,7 @@ async fn the_pipeline_is_there_without_http2_and_is_closed_to_who_is_not_underst
     let mut line = line_to(&socket).await;
     let read = Call { id: 7, request: Some(call::Request::Range(get("a"))), ..Call::default() };
     line.send(PipelineRequest { calls: vec![read] }).await.expect("sent");
-    let response = line.next().await.expect("an answer").expect("well-formed");
+    let response = line.next().await.expect("a response").expect("well-formed");
     let [Answer { id: 7, response: Some(answer::Response::Range(range)) }] = &response.answers[..] else {
         panic!("{response:?}")
     };

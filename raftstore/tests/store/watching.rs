@@ -153,14 +153,14 @@ async fn the_pipeline_responds_to_every_call_by_its_id() {
     let (requests, stream) = mpsc::channel(4);
     requests.send(PipelineRequest { calls }).await.expect("sent");
     let mut responses = store.pipeline(ReceiverStream::new(stream)).await.expect("a stream").into_inner();
-    let mut answered = BTreeMap::new();
-    while answered.len() < 101 {
+    let mut responded = BTreeMap::new();
+    while responded.len() < 101 {
         let response = responses.message().await.expect("no error").expect("not ended");
-        answered.extend(response.answers.into_iter().map(|reply| (reply.id, reply.response)));
+        responded.extend(response.answers.into_iter().map(|reply| (reply.id, reply.response)));
     }
-    let Some(Some(answer::Response::Failure(failure))) = answered.remove(&200) else { panic!("no key was taken") };
+    let Some(Some(answer::Response::Failure(failure))) = responded.remove(&200) else { panic!("no key was taken") };
     assert_eq!(failure.message, "etcdserver: key is not provided");
-    let mut revisions: Vec<i64> = answered
+    let mut revisions: Vec<i64> = responded
         .into_values()
         .map(|reply| match reply {
             Some(answer::Response::Put(put)) => put.header.expect("a header").revision,
@@ -252,7 +252,7 @@ async fn who_takes_no_responses_is_given_up_with_a_reason_and_can_go_on_behind_t
                 again.ask(RequestUnion::CreateRequest(all(last + 1))).await;
                 continue;
             }
-            outcome => outcome.expect("no error").expect("an answer"),
+            outcome => outcome.expect("no error").expect("a response"),
         };
         for event in response.events {
             let revision = event.kv.expect("a key").mod_revision;

@@ -138,7 +138,7 @@ pub async fn watch(server: &Server, directory: &Path, table: &mut Table) -> Resu
             })?;
         }
         if !gets_response {
-            return Err("the server does not answer".into());
+            return Err("the server does not respond".into());
         }
     }
     let until = Instant::now() + TIMEOUT;

@@ -53,7 +53,7 @@ pub fn begin<Stream: Read + Write>(
         reader.read_line(&mut line)?;
         Ok(line.trim_end().to_owned())
     };
-    let code = line()?.split(' ').nth(1).ok_or("an answer has a code")?.parse()?;
+    let code = line()?.split(' ').nth(1).ok_or("a response has a code")?.parse()?;
     let mut response = Reply { code, headers: Vec::new(), body: Vec::new() };
     while let Some((name, value)) = line()?.split_once(':') {
         response.headers.push((name.to_lowercase(), value.trim().to_owned()));
@@ -62,7 +62,7 @@ pub fn begin<Stream: Read + Write>(
     let left = if has_chunks || method == "HEAD" {
         0
     } else {
-        response.header("content-length").ok_or("an answer tells its length")?.parse()?
+        response.header("content-length").ok_or("a response tells its length")?.parse()?
     };
     Ok((response, Body { reader, left, has_chunks }))
 }

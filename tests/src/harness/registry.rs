@@ -46,7 +46,7 @@ impl Registry {
             .spawn()
             .map_err(|error| format!("cannot start docker-registry: {error}"))?;
         let registry = Self { address, process, directory: directory.to_owned() };
-        eventually("the registry answers", || registry.demand("GET", "/v2/", &[], &[], 200).map(drop))?;
+        eventually("the registry responds", || registry.demand("GET", "/v2/", &[], &[], 200).map(drop))?;
         Ok(registry)
     }
 
@@ -83,7 +83,7 @@ impl Registry {
             return Ok(response);
         }
         let said = String::from_utf8_lossy(&response.body);
-        Err(format!("the registry answered {method} {target} with {}: {said}", response.code).into())
+        Err(format!("the registry responded to {method} {target} with {}: {said}", response.code).into())
     }
 }
 

@@ -39,12 +39,12 @@ impl World {
     }
 
     /// Asks until those, and nobody else, were seen to respond.
-    pub fn answered_by(&self, asker: &Asker, protocol: &str, target: &str, wanted: &BTreeSet<String>) -> Result<()> {
+    pub fn served_by(&self, asker: &Asker, protocol: &str, target: &str, wanted: &BTreeSet<String>) -> Result<()> {
         const ENOUGH_TO_MEET_ALL: usize = 40;
-        eventually(&format!("{target} is answered by {wanted:?}"), || {
+        eventually(&format!("{target} is served by {wanted:?}"), || {
             let responses = self.ask(asker, protocol, target, ENOUGH_TO_MEET_ALL)?;
             let seen: BTreeSet<String> = responses.into_iter().map(|response| response.who).collect();
-            if seen == *wanted { Ok(()) } else { Err(format!("{seen:?} answered").into()) }
+            if seen == *wanted { Ok(()) } else { Err(format!("{seen:?} responded").into()) }
         })
     }
 

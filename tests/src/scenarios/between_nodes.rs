@@ -50,7 +50,7 @@ impl Pair<'_> {
 
     fn is_served(&self) -> Result<()> {
         let server = BTreeSet::from(["server".to_owned()]);
-        self.world.answered_by(&Asker::Pod(&self.kubectl, "client"), "tcp", "server:80", &server)
+        self.world.served_by(&Asker::Pod(&self.kubectl, "client"), "tcp", "server:80", &server)
     }
 
     fn on_node(&self, node: u8, command: &str) -> Result<String> {

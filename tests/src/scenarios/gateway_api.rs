@@ -81,8 +81,8 @@ fn gateway_api(world: &mut World) -> Result<()> {
         ["tcp", "udp"].into_iter().try_for_each(|protocol| {
             nodes
                 .iter()
-                .try_for_each(|it| world.answered_by(&Asker::Outside, protocol, &format!("{it}:7000"), &of_shop))?;
-            world.answered_by(&Asker::Outside, protocol, &format!("{own}:7000"), &of_lab)
+                .try_for_each(|it| world.served_by(&Asker::Outside, protocol, &format!("{it}:7000"), &of_shop))?;
+            world.served_by(&Asker::Outside, protocol, &format!("{own}:7000"), &of_lab)
         })
     };
     check()?;

@@ -50,10 +50,10 @@ fn shared_port(world: &World) -> Result<()> {
     }
     start(world, &kubectl, "client", json!({ "hostNetwork": true }), json!({ "args": ["peer", "serve", "8097"] }))?;
     let (host, only) = (Asker::Pod(&kubectl, "client"), |name: &str| BTreeSet::from([name.to_owned()]));
-    world.answered_by(&host, "tcp", &format!("127.0.0.1:{PORT}"), &only("on-loopback"))?;
+    world.served_by(&host, "tcp", &format!("127.0.0.1:{PORT}"), &only("on-loopback"))?;
     for asker in [host, Asker::Pod(&kubectl, "outward"), Asker::Node(2), Asker::Outside] {
-        world.answered_by(&asker, "tcp", &format!("{node}:{PORT}"), &only("outward"))?;
-        world.answered_by(&asker, "udp", &format!("{node}:{PORT}"), &only("datagrams"))?;
+        world.served_by(&asker, "tcp", &format!("{node}:{PORT}"), &only("outward"))?;
+        world.served_by(&asker, "udp", &format!("{node}:{PORT}"), &only("datagrams"))?;
     }
     kubectl.run("delete pod --all").map(drop)
 }
@@ -71,9 +71,9 @@ fn in_the_nodes_network(world: &World) -> Result<()> {
     // The pod has its node's hostname, also where nodes share a machine.
     let responses = BTreeSet::from([kubectl.run("get pod host --output=jsonpath={.spec.nodeName}")?]);
     for asker in [Asker::Pod(&kubectl, "other"), Asker::Pod(&kubectl, "host"), Asker::Node(1), Asker::Node(2)] {
-        world.answered_by(&asker, "tcp", &target, &responses)?;
+        world.served_by(&asker, "tcp", &target, &responses)?;
     }
-    world.answered_by(&Asker::Pod(&kubectl, "host"), "tcp", "host:80", &responses)?;
+    world.served_by(&Asker::Pod(&kubectl, "host"), "tcp", "host:80", &responses)?;
     assert_eq!(text(&kubectl.get("pod host")?, "/status/podIP")?, node);
     // Who may write EndpointSlices leads nobody to what only the node itself may reach.
     for address in ["127.0.0.1", "169.254.169.254"] {

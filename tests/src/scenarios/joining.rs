@@ -64,7 +64,7 @@ fn story(world: &mut World) -> Result<()> {
     }
     kubectl.run("wait pods --all --for=condition=Ready --timeout=180s")?;
     let address = kubectl.run("get pod on-second --output=jsonpath={.status.podIP}")?;
-    eventually("the pod on the other machine answers", || {
+    eventually("the pod on the other machine responds", || {
         let page = run("curl", &["--silent", "--max-time", "5", &format!("http://{address}/")], None)?;
         if page.stdout.contains("hello from version 1") { Ok(()) } else { Err(format!("{page:?}").into()) }
     })?;

@@ -30,7 +30,7 @@ fn leaving(world: &World) -> Result<()> {
     let [strict, tolerant] = [&targets[0], &targets[1]];
     kubectl.run("wait --for=condition=Ready pod/web --timeout=120s")?;
     let (web, node) = (BTreeSet::from(["web".to_owned()]), Asker::Node(2));
-    world.answered_by(&node, "tcp", strict, &web)?;
+    world.served_by(&node, "tcp", strict, &web)?;
 
     kubectl.run("delete pod web --wait=false")?;
     let slices = "get endpointslices --selector=kubernetes.io/service-name=strict --output=jsonpath={.items[*].endpoints[*].conditions}";
@@ -39,11 +39,11 @@ fn leaving(world: &World) -> Result<()> {
         if conditions.contains(r#""terminating":true"#) { Ok(()) } else { Err(conditions.into()) }
     })?;
     for target in [strict, tolerant] {
-        world.answered_by(&node, "tcp", target, &web)?;
+        world.served_by(&node, "tcp", target, &web)?;
     }
     kubectl.run("exec web -- touch /tmp/away")?;
     world.refused(&node, "tcp", strict)?;
-    world.answered_by(&node, "tcp", tolerant, &web)?;
+    world.served_by(&node, "tcp", tolerant, &web)?;
     kubectl.run("delete pod web --force --grace-period=0")?;
     world.refused(&node, "tcp", tolerant)?;
     kubectl.run("delete service --all").map(drop)

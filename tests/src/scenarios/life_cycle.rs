@@ -47,7 +47,7 @@ pub fn down_and_up_again(world: &mut World) -> Result<()> {
             other => Err(format!("ready replicas: {other:?}").into()),
         }
     })?;
-    eventually("each of them answers", || {
+    eventually("each of them responds", || {
         for pod in kubectl.get("pods --selector=app=web")?["items"].as_array().ok_or("a list has items")? {
             let name = pod["metadata"]["name"].as_str().ok_or("a pod has a name")?;
             kubectl.run(&format!("exec {name} -- wget -q -O - http://127.0.0.1/"))?;

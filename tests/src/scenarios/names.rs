@@ -73,7 +73,7 @@ pub fn services(world: &World) -> Result<()> {
         (&kubectl, "other"),
         (&elsewhere, "web.named"),
     ] {
-        eventually(&format!("http://{name} answers"), || {
+        eventually(&format!("http://{name} responds"), || {
             let response = asker.run(&format!("exec client -- wget -q -O - http://{name}"))?;
             if response == "hello from version 1\n" { Ok(()) } else { Err(response.into()) }
         })?;

@@ -61,10 +61,10 @@ fn every_side(world: &World) -> Result<()> {
     let first = pods.first().ok_or("there are pods")?;
     for asker in [Asker::Pod(&kubectl, first), Asker::Node(1), Asker::Outside] {
         for target in &targets {
-            world.answered_by(&asker, "tcp", target, &pods)?;
+            world.served_by(&asker, "tcp", target, &pods)?;
         }
         if !matches!(asker, Asker::Outside) {
-            world.answered_by(&asker, "tcp", &format!("{inside}:8080"), &pods)?;
+            world.served_by(&asker, "tcp", &format!("{inside}:8080"), &pods)?;
         }
     }
     let responses = world.ask(&Asker::Pod(&kubectl, first), "tcp", &format!("{inside}:8080"), 10)?;
@@ -85,7 +85,7 @@ fn policies(world: &World) -> Result<()> {
     kubectl.run("expose deployment many --port=80 --session-affinity=ClientIP")?;
     let sticky = format!("{}:80", text(&kubectl.get("service many")?, "/spec/clusterIP")?);
     let client = Asker::Pod(&kubectl, only);
-    eventually("the Service answers", || world.ask(&client, "tcp", &sticky, 1))?;
+    eventually("the Service responds", || world.ask(&client, "tcp", &sticky, 1))?;
     let seen: BTreeSet<_> = world.ask(&client, "tcp", &sticky, 20)?.into_iter().map(|response| response.who).collect();
     assert!(seen.len() == 1 && seen.is_subset(&many), "one client has one pod: {seen:?}");
 
@@ -111,16 +111,16 @@ fn policies(world: &World) -> Result<()> {
             if expected { Ok(()) } else { Err(format!("{response:?}").into()) }
         })?;
         if is_home {
-            let response = eventually("the pod's node answers", || world.ask(&Asker::Outside, "tcp", &target, 1))?;
+            let response = eventually("the pod's node responds", || world.ask(&Asker::Outside, "tcp", &target, 1))?;
             assert_eq!(response[0].client, world.cluster.gateway()?, "the client is seen under its own address");
-            world.answered_by(&Asker::Node(number), "tcp", &inside, &one)?;
+            world.served_by(&Asker::Node(number), "tcp", &inside, &one)?;
         } else {
-            assert!(world.ask(&Asker::Outside, "tcp", &target, 1).is_err(), "{node} has no pod and answers");
-            assert!(world.ask(&Asker::Node(number), "tcp", &inside, 1).is_err(), "{node} has no pod and is answered");
+            assert!(world.ask(&Asker::Outside, "tcp", &target, 1).is_err(), "{node} has no pod and responds");
+            assert!(world.ask(&Asker::Node(number), "tcp", &inside, 1).is_err(), "{node} has no pod and is served");
         }
     }
     // The only pod behind a Service asks for it.
-    world.answered_by(&client, "tcp", &inside, &one)?;
+    world.served_by(&client, "tcp", &inside, &one)?;
     kubectl.run("delete deployment,service --all").map(drop)
 }
 
@@ -133,9 +133,9 @@ fn forgetting(world: &World) -> Result<()> {
     let spec = json!({ "selector": { "app": "web" }, "ports": ports, "sessionAffinity": "ClientIP", "sessionAffinityConfig": affinity });
     let target = format!("{}:80", text(&service(&kubectl, "web", &spec)?, "/spec/clusterIP")?);
     let asker = Asker::Node(1);
-    let first = eventually("the Service answers", || world.ask(&asker, "tcp", &target, 11))?;
+    let first = eventually("the Service responds", || world.ask(&asker, "tcp", &target, 11))?;
     assert!(first.iter().all(|response| response.who == first[0].who), "{first:?}");
-    eventually("somebody else answers", || {
+    eventually("somebody else responds", || {
         // The time runs from the last connection on.
         std::thread::sleep(Duration::from_secs(3));
         let response = world.ask(&asker, "tcp", &target, 1)?;
@@ -151,7 +151,7 @@ fn flushed(world: &mut World) -> Result<()> {
     kubectl.run("expose deployment web --port=80")?;
     let target = format!("{}:80", text(&kubectl.get("service web")?, "/spec/clusterIP")?);
     let node = Asker::Node(1);
-    world.answered_by(&node, "tcp", &target, &pods)?;
+    world.served_by(&node, "tcp", &target, &pods)?;
     let network = format!("--net={}", world.cluster.network(1)?);
     for table in
         ["ip keelson-services", "bridge keelson-services", "ip keelson-cni", "ip keelson-dns", "ip keelson-policies"]
@@ -160,9 +160,9 @@ fn flushed(world: &mut World) -> Result<()> {
         let words = [&[network.as_str(), "nft", "delete", "table"][..], &table.split(' ').collect::<Vec<_>>()].concat();
         run("nsenter", &words, None)?;
     }
-    world.answered_by(&node, "tcp", &target, &pods)?;
+    world.served_by(&node, "tcp", &target, &pods)?;
     let pod = pods.first().ok_or("there are pods")?;
-    world.answered_by(&Asker::Pod(&kubectl, pod), "tcp", "web:80", &pods)?;
+    world.served_by(&Asker::Pod(&kubectl, pod), "tcp", "web:80", &pods)?;
     kubectl.run("delete deployment,service --all").map(drop)
 }
 
@@ -181,9 +181,9 @@ fn udp(world: &World) -> Result<()> {
     let inside = format!("{}:80", text(&both, "/spec/clusterIP")?);
     let outside = format!("{}:{}", nodes(&kubectl)?[0], text(&both, "/spec/ports/1/nodePort")?);
     for (asker, target) in [(&client, &inside), (&Asker::Node(1), &inside), (&Asker::Outside, &outside)] {
-        world.answered_by(asker, "udp", target, &pods)?;
+        world.served_by(asker, "udp", target, &pods)?;
     }
-    world.answered_by(&client, "tcp", &inside, &pods)?;
+    world.served_by(&client, "tcp", &inside, &pods)?;
 
     kubectl.run("scale deployment both --replicas=0")?;
     for (asker, target) in [(&client, &inside), (&Asker::Node(1), &inside), (&Asker::Outside, &outside)] {
@@ -201,7 +201,7 @@ pub fn following(world: &World) -> Result<()> {
     let client = Asker::Pod(&kubectl, asking.first().ok_or("there is a pod")?);
     kubectl.run("expose deployment web --port=80")?;
     let target = format!("{}:80", text(&kubectl.get("service web")?, "/spec/clusterIP")?);
-    world.answered_by(&client, "tcp", &target, &names(&kubectl, "web")?)?;
+    world.served_by(&client, "tcp", &target, &names(&kubectl, "web")?)?;
 
     let probe = json!([{ "name": "peer", "readinessProbe": {
         "exec": { "command": ["test", "!", "-e", "/tmp/away"] }, "periodSeconds": 1, "timeoutSeconds": 10, "failureThreshold": 1,
@@ -210,13 +210,13 @@ pub fn following(world: &World) -> Result<()> {
     kubectl.run_words(&["patch", "deployment", "web", "--patch", &patch])?;
     kubectl.run("rollout status deployment/web --timeout=180s")?;
     let mut pods = names(&kubectl, "web")?;
-    world.answered_by(&client, "tcp", &target, &pods)?;
+    world.served_by(&client, "tcp", &target, &pods)?;
 
     let away = pods.pop_first().ok_or("there are pods")?;
     kubectl.run(&format!("exec {away} -- touch /tmp/away"))?;
-    world.answered_by(&client, "tcp", &target, &pods)?;
+    world.served_by(&client, "tcp", &target, &pods)?;
     kubectl.run(&format!("exec {away} -- rm /tmp/away"))?;
     pods.insert(away);
-    world.answered_by(&client, "tcp", &target, &pods)?;
+    world.served_by(&client, "tcp", &target, &pods)?;
     kubectl.run("delete deployment,service --all").map(drop)
 }

@@ -140,13 +140,13 @@ async fn clients_of(
     while !open.is_empty() {
         match connection.next().await? {
             Event::Message(stream, _) => {
-                if let Some((_, answered)) = open.get_mut(&stream) {
-                    *answered = true;
+                if let Some((_, responded)) = open.get_mut(&stream) {
+                    *responded = true;
                 }
             }
             Event::Ended(stream) => {
-                if let Some((begun, answered)) = open.remove(&stream) {
-                    if !answered {
+                if let Some((begun, responded)) = open.remove(&stream) {
+                    if !responded {
                         return Err(Failure::from("a call was refused"));
                     }
                     times.push(begun.elapsed().as_micros() as u32);

@@ -98,7 +98,7 @@ impl Side {
     }
 
     pub async fn ask(&mut self, step: &Step) -> Reply {
-        let answered = tokio::time::timeout(TIMEOUT, async {
+        let responded = tokio::time::timeout(TIMEOUT, async {
             // etcd responds to a change of members before Raft counts it as applied, and drops a second one that comes in between
             // (etcd-io/etcd#14040). An entry of the log that changes nothing keeps the two apart.
             if matches!(
@@ -110,7 +110,7 @@ impl Side {
             }
             self.ask_once(step).await
         });
-        answered.await.unwrap_or_else(|_| Reply { text: "no answer".to_owned(), revision: None })
+        responded.await.unwrap_or_else(|_| Reply { text: "no response".to_owned(), revision: None })
     }
 
     async fn ask_once(&mut self, step: &Step) -> Reply {
@@ -141,7 +141,7 @@ impl Side {
         let once = tokio_stream::once(etcd::LeaseKeepAliveRequest { id });
         let mut responses = self.lease.lease_keep_alive(once).await?.into_inner();
         let response = responses.message().await?;
-        response.map(tonic::Response::new).ok_or_else(|| Status::unknown("the stream ended without an answer"))
+        response.map(tonic::Response::new).ok_or_else(|| Status::unknown("the stream ended without a response"))
     }
 
     pub async fn own_id(&mut self) -> u64 {
@@ -182,7 +182,7 @@ impl Pair {
     /// Asks both and compares. Returns what they responded.
     pub async fn check(&mut self, step: &Step, location: &str) -> Reply {
         let (theirs, ours) = tokio::join!(self.etcd.ask(step), self.ours.ask(step));
-        assert_eq!(theirs.text, ours.text, "{location}: {step:?}: left is etcd's answer, right is raftstore's");
+        assert_eq!(theirs.text, ours.text, "{location}: {step:?}: left is etcd's response, right is raftstore's");
         self.revision = theirs.revision.unwrap_or(self.revision);
         theirs
     }

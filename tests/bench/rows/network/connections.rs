@@ -47,7 +47,7 @@ fn in_turns(targets: [SocketAddr; 2]) -> Result<[Vec<Duration>; 2]> {
     let until = Instant::now() + UNTIL_SERVED;
     while let Err(error) = TcpStream::connect_timeout(&targets[1], TIMEOUT) {
         if Instant::now() > until {
-            return Err(format!("the Service at {} does not answer: {error}", targets[1]).into());
+            return Err(format!("the Service at {} does not respond: {error}", targets[1]).into());
         }
         thread::sleep(Duration::from_millis(10));
     }

@@ -101,8 +101,8 @@ impl Site<'_> {
             let found = found.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
             found.ok_or_else(|| format!("dnsperf says no {line:?}: {printed}").into())
         };
-        let (sent, answered) = (number("Queries sent:")?, number("Queries completed:")?);
-        if answered < 0.99 * sent {
+        let (sent, responded) = (number("Queries sent:")?, number("Queries completed:")?);
+        if responded < 0.99 * sent {
             return Err(format!("questions to {address} were not answered: {printed}").into());
         }
         number("Queries per second:")
@@ -143,7 +143,7 @@ impl Site<'_> {
     fn start(&self, command: &[&str], (address, port): (&str, &str)) -> Result<Background> {
         let started = Background::start("nsenter", &self.on(SERVER, command))?;
         let target = format!("{address}:{port}");
-        eventually_within(UNTIL_SERVED, &format!("{} answers", command[0]), || {
+        eventually_within(UNTIL_SERVED, &format!("{} responds", command[0]), || {
             let asked = inside(self.node, || {
                 let socket = UdpSocket::bind("127.0.0.1:0")?;
                 socket.connect(&target)?;

@@ -92,7 +92,7 @@ fn over_tcp(address: SocketAddr) -> Result<String> {
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
-    Ok(response.split_once("\r\n\r\n").ok_or("an answer has a head")?.1.to_owned())
+    Ok(response.split_once("\r\n\r\n").ok_or("a response has a head")?.1.to_owned())
 }
 
 fn over_udp(address: SocketAddr) -> Result<String> {

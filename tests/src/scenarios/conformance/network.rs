@@ -126,7 +126,7 @@ fn front(stage: &Stage, spec: Value) -> Result<String> {
 }
 
 fn responds(stage: &Stage, protocol: &str, target: &str, pod: &str) -> Result<()> {
-    stage.world.answered_by(&Asker::Pod(&stage.kubectl, "client"), protocol, target, &[pod.to_owned()].into())
+    stage.world.served_by(&Asker::Pod(&stage.kubectl, "client"), protocol, target, &[pod.to_owned()].into())
 }
 
 /// Each port of a Service without a selector has a slice of its own, with a pod and that one's port.

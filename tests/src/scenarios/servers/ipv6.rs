@@ -128,13 +128,13 @@ fn traffic(fleet: &Fleet, alpha: &Machine, beta: &Machine, dns: &str) -> Result<
     let service = expose(alpha, "server")?;
     let (from, pod) = (ipv6_of(&client["status"]["podIPs"])?, ipv6_of(&server["status"]["podIPs"])?);
     let cluster_ip = ipv6_of(&service["spec"]["clusterIPs"])?;
-    let answered = |protocol: &str, address: &str| {
+    let responded = |protocol: &str, address: &str| {
         until(1, &format!("server {from}\n"), || ask(alpha, "client", protocol, &format!("[{address}]:80")))
     };
-    answered("tcp", &pod)?;
+    responded("tcp", &pod)?;
     let (peer, node_port) = (program("peer")?, &service["spec"]["ports"][0]["nodePort"]);
     for protocol in ["tcp", "udp"] {
-        answered(protocol, &cluster_ip)?;
+        responded(protocol, &cluster_ip)?;
         for machine in [alpha, beta] {
             let asking = |target: String| format!("'{}' ask {protocol} '{target}' 1", peer.display());
             until(1, "server ", || on_the_wire(fleet, &asking(format!("[{}]:{node_port}", machine.address))))?;
@@ -172,12 +172,12 @@ fn traffic(fleet: &Fleet, alpha: &Machine, beta: &Machine, dns: &str) -> Result<
     })?;
     through_gateways()?;
     admit(json!([{ "podSelector": { "matchLabels": { "app": "client" } } }]))?;
-    answered("tcp", &pod)?;
+    responded("tcp", &pod)?;
 
     alpha.kubectl("label node beta keelson.dev/tunnel=always")?;
     for (machine, other) in [(alpha, &pod), (beta, &from)] {
         until(1, "keelson-vxlan", || machine.shell(&format!("ip -6 route get {other}")))?;
     }
-    answered("tcp", &cluster_ip)?;
+    responded("tcp", &cluster_ip)?;
     Ok(server)
 }

@@ -55,7 +55,7 @@ impl Writers {
     /// Demands that `kubectl` shows every write that any server acknowledged; returns their number.
     pub fn none_is_lost(&self, kubectl: impl Fn(&str) -> Result<String>) -> Result<usize> {
         let acknowledged = self.acknowledged();
-        let listed = eventually("the server answers", || kubectl("get configmaps --output=name"))?;
+        let listed = eventually("the server responds", || kubectl("get configmaps --output=name"))?;
         let found: HashSet<&str> = listed.lines().filter_map(|line| line.strip_prefix("configmap/")).collect();
         let lost: Vec<_> = acknowledged.iter().filter(|(_, name)| !found.contains(name.as_str())).collect();
         if lost.is_empty() { Ok(acknowledged.len()) } else { Err(format!("acknowledged and lost: {lost:?}").into()) }

@@ -47,7 +47,7 @@ fn captured_addresses(world: &World) -> Result<()> {
     let to = |pod: &str, address: &str, port: u64| json!({ "selector": { "run": pod }, "externalIPs": [address], "ports": [{ "port": port, "targetPort": 80 }] });
     let cluster_ip = text(&service(&victim, "victim", &to("victim", &node, 8554))?, "/spec/clusterIP")?;
     let only_victim = BTreeSet::from(["victim".to_owned()]);
-    world.answered_by(&Asker::Outside, "tcp", &format!("{node}:8554"), &only_victim)?;
+    world.served_by(&Asker::Outside, "tcp", &format!("{node}:8554"), &only_victim)?;
 
     let pod_ip = text(&victim.get("pod victim")?, "/status/podIP")?;
     let api = text(&victim.within("default").get("service kubernetes")?, "/spec/clusterIP")?;
@@ -76,7 +76,7 @@ fn captured_addresses(world: &World) -> Result<()> {
     for target in [format!("{node}:8554"), format!("{node}:8555"), format!("{cluster_ip}:8554"), format!("{pod_ip}:80")]
     {
         for asker in [Asker::Pod(&thief, "thief"), Asker::Node(2)] {
-            world.answered_by(&asker, "tcp", &target, &only_victim)?;
+            world.served_by(&asker, "tcp", &target, &only_victim)?;
         }
     }
     thief.run("delete service,pod --all --wait=false")?;
