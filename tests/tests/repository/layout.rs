@@ -70,7 +70,7 @@ fn a_component_depends_on_crates_under_proto_and_on_no_other_component() {
 #[test]
 fn the_crates_under_proto_are_layered() {
     let dependencies = dependencies();
-    let allowed: [(&str, &[&str]); 13] = [
+    let allowed: [(&str, &[&str]); 14] = [
         ("keelson-claims", &[]),
         ("keelson-files", &[]),
         ("keelson-formats", &[]),
@@ -80,6 +80,8 @@ fn the_crates_under_proto_are_layered() {
         ("keelson-objects", &["keelson-formats"]),
         ("keelson-tls", &[]),
         ("keelson-process", &["keelson-files", "keelson-formats", "keelson-tls"]),
+        // It is built for macOS and Windows too, which the other crates do not serve.
+        ("keelson-cli", &["keelson-formats", "keelson-objects", "keelson-tls"]),
         ("keelson-questions", &[]),
         (
             "keelson-client",

@@ -101,7 +101,7 @@ pub fn last_error(log: &Path) -> String {
 }
 
 /// Whether the reader of standard output has gone.
-pub fn is_closed() -> bool {
+fn is_closed() -> bool {
     let output = std::io::stdout();
     let mut polled = [PollFd::new(output.as_fd(), PollFlags::empty())];
     poll(&mut polled, PollTimeout::ZERO).is_ok_and(|ready| ready > 0)

@@ -101,14 +101,11 @@ fn recover_member(layout: &Layout, cluster: &Cluster, data_dir: &Path, bump: u64
 /// The survivor of a cluster of `keelson up` becomes its one member, under the name of this machine's first, and begins a new
 /// incarnation. The others' data is set aside.
 pub async fn recover(layout: &Layout, options: &Recover) -> Result<()> {
-    let no_cluster = || {
-        Error::new(format!("there is no cluster below {}", layout.root().display())).hint(
-            "name its directory with --root; a member elsewhere is recovered with `raftstore recover --data-dir DIR`",
-        )
-    };
-    Cluster::load(layout)?.ok_or_else(no_cluster)?;
+    let hint =
+        "name its directory with --root; a member elsewhere is recovered with `raftstore recover --data-dir DIR`";
+    Cluster::demand_or(layout, hint)?;
     let _alone = files::lock(&layout.configuration())?;
-    let mut cluster = Cluster::load(layout)?.ok_or_else(no_cluster)?;
+    let mut cluster = Cluster::demand_or(layout, hint)?;
     let (names, member) = (cluster.member_names(), refuse_recovery(layout, &cluster, options)?);
     let before = cluster.clone();
     if cluster.recovering.is_none() {

@@ -24,7 +24,7 @@ pub enum Snapshot {
     Restore(RestoreOptions),
 }
 
-pub(super) fn run(arguments: &[String]) -> Result<()> {
+fn run(arguments: &[String]) -> Result<()> {
     output::show(&raftstore(arguments)?)
 }
 
@@ -62,7 +62,7 @@ pub fn restore_alone(file: &Path, data_dir: &Path, name: &str, peer_url: &str, b
     raftstore(&restoring(&options, bump)).map(drop)
 }
 
-pub(super) fn restoring(options: &RestoreOptions, bump: u64) -> Vec<String> {
+fn restoring(options: &RestoreOptions, bump: u64) -> Vec<String> {
     let mut arguments = vec![
         "snapshot".to_owned(),
         "restore".to_owned(),

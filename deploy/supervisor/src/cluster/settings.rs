@@ -198,10 +198,13 @@ impl Cluster {
 
     /// For commands that make none.
     pub fn demand(layout: &Layout) -> Result<Self> {
-        Self::load(layout)?.ok_or_else(|| {
-            Error::new(format!("there is no cluster below {}", layout.root().display()))
-                .hint("make one with `keelson up`")
-        })
+        Self::demand_or(layout, "make one with `keelson up`")
+    }
+
+    /// The same with another hint.
+    pub fn demand_or(layout: &Layout, hint: &str) -> Result<Self> {
+        let none = || Error::new(format!("there is no cluster below {}", layout.root().display())).hint(hint);
+        Self::load(layout)?.ok_or_else(none)
     }
 
     /// For commands that only a server takes. `hint` says where to type them.

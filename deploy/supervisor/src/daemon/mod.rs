@@ -22,7 +22,7 @@ use crate::cluster::{Cluster, Layout};
 use crate::join::listener;
 use crate::machine::{self, firewall};
 use crate::plan::{self, Stage, gateway};
-use crate::processes::supervisor::{NAME, lock};
+use crate::processes::supervisor::{self, NAME};
 use crate::processes::{Record, end_gateways};
 use crate::store::room;
 use crate::{files, incarnation, manifests, runtime};
@@ -36,7 +36,7 @@ const OPEN_FILES: u64 = 1 << 20;
 /// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
 pub async fn run(layout: Layout) -> Result<()> {
     let facts = machine::facts();
-    let Some(_lock) = lock(&layout)? else {
+    let Some(_lock) = supervisor::lock(&layout)? else {
         return Err(Error::new("a supervisor runs for this cluster already"));
     };
     let failed = |error: std::io::Error| Error::tried("listen for signals", error);

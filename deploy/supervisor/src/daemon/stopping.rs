@@ -7,8 +7,7 @@ use keelson_cli::{Result, output};
 use crate::cluster::{Cluster, Layout};
 use crate::machine::containers::{self, processes_in};
 use crate::plan::{self, ProcessSpec};
-use crate::processes::supervisor::{NAME, end};
-use crate::processes::{self, end_process};
+use crate::processes::{self, end_process, supervisor};
 use crate::{files, runtime};
 
 /// Seconds that pods get whose data is about to be removed, and containers that no agent could end.
@@ -47,7 +46,7 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
 
 /// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
-    end(layout).await;
+    supervisor::end(layout).await;
     for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
         end_process(layout, process).await;
     }
@@ -56,7 +55,7 @@ pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts
 /// Stops every process that the supervisor left, in order. Returns when all have ended.
 pub async fn stop(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) -> Result<()> {
     stop_processes(layout, cluster, facts).await?;
-    files::remove(&layout.process_record(NAME))
+    files::remove(&layout.process_record(supervisor::NAME))
 }
 
 /// The same for a supervisor that goes on.

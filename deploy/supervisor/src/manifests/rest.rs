@@ -26,10 +26,8 @@ impl Rest {
         let failed = |error: &dyn std::fmt::Display| Error::tried("use the operator's certificate", error);
 
         let tls = layout.identity("operator").load().and_then(|material| material.client_config());
-        let client = api::https(tls.map_err(|error| failed(&error))?)
-            .timeout(TIMEOUT)
-            .build()
-            .map_err(|error| failed(&error))?;
+        let builder = api::https(tls.map_err(|error| failed(&error))?);
+        let client = builder.timeout(TIMEOUT).build().map_err(|error| failed(&error))?;
         let server = format!("https://127.0.0.1:{}", cluster.ports().api);
         let rest = Self { client, server, manager, discovery: HashMap::new() };
         rest.get("/readyz").await.map(|_| rest)

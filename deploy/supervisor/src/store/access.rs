@@ -87,10 +87,8 @@ impl Access {
 
     /// To the store of this machine's cluster, as the operator.
     pub fn own(layout: &Layout) -> Result<Self> {
-        let Some(cluster) = Cluster::load(layout)? else {
-            return Err(Error::new(format!("there is no cluster below {}", layout.root().display()))
-                .hint("name its directory with --root, or the members of a store with --endpoints"));
-        };
+        let hint = "name its directory with --root, or the members of a store with --endpoints";
+        let cluster = Cluster::demand_or(layout, hint)?;
         let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
         let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
         Ok(Self { endpoints, tls: Some(Credentials::read(&layout.identity("operator"))?), is_given: false })
