@@ -8,6 +8,8 @@ pub mod environment;
 pub mod events;
 pub mod eviction;
 mod fairness;
+#[cfg(test)]
+mod fixtures;
 mod huge_pages;
 pub mod images;
 pub mod kubelet_configuration;

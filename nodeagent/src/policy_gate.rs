@@ -33,11 +33,11 @@ impl PolicyGate {
 
     /// Returns when the pod's rules are in force, or when that takes too long.
     pub async fn wait(&self, pod: &PodIdentity, addresses: &[IpAddr]) {
-        let mut question = format!("{}/{} {}", pod.namespace, pod.name, pod.uid);
-        addresses.iter().for_each(|address| question.push_str(&format!(" {address}")));
-        question.push('\n');
+        let mut request = format!("{}/{} {}", pod.namespace, pod.name, pod.uid);
+        addresses.iter().for_each(|address| request.push_str(&format!(" {address}")));
+        request.push('\n');
         let asking = async {
-            while !self.gets_response(&question).await {
+            while !self.gets_response(&request).await {
                 sleep(RETRY).await;
             }
         };
@@ -50,10 +50,10 @@ impl PolicyGate {
         }
     }
 
-    async fn gets_response(&self, question: &str) -> bool {
+    async fn gets_response(&self, request: &str) -> bool {
         let response = async {
             let mut stream = UnixStream::connect(&self.socket).await?;
-            stream.write_all(question.as_bytes()).await?;
+            stream.write_all(request.as_bytes()).await?;
             let mut response = String::new();
             stream.read_to_string(&mut response).await?;
             Ok::<bool, io::Error>(response == "ready\n")
@@ -82,17 +82,17 @@ mod tests {
         let listener = UnixListener::bind(&gate.socket).expect("a socket");
         let proxy = async {
             // The first one ends before it knows the pod.
-            drop(listener.accept().await.expect("a question"));
-            let (stream, _) = listener.accept().await.expect("a question");
+            drop(listener.accept().await.expect("a request"));
+            let (stream, _) = listener.accept().await.expect("a request");
             let mut stream = BufReader::new(stream);
-            let mut question = String::new();
-            stream.read_line(&mut question).await.expect("a line");
+            let mut request = String::new();
+            stream.read_line(&mut request).await.expect("a line");
             stream.write_all(b"ready\n").await.expect("written");
-            question
+            request
         };
         let (pod, addresses) = (pod(), [IpAddr::from([10, 0, 0, 1])]);
-        let ((), question) = tokio::join!(gate.wait(&pod, &addresses), proxy);
-        assert_eq!(question, "x/a uid 10.0.0.1\n");
+        let ((), request) = tokio::join!(gate.wait(&pod, &addresses), proxy);
+        assert_eq!(request, "x/a uid 10.0.0.1\n");
     }
 
     #[tokio::test]

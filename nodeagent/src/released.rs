@@ -209,7 +209,7 @@ pub fn merged(pod: &Pod, container: &Container) -> Security {
     )
 }
 
-/// The configuration alone.
+/// [`dns::config_and_warnings`] without the warnings.
 pub fn dns_config(pod: &Pod, cluster: &ClusterDns, host: &DnsConfig) -> DnsConfig {
     dns::config_and_warnings(pod, cluster, host).0
 }

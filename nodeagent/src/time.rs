@@ -6,8 +6,3 @@ use jiff::{SignedDuration, Timestamp};
 pub fn later(instant: Timestamp, wait: SignedDuration) -> Timestamp {
     instant.checked_add(wait).unwrap_or(Timestamp::MAX)
 }
-
-#[cfg(test)]
-pub(crate) fn at(second: i64) -> Timestamp {
-    Timestamp::from_second(second).expect("a time within range")
-}

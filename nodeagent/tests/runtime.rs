@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use keelson_wait::eventually;
 use nodeagent::runtime::{
-    ContainerFilter, ContainerState, Error, Event, ExecSpec, Mount, Output, RegistryAuth, Resources, Security, Session,
-    TerminalSize, TerminationMessagePolicy,
+    ContainerFilter, ContainerState, Error, Event, ExecSpec, Mount, Output, RegistryAuth, Resources, Runtime, Sandbox,
+    Security, Session, TerminalSize, TerminationMessagePolicy,
 };
 use tokio::io::AsyncWriteExt;
 
@@ -38,6 +38,13 @@ async fn wait_for_output(session: &mut Session, wanted: &str) -> String {
     .await
     .expect("output in time");
     text
+}
+
+async fn node_with_pod(name: &str) -> (Node, Runtime, Sandbox) {
+    let node = Node::start();
+    let runtime = node.connect().await;
+    let sandbox = runtime.create_sandbox(&node.sandbox_spec(name)).await.expect("sandbox");
+    (node, runtime, sandbox)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,9 +115,7 @@ async fn a_pod_lives_and_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_end_in_all_ways() {
-    let node = Node::start();
-    let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("ends")).await.expect("sandbox");
+    let (_node, runtime, sandbox) = node_with_pod("ends").await;
 
     let mut image_command = container_spec("image", "");
     image_command.command = Vec::new();
@@ -156,9 +161,7 @@ async fn containers_end_in_all_ways() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn security_contexts_are_held() {
-    let node = Node::start();
-    let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("secure")).await.expect("sandbox");
+    let (node, runtime, sandbox) = node_with_pod("secure").await;
     let mut spec =
         container_spec("user", "id; touch /file || echo read-only; grep -E 'CapEff|NoNewPrivs' /proc/self/status");
     spec.security = Security {
@@ -200,9 +203,7 @@ async fn security_contexts_are_held() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_run_inside() {
-    let node = Node::start();
-    let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("exec")).await.expect("sandbox");
+    let (node, runtime, sandbox) = node_with_pod("exec").await;
     let container = run(&runtime, &sandbox, &container_spec("main", "while true; do sleep 1; done")).await;
     let command = |script: &str| vec!["/bin/sh".to_string(), "-c".to_string(), script.to_string()];
 
@@ -263,9 +264,7 @@ async fn commands_run_inside() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_is_given_up_while_it_starts_holds_nothing_up() {
-    let node = Node::start();
-    let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("given-up")).await.expect("sandbox");
+    let (_node, runtime, sandbox) = node_with_pod("given-up").await;
     let container = run(&runtime, &sandbox, &container_spec("lasting", "sleep 1000")).await;
     let command = ["true".to_owned()];
     // Given up at each of its steps: it is asked as often and not once more.
@@ -286,9 +285,7 @@ async fn a_command_that_is_given_up_while_it_starts_holds_nothing_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attaching_reaches_stdin_with_and_without_a_terminal() {
-    let node = Node::start();
-    let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("attach")).await.expect("sandbox");
+    let (_node, runtime, sandbox) = node_with_pod("attach").await;
     // The shim takes seconds to report the end of one whose stdin is open.
     let mut brief = container_spec("brief", "echo said");
     brief.stdin = true;
@@ -328,9 +325,7 @@ async fn attaching_reaches_stdin_with_and_without_a_terminal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_agent_and_a_killed_containerd_lose_nothing() {
-    let mut node = Node::start();
-    let runtime = node.connect().await;
-    let sandbox = runtime.create_sandbox(&node.sandbox_spec("lasting")).await.expect("sandbox");
+    let (mut node, runtime, sandbox) = node_with_pod("lasting").await;
     let script = "n=0; while true; do n=$((n+1)); echo $n; sleep 0.01; done";
     let lasting = run(&runtime, &sandbox, &container_spec("lasting", script)).await;
     let passing =

@@ -69,11 +69,7 @@ impl Store {
     }
 
     pub fn release(&self, owner: &Attachment) -> Result<usize, Error> {
-        self.release_entries(|found| is_owner(found, owner))
-    }
-
-    pub fn release_where(&self, stale: impl Fn(&Attachment) -> bool) -> Result<usize, Error> {
-        self.release_entries(stale)
+        self.release_where(|found| is_owner(found, owner))
     }
 
     pub fn free(&self, address: IpAddr) -> Result<(), Error> {
@@ -84,7 +80,7 @@ impl Store {
         }
     }
 
-    fn release_entries(&self, chosen: impl Fn(&Attachment) -> bool) -> Result<usize, Error> {
+    pub fn release_where(&self, chosen: impl Fn(&Attachment) -> bool) -> Result<usize, Error> {
         let mut released = 0;
         for (address, attachment) in self.entries()? {
             if chosen(&attachment) {

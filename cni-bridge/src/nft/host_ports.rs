@@ -15,9 +15,9 @@ use keelson_nftables::{
     priority,
 };
 
+use super::TABLE;
 use crate::protocol::{Error, PortMapping};
 
-const TABLE: &str = "keelson-cni";
 const IN: &str = "host-ports-prerouting";
 const LOCAL: &str = "host-ports-output";
 const TO_PODS: &str = "host-ports-to-pods";

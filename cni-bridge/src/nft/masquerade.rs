@@ -9,9 +9,8 @@ use ipnet::IpNet;
 use keelson_nftables::fields::{ip, ip6};
 use keelson_nftables::{Batch, Chain, Family, Hook, Rule, Table, dump, priority};
 
+use super::TABLE;
 use crate::protocol::Error;
-
-const TABLE: &str = "keelson-cni";
 
 /// Packets from `network` to anywhere but `network`, multicast and `except` are masqueraded.
 pub fn ensure(network: IpNet, except: &[IpNet]) -> Result<(), Error> {

@@ -43,10 +43,8 @@ pub struct Interface {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct IpConfig {
     pub address: IpNet,
-    #[serde(default)]
     pub gateway: Option<IpAddr>,
     /// Index into `interfaces`.
-    #[serde(default)]
     pub interface: Option<usize>,
 }
 

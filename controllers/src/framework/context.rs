@@ -110,11 +110,7 @@ impl Context {
     ) {
         // Upstream's queues are called `deployment`, `replicaset` and so on.
         queue.measure_as(name.trim_end_matches("-controller"));
-        workers::start(self.frame(name), count, queue, reconciler);
-    }
-
-    fn frame(&self, name: &'static str) -> workers::Frame {
-        workers::Frame {
+        let frame = workers::Frame {
             name,
             process: self.process.clone(),
             shutdown: self.shutdown.clone(),
@@ -122,7 +118,8 @@ impl Context {
             writes: self.writes.clone(),
             at_work: self.at_work.clone(),
             metrics: self.metrics.clone(),
-        }
+        };
+        workers::start(frame, count, queue, reconciler);
     }
 
     /// Runs an event handler of a controller. If it panics or ends, the controller is started anew.

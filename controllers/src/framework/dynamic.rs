@@ -92,7 +92,6 @@ struct Version {
 #[serde(rename_all = "camelCase")]
 struct Served {
     resource: String,
-    #[serde(default)]
     response_kind: Option<ResponseKind>,
     #[serde(default)]
     scope: String,

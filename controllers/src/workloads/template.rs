@@ -151,20 +151,16 @@ mod tests {
     use std::collections::BTreeMap;
 
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+    use serde_json::json;
 
     use super::*;
-    use crate::objects::fixtures::template;
+    use crate::objects::fixtures::{object, template};
 
     #[test]
     fn the_hash_label_does_not_count() {
         let plain = template("nginx:1");
         let mut labelled = plain.clone();
-        labelled
-            .metadata
-            .get_or_insert_default()
-            .labels
-            .get_or_insert_default()
-            .insert(HASH_LABEL.to_owned(), "abc".to_owned());
+        labelled.metadata = Some(object(json!({"labels": {HASH_LABEL: "abc"}})));
         assert!(same(&plain, &labelled));
         assert_eq!(hash(&plain, None), hash(&labelled, None));
         assert!(!same(&plain, &template("nginx:2")));

@@ -23,10 +23,7 @@ pub fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
 }
 
 /// Cheap to clone.
-#[derive(Clone)]
-pub struct Context {
-    inner: Arc<Parts>,
-}
+pub type Context = Arc<Parts>;
 
 pub struct Parts {
     pub process: Process,
@@ -41,23 +38,14 @@ pub struct Parts {
     pub namespaces: Informer<Namespace>,
 }
 
-impl Context {
-    pub fn new(process: Process, client: Client, options: Options) -> Self {
+impl Parts {
+    pub fn start(process: Process, client: Client, options: Options) -> Context {
         let services = Informer::start(&client, InformerOptions::default(), &process.shutdown);
         let by_service = InformerOptions::default()
             .index(SERVICE, |slice| service_of(slice).iter().map(ToString::to_string).collect());
         let endpoint_slices = Informer::start(&client, by_service, &process.shutdown);
         let namespaces = Informer::start(&client, InformerOptions::default(), &process.shutdown);
         let (node, node_ip) = (options.hostname_override.clone(), options.node_ip[0]);
-        let parts = Parts { process, client, options, node, node_ip, services, endpoint_slices, namespaces };
-        Self { inner: Arc::new(parts) }
-    }
-}
-
-impl std::ops::Deref for Context {
-    type Target = Parts;
-
-    fn deref(&self) -> &Parts {
-        &self.inner
+        Arc::new(Parts { process, client, options, node, node_ip, services, endpoint_slices, namespaces })
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use keelson_client::Client;
 use keelson_process::{BoxError, Process, supervised};
 
-use crate::context::Context;
+use crate::context::Parts;
 use crate::options::{Options, Part};
 use crate::{dns, firewall, policies, scraping, services};
 
@@ -34,7 +34,7 @@ pub async fn run(mut options: Options, process: Process) -> Result<(), Error> {
         process.health.serve(address, None, process.shutdown.clone()).await?;
     }
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("nodeproxy/", env!("CARGO_PKG_VERSION")))?;
-    let context = Context::new(process, client, options);
+    let context = Parts::start(process, client, options);
     let scraped = context.clone();
     keelson_process::spawn(async move {
         keelson_process::supervised!("metrics-ports", scraping::run(scraped.clone())).await;

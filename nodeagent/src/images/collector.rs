@@ -166,7 +166,7 @@ fn removable<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::at;
+    use crate::fixtures::at;
 
     const POLICY: Policy = Policy { high: 85, low: 80, minimum_age: SignedDuration::from_secs(120) };
 

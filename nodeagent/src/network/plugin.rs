@@ -51,13 +51,8 @@ pub struct Invocation {
 impl Invocation {
     /// Calls that concern no container.
     pub fn of_network(command: Command) -> Self {
-        Invocation {
-            command,
-            container_id: String::new(),
-            netns: String::new(),
-            interface: String::new(),
-            args: String::new(),
-        }
+        let (container_id, netns, interface, args) = Default::default();
+        Invocation { command, container_id, netns, interface, args }
     }
 }
 

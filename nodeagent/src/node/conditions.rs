@@ -110,7 +110,7 @@ pub fn say_the_same(one: &[NodeCondition], other: &[NodeCondition]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::at;
+    use crate::fixtures::at;
 
     #[test]
     fn ready_needs_runtime_and_network() {

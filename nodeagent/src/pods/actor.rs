@@ -22,7 +22,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use keelson_process::BoxError;
 use keelson_process::supervision::Role;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::saver::Saver;
 use super::execute::{Job, Turns};
@@ -35,7 +35,8 @@ use super::references::PodReferences;
 use super::{allocation, cgroups, deadline, state_file};
 use crate::context::Context;
 use crate::events::{PodEvents, Reason};
-use crate::probes::{Kind, worker::Worker};
+use crate::probes::Kind;
+use crate::probes::worker::Worker;
 use crate::volumes::claimed;
 use crate::{runtime, spec};
 
@@ -96,7 +97,6 @@ impl Factory {
     }
 }
 
-#[doc(hidden)]
 pub struct PodActor {
     factory: Factory,
     known: bool,
@@ -125,13 +125,7 @@ pub struct PodActor {
 /// Work under way; dropping it gives it up.
 struct Task {
     number: u64,
-    handle: JoinHandle<()>,
-}
-
-impl Drop for Task {
-    fn drop(&mut self) {
-        self.handle.abort();
-    }
+    _handle: AbortOnDropHandle<()>,
 }
 
 // Its name in earlier releases.
@@ -384,12 +378,12 @@ impl PodActor {
         let runner = tasks.clone();
         let handle = tasks.spawn(async move {
             // A task of its own, so that a panic is an outcome and not the end of the pod.
-            let mut inner = AbortOnDrop(runner.spawn(work));
-            let outcome = (&mut inner.0).await.unwrap_or_else(|error| Err(Failure::new(format!("broke off: {error}"))));
+            let inner = AbortOnDropHandle::new(runner.spawn(work));
+            let outcome = inner.await.unwrap_or_else(|error| Err(Failure::new(format!("broke off: {error}"))));
             link.send(Message::Finished(ended, number, Box::new(outcome))).await;
         });
         self.memory.running.insert(operation.clone());
-        self.tasks.insert(operation, Task { number, handle });
+        self.tasks.insert(operation, Task { number, _handle: AbortOnDropHandle::new(handle) });
     }
 
     /// The one timer of the pod: the planner's, or a token's renewal.
@@ -408,7 +402,7 @@ impl PodActor {
                 tokio::time::sleep(wait + Duration::from_millis(1)).await;
                 link.send(Message::Wake).await;
             });
-            Task { number: 0, handle }
+            Task { number: 0, _handle: AbortOnDropHandle::new(handle) }
         });
     }
 
@@ -428,14 +422,6 @@ impl PodActor {
             // The dispatcher has gone: so has the whole agent.
             let _ = self.factory.finished.send(spec::uid(&self.pod).to_owned());
         }
-    }
-}
-
-struct AbortOnDrop<T>(JoinHandle<T>);
-
-impl<T> Drop for AbortOnDrop<T> {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::memory::{ImageState, Memory};
 use super::observation::{Container, ContainerState, Exit, Observation, Sandbox, spec_hash};
+use crate::fixtures::object;
 
 pub fn at(second: i64) -> Timestamp {
     Timestamp::UNIX_EPOCH + SignedDuration::from_secs(1_000_000 + second)
@@ -13,10 +14,7 @@ pub fn at(second: i64) -> Timestamp {
 
 /// A pod `web` in `shop` with this spec.
 pub fn pod(spec: Value) -> Pod {
-    serde_json::from_value(
-        json!({"metadata": {"name": "web", "namespace": "shop", "uid": "u-1", "generation": 1}, "spec": spec}),
-    )
-    .expect("a pod")
+    object(json!({"metadata": {"name": "web", "namespace": "shop", "uid": "u-1", "generation": 1}, "spec": spec}))
 }
 
 /// A pod with one container `a` and this restart policy.

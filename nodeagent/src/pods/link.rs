@@ -11,22 +11,17 @@ use tokio::sync::watch;
 
 use super::message::Message;
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Link {
     state: Arc<watch::Sender<State>>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 enum State {
+    #[default]
     Unconnected,
     Connected(Inbox<Message>),
     Cut,
-}
-
-impl Default for Link {
-    fn default() -> Self {
-        Link { state: Arc::new(watch::Sender::new(State::Unconnected)) }
-    }
 }
 
 impl Link {

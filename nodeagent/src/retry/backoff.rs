@@ -60,7 +60,7 @@ pub fn go_duration(duration: SignedDuration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::at;
+    use crate::fixtures::at;
 
     #[test]
     fn the_wait_doubles_up_to_the_maximum_and_is_forgotten_after_a_quiet_time() {

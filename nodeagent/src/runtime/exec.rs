@@ -91,16 +91,8 @@ impl Session {
         match &mut self.control.end {
             End::Exec(guard) => guard.wait().await,
             End::Attach { runtime, container_id } => {
-                let mut events = runtime.events();
-                loop {
-                    let row = runtime.inner.table.require(container_id)?;
-                    if let Some(exit) = row.container.exit() {
-                        return Ok(exit.exit_code);
-                    }
-                    if events.recv().await.is_none() {
-                        return Err(Error::NotRunning(container_id.clone()));
-                    }
-                }
+                let ended = runtime.wait_for_exit(container_id).await?;
+                ended.exit().map(|exit| exit.exit_code).ok_or_else(|| Error::NotRunning(container_id.clone()))
             }
         }
     }

@@ -71,12 +71,10 @@ pub struct ContainerRecord {
     pub termination_message_file: Option<PathBuf>,
     pub termination_message_policy: TerminationMessagePolicy,
     /// Where the volumes lie that its image declares.
-    #[serde(default)]
     pub volumes: Option<PathBuf>,
     /// What it binds with shifted owners, in a pod that has a user namespace.
     #[serde(default)]
     pub shifted: Vec<PathBuf>,
-    #[serde(default)]
     pub user: Option<Box<oci_spec::runtime::User>>,
     pub annotations: BTreeMap<String, String>,
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use containerd_client::services::v1::KillRequest;
 use nix::sys::signal::Signal;
+use tokio::time::timeout;
 
 use super::containerd::missing_is_fine;
 use super::{Container, ContainerSpec, Error, Runtime};
@@ -23,30 +24,27 @@ impl Runtime {
         if !grace.is_zero() {
             let signal = signal_number(&row.record.stop_signal).unwrap_or(Signal::SIGTERM as i32);
             self.signal(id, signal, false).await?;
-            if let Some(container) = self.wait_for_exit(id, grace).await? {
-                return Ok(container);
+            if let Ok(ended) = timeout(grace, self.wait_for_exit(id)).await {
+                return ended;
             }
         }
         self.signal(id, Signal::SIGKILL as i32, true).await?;
-        let ended = self.wait_for_exit(id, KILL_LIMIT).await?;
-        ended.ok_or_else(|| Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))
+        let ended = timeout(KILL_LIMIT, self.wait_for_exit(id)).await;
+        ended.map_err(|_| Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))?
     }
 
-    /// `None` when it still runs at the end of `limit`.
-    async fn wait_for_exit(&self, id: &str, limit: Duration) -> Result<Option<Container>, Error> {
-        let wait = async {
-            let mut events = self.events();
-            loop {
-                let row = self.inner.table.require(id)?;
-                if !row.container.is_running() {
-                    return Ok(row.container);
-                }
-                if events.recv().await.is_none() {
-                    return Err(Error::NotRunning(id.to_string()));
-                }
+    /// Returns when the container no longer runs.
+    pub(super) async fn wait_for_exit(&self, id: &str) -> Result<Container, Error> {
+        let mut events = self.events();
+        loop {
+            let row = self.inner.table.require(id)?;
+            if !row.container.is_running() {
+                return Ok(row.container);
             }
-        };
-        tokio::time::timeout(limit, wait).await.ok().transpose()
+            if events.recv().await.is_none() {
+                return Err(Error::NotRunning(id.to_string()));
+            }
+        }
     }
 
     pub async fn kill_container(&self, id: &str, signal: i32) -> Result<(), Error> {

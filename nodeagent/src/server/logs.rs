@@ -12,6 +12,7 @@ use super::log_format::Renderer;
 use super::log_tail::offset_of_last;
 use crate::context::Context;
 use crate::runtime;
+use crate::untrusted::if_found;
 use crate::watch_file::DirectoryWatch;
 
 /// Bytes read from the file at once.
@@ -105,14 +106,13 @@ fn files(path: &Path, tail: Option<u64>) -> io::Result<VecDeque<(PathBuf, u64)>>
             chosen.push_front((file, 0));
             continue;
         };
-        let (begin, found) = match File::open(&file) {
-            Ok(mut open) => {
+        let (begin, found) = match if_found(File::open(&file))? {
+            Some(mut open) => {
                 let begin = offset_of_last(&mut open, lines)?;
                 let found = if begin == 0 { count_lines(&mut open)? } else { lines };
                 (begin, found)
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => (0, 0),
-            Err(error) => return Err(error),
+            None => (0, 0),
         };
         chosen.push_front((file, begin));
         let left = lines.saturating_sub(found);
@@ -146,14 +146,9 @@ struct OpenFile {
 impl OpenFile {
     /// `None` when there is no such file (yet).
     fn open((path, begin): (PathBuf, u64)) -> io::Result<Option<OpenFile>> {
-        match File::open(&path) {
-            Ok(mut file) => {
-                file.seek(SeekFrom::Start(begin))?;
-                Ok(Some(OpenFile { file: Some(file), rest: Vec::new() }))
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let Some(mut file) = if_found(File::open(&path))? else { return Ok(None) };
+        file.seek(SeekFrom::Start(begin))?;
+        Ok(Some(OpenFile { file: Some(file), rest: Vec::new() }))
     }
 
     fn is_rotated(&self, path: &Path) -> bool {

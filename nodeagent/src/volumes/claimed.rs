@@ -153,22 +153,20 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::fixtures::object;
 
     #[test]
     fn a_pod_is_led_to_its_volume_and_its_end_leaves_the_content() {
         let root = tempfile::tempdir().expect("a directory");
         let directories = Directories::new(root.path(), "a");
-        let pod: Pod = serde_json::from_value(json!({"spec": {"containers": [],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]}}))
-        .expect("a pod");
+        let pod: Pod = object(json!({"spec": {"containers": [],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c"}}]}}));
         let pod_directory = root.path().join("pods/1");
         let link = path(&pod_directory, &spec::spec(&pod).volumes.as_ref().expect("volumes")[0]).expect("a path");
         let disk = root.path().join("disk");
         std::fs::create_dir(&disk).expect("made");
         std::fs::write(disk.join("file"), "x").expect("written");
-        let persistent = |source: Value| {
-            serde_json::from_value(json!({"metadata": {"name": "v"}, "spec": source})).expect("a volume")
-        };
+        let persistent = |source: Value| object(json!({"metadata": {"name": "v"}, "spec": source}));
 
         for source in [json!({"hostPath": {"path": disk}}), json!({"local": {"path": disk}})] {
             set_up(&directories, &link, &pod, &persistent(source)).expect("mounted");
@@ -196,11 +194,11 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let disk = tempfile::tempdir().expect("a directory");
         let found = || disk.path().metadata().expect("there");
-        let persistent = serde_json::from_value(json!({"spec": {"local": {"path": disk.path()}}})).expect("a volume");
+        let persistent = object(json!({"spec": {"local": {"path": disk.path()}}}));
         for read_only in [true, false] {
             let pod = json!({"spec": {"containers": [], "securityContext": {"fsGroup": found().gid()},
                 "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "c", "readOnly": read_only}}]}});
-            let pod = serde_json::from_value(pod).expect("a pod");
+            let pod = object(pod);
             set_up(&Directories::new(root.path(), "a"), &root.path().join("data"), &pod, &persistent).expect("mounted");
             assert_eq!(found().mode() & 0o2000 == 0, read_only);
         }

@@ -4,14 +4,12 @@ use std::fs::{FileType, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt, OpenOptionsExt as _};
 use std::path::Path;
 
+use crate::untrusted::if_found;
+
 /// Checks `path` against the volume's type, and makes it where the type says so. The error is upstream's text.
 pub fn check(path: &Path, kind: &str) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-    let found = match std::fs::metadata(path) {
-        Ok(metadata) => Some(metadata.file_type()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => return Err(failed(error)),
-    };
+    let found = if_found(std::fs::metadata(path)).map_err(failed)?.map(|metadata| metadata.file_type());
     if kind == "DirectoryOrCreate" && found.is_none() {
         return std::fs::DirBuilder::new().recursive(true).mode(0o755).create(path).map_err(failed);
     }

@@ -41,6 +41,10 @@ fn token_request(source: &k8s_openapi::api::core::v1::ServiceAccountTokenProject
 /// The files of one volume, or why they cannot be known now.
 pub type Files = Result<Payload, ConfigError>;
 
+fn absent(kind: &str, name: &str, optional: bool) -> Files {
+    if optional { Ok(Payload::new()) } else { Err(ConfigError(format!("{kind} \"{name}\" not found"))) }
+}
+
 /// Where a volume's content comes from.
 pub struct Origin<'a> {
     pub pod: &'a Pod,
@@ -116,11 +120,7 @@ impl Origin<'_> {
         mode: i32,
         budget: &mut Budget,
     ) -> Result<Payload, ConfigError> {
-        let map = match self.sources.config_map(name) {
-            Some(map) => map,
-            None if optional => return Ok(Payload::new()),
-            None => return Err(ConfigError(format!("configmap \"{name}\" not found"))),
-        };
+        let Some(map) = self.sources.config_map(name) else { return absent("configmap", name, optional) };
         let missing = (!optional).then_some("configmap references non-existent config key");
         select(&config_map_data(&map), items, mode, missing, budget)
     }
@@ -133,11 +133,7 @@ impl Origin<'_> {
         mode: i32,
         budget: &mut Budget,
     ) -> Result<Payload, ConfigError> {
-        let secret = match self.sources.secret(name) {
-            Some(secret) => secret,
-            None if optional => return Ok(Payload::new()),
-            None => return Err(ConfigError(format!("secret \"{name}\" not found"))),
-        };
+        let Some(secret) = self.sources.secret(name) else { return absent("secret", name, optional) };
         let missing = (!optional).then_some("references non-existent secret key");
         select(&secret_data(&secret), items, mode, missing, budget)
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use super::Failure;
-use crate::untrusted::{mount_point, mount_table};
+use crate::untrusted::{if_found, mount_point, mount_table};
 
 /// What a tmpfs is like when it is new.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,10 +53,7 @@ pub fn is_mount_point(path: &Path) -> io::Result<bool> {
 /// Unmounts everything below `directory`, the innermost first.
 pub fn unmount_below(directory: &Path) -> io::Result<()> {
     // The kernel lists real paths, and what stayed mounted would be emptied with the directory.
-    let directory = &match directory.canonicalize() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        real => real?,
-    };
+    let Some(directory) = &if_found(directory.canonicalize())? else { return Ok(()) };
     let table = mount_table()?;
     let mut points: Vec<PathBuf> =
         table.lines().filter_map(mount_point).filter(|point| point.starts_with(directory)).collect();

@@ -38,18 +38,12 @@ struct WireObject {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct WireMetadata {
-    #[serde(default)]
     namespace: Option<Arc<str>>,
     name: Arc<str>,
-    #[serde(default)]
     uid: Option<Arc<str>>,
-    #[serde(default)]
     resource_version: Option<Box<str>>,
-    #[serde(default)]
     owner_references: Option<Vec<OwnerReference>>,
-    #[serde(default)]
     finalizers: Option<Vec<String>>,
-    #[serde(default)]
     deletion_timestamp: Option<IgnoredAny>,
 }
 

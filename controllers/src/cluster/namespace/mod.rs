@@ -15,18 +15,18 @@ use serde_json::json;
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::meta;
 
-pub const CONTROLLER: &str = "namespace-controller";
-
-pub const ENTRY: Entry =
-    Entry { name: CONTROLLER, prepare: |options| entry::with(options.concurrency.concurrent_namespace_syncs, start) };
+pub const ENTRY: Entry = Entry {
+    name: "namespace-controller",
+    prepare: |options| entry::with(options.concurrency.concurrent_namespace_syncs, start),
+};
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
     let namespaces = context.informer();
     let controller = Arc::new(Namespaces { client: context.client.clone(), namespaces: namespaces.clone() });
     namespaces.synced().await;
-    context.start_workers(CONTROLLER, workers, &queue, controller);
-    context.spawn_vital(CONTROLLER, follow::objects(namespaces, queue));
+    context.start_workers(ENTRY.name, workers, &queue, controller);
+    context.spawn_vital(ENTRY.name, follow::objects(namespaces, queue));
 }
 
 struct Namespaces {

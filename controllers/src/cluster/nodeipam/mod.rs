@@ -26,7 +26,7 @@ pub const ENTRY: Entry = Entry {
         let ranges =
             Families::new(options.nodes.ranges()).map_err(|error| crate::error::Error::ClusterCidr(error.into()))?;
         match options.nodes.allocate_node_cidrs {
-            true => entry::ready(|context| start(context, ranges)),
+            true => entry::with(ranges, start),
             false => Ok(None),
         }
     },

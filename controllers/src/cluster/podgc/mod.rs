@@ -16,15 +16,15 @@ use crate::framework::{Context, Entry, entry};
 use crate::objects::{Pod, meta, pods};
 use plan::Why;
 
-pub const CONTROLLER: &str = "pod-garbage-collector-controller";
-
 const PERIOD: Duration = Duration::from_secs(20);
 
 /// A node has to be unknown for so long, and then absent at the API server, before its pods are taken for lost.
 const QUARANTINE: Duration = Duration::from_secs(40);
 
-pub const ENTRY: Entry =
-    Entry { name: CONTROLLER, prepare: |options| entry::with(options.terminated_pod_gc_threshold, start) };
+pub const ENTRY: Entry = Entry {
+    name: "pod-garbage-collector-controller",
+    prepare: |options| entry::with(options.terminated_pod_gc_threshold, start),
+};
 
 /// Starts the collector; it keeps so many ended pods, zero meaning all.
 async fn start(context: Arc<Context>, threshold: usize) {
@@ -32,7 +32,7 @@ async fn start(context: Arc<Context>, threshold: usize) {
     tokio::join!(pods.synced(), nodes.synced());
     let mut collector =
         Collector { client: context.client.clone(), pods, nodes, threshold, unknown_since: HashMap::new() };
-    context.spawn_vital(CONTROLLER, async move {
+    context.spawn_vital(ENTRY.name, async move {
         loop {
             tokio::time::sleep(PERIOD).await;
             collector.round().await;

@@ -16,8 +16,6 @@ use crate::cluster::serviceaccount::is_active;
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::meta;
 
-pub const CONTROLLER: &str = "root-ca-certificate-publisher-controller";
-
 pub const NAME: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";
 /// How often the file is read: a cluster's CA can be changed while it runs.
@@ -28,7 +26,7 @@ const DESCRIPTION_TEXT: &str = "Contains a CA bundle that can be used to verify 
 
 /// Without a CA there is nothing to publish.
 pub const ENTRY: Entry = Entry {
-    name: CONTROLLER,
+    name: "root-ca-certificate-publisher-controller",
     prepare: |options| {
         let Some(path) = &options.root_ca_file else {
             return Ok(None);
@@ -54,10 +52,10 @@ async fn start(context: Arc<Context>, workers: usize, path: PathBuf, ca: String)
         ca,
     });
     tokio::join!(namespaces.synced(), published.synced());
-    context.start_workers(CONTROLLER, workers, &queue, publisher);
-    context.spawn_vital(CONTROLLER, follow::objects(namespaces.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, follow::namespaces_of(published, namespaces.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, async move {
+    context.start_workers(ENTRY.name, workers, &queue, publisher);
+    context.spawn_vital(ENTRY.name, follow::objects(namespaces.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, follow::namespaces_of(published, namespaces.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, async move {
         loop {
             tokio::time::sleep(POLL).await;
             let now = keelson_formats::text::read(&path).unwrap_or_default();

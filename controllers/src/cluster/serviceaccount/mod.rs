@@ -11,13 +11,11 @@ use keelson_client::{Client, ObjectKey};
 use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::meta;
 
-pub const CONTROLLER: &str = "serviceaccount-controller";
-
 /// The ServiceAccount of pods that name none.
 pub const NAME: &str = "default";
 
 pub const ENTRY: Entry = Entry {
-    name: CONTROLLER,
+    name: "serviceaccount-controller",
     prepare: |options| entry::with(options.concurrency.concurrent_serviceaccount_token_syncs, start),
 };
 
@@ -31,9 +29,9 @@ async fn start(context: Arc<Context>, workers: usize) {
         accounts: accounts.clone(),
     });
     tokio::join!(namespaces.synced(), accounts.synced());
-    context.start_workers(CONTROLLER, workers, &queue, controller);
-    context.spawn_vital(CONTROLLER, follow::objects(namespaces.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, follow::namespaces_of(accounts, namespaces, queue));
+    context.start_workers(ENTRY.name, workers, &queue, controller);
+    context.spawn_vital(ENTRY.name, follow::objects(namespaces.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, follow::namespaces_of(accounts, namespaces, queue));
 }
 
 struct ServiceAccounts {

@@ -24,9 +24,7 @@ pub struct Content {
 #[serde(rename_all = "camelCase")]
 struct Wire {
     metadata: Metadata,
-    #[serde(default)]
     data: Option<BTreeMap<String, String>>,
-    #[serde(default)]
     binary_data: Option<BTreeMap<String, String>>,
 }
 

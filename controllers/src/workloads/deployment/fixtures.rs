@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::{Deployment, DeploymentStrategy, ReplicaSet};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::json;
@@ -34,9 +34,7 @@ pub fn deployment(replicas: i32, surge: IntOrString, unavailable: IntOrString) -
 
 pub fn recreate(replicas: i32) -> Deployment {
     let mut deployment = deployment(replicas, IntOrString::Int(0), IntOrString::Int(0));
-    if let Some(spec) = deployment.spec.as_mut() {
-        spec.strategy = Some(DeploymentStrategy { type_: Some("Recreate".into()), rolling_update: None });
-    }
+    deployment.spec.get_or_insert_default().strategy = Some(object(json!({"type": "Recreate"})));
     deployment
 }
 

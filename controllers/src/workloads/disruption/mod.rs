@@ -17,10 +17,9 @@ use crate::objects::{Pod, meta, pods};
 use reconcile::Budgets;
 use stale::Stale;
 
-const CONTROLLER: &str = "disruption-controller";
 const WORKERS: usize = 2;
 
-pub const ENTRY: Entry = Entry { name: CONTROLLER, prepare: |_| entry::ready(start) };
+pub const ENTRY: Entry = Entry { name: "disruption-controller", prepare: |_| entry::ready(start) };
 
 async fn start(context: Arc<Context>) {
     let (queue, stale) = (context.queue(), context.queue());
@@ -28,12 +27,12 @@ async fn start(context: Arc<Context>) {
     let budgets: Informer<PodDisruptionBudget> = context.own_informer(InformerOptions::default());
     let controller = Arc::new(Budgets::new(&context, budgets.clone()));
     tokio::join!(budgets.synced(), pods.synced(), controller.sizes.synced());
-    context.start_workers(CONTROLLER, WORKERS, &queue, controller.clone());
-    context.spawn_vital(CONTROLLER, follow::objects(budgets.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, follow_pods(pods.clone(), budgets, queue, controller));
+    context.start_workers(ENTRY.name, WORKERS, &queue, controller.clone());
+    context.spawn_vital(ENTRY.name, follow::objects(budgets.clone(), queue.clone()));
+    context.spawn_vital(ENTRY.name, follow_pods(pods.clone(), budgets, queue, controller));
     let forgetting = Arc::new(Stale { client: context.client.clone(), pods: pods.clone() });
     context.start_workers("stale-pod-disruption", 1, &stale, forgetting);
-    context.spawn_vital(CONTROLLER, stale::follow_pods(pods, stale));
+    context.spawn_vital(ENTRY.name, stale::follow_pods(pods, stale));
 }
 
 /// Without a selector a budget covers no pod, with an empty one every pod.

@@ -21,8 +21,6 @@ use crate::objects::Pod;
 use crate::options::Autoscaling;
 use reconcile::Autoscalers;
 
-const CONTROLLER: &str = "horizontal-pod-autoscaler-controller";
-
 #[derive(Clone, Copy, Debug)]
 struct Settings {
     period: Duration,
@@ -45,7 +43,7 @@ impl From<&Autoscaling> for Settings {
 }
 
 pub const ENTRY: Entry = Entry {
-    name: CONTROLLER,
+    name: "horizontal-pod-autoscaler-controller",
     prepare: |options| {
         let workers = options.concurrency.concurrent_horizontal_pod_autoscaler_syncs;
         let settings = Settings::from(&options.autoscaling);
@@ -59,8 +57,8 @@ async fn start(context: Arc<Context>, workers: usize, settings: Settings) {
     let controller = Arc::new(Autoscalers::new(&context, scalers.clone(), settings));
     scalers.synced().await;
     context.informer::<Pod>().synced().await;
-    context.start_workers(CONTROLLER, workers, &queue, controller);
-    context.spawn_vital(CONTROLLER, follow_scalers(scalers, queue));
+    context.start_workers(ENTRY.name, workers, &queue, controller);
+    context.spawn_vital(ENTRY.name, follow_scalers(scalers, queue));
 }
 
 /// Queues those that are new or want something else. After that they come by themselves, as long as they are there.

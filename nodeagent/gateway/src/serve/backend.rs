@@ -103,10 +103,6 @@ impl Backend {
         let _ = self.settled.set(());
     }
 
-    pub fn set_missing(&self) {
-        self.refuse(MISSING);
-    }
-
     pub fn refuse(&self, why: &'static str) {
         self.endpoints.store(Arc::new(Err(why)));
         let _ = self.settled.set(());

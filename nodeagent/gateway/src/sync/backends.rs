@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use super::Context;
 use super::outbound::{self, Known, Outbound, Told};
 use super::services::{self, BY_ADDRESS, BY_SERVICE, Service, service_of};
-use crate::serve::backend::{Backend, Transport, Way};
+use crate::serve::backend::{Backend, MISSING, Transport, Way};
 use crate::serve::{BackendKey, Purpose, Routes, Server, SignOnKey};
 
 /// Within this, the node proxies have written a changed NetworkPolicy to the kernel.
@@ -199,7 +199,7 @@ impl Backends {
                     Transport::new(target.protocol.unwrap_or(port.protocol), Way::Endpoint, validation.cloned());
                 backend.set_by(transport, addresses, &service.meta.uid);
             }
-            _ => backend.set_missing(),
+            _ => backend.refuse(MISSING),
         }
         true
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use keelson_client::Patch;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::super::memory::{ImageState, Operation};
 use super::super::message::{Done, Failure, Message};
@@ -115,7 +116,7 @@ impl PodActor {
             link.send(Message::Wake).await;
         });
         // Not an operation of the planner's: it only holds the timer.
-        self.tasks.insert(key, Task { number: 0, handle });
+        self.tasks.insert(key, Task { number: 0, _handle: AbortOnDropHandle::new(handle) });
     }
 
     /// Failed pulls that have shown their error long enough.

@@ -21,10 +21,8 @@ fn pod(number: usize, word: &str) -> Arc<Pod> {
     let split = word.find(|one: char| !one.is_ascii_digit()).expect("a state");
     let (index, state) = word.split_at(split);
     let (state, failures) = state.split_at(1);
-    let mut pod = Pod::default();
-    pod.metadata.name = Some(word.to_owned());
-    pod.metadata.uid = Some(format!("{number}"));
-    pod.metadata.finalizers = Some(vec![pod::FINALIZER.to_owned()]);
+    let metadata = json!({"name": word, "uid": number.to_string(), "finalizers": [pod::FINALIZER]});
+    let mut pod: Pod = object(json!({"metadata": metadata}));
     let mut annotations = BTreeMap::new();
     if !index.is_empty() {
         annotations.insert("batch.kubernetes.io/job-completion-index".to_owned(), index.to_owned());

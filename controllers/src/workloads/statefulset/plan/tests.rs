@@ -1,5 +1,3 @@
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::apps::v1::{StatefulSetOrdinals, StatefulSetUpdateStrategy};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
@@ -151,8 +149,7 @@ fn who_is_a_pod_of_the_set() {
         ("webs-1", None),
         ("web--1", None),
     ] {
-        let mut pod = Pod::default();
-        pod.metadata.name = Some(name.to_owned());
+        let pod = object(json!({"metadata": {"name": name}}));
         assert_eq!(identity::ordinal(&set, &pod), expected, "{name}");
     }
 }
@@ -165,9 +162,7 @@ fn a_huge_set_is_made_in_parts() {
 
 #[test]
 fn stuck_pods_are_replaced_where_the_set_asks_for_it() {
-    let mut set = StatefulSet::default();
-    set.metadata.name = Some("web".into());
-    set.metadata.annotations = Some(BTreeMap::from([(REPLACE_STUCK_PODS.to_owned(), "true".to_owned())]));
+    let set = object(json!({"metadata": {"name": "web", "annotations": {REPLACE_STUCK_PODS: "true"}}}));
     let (current, update) = (revision("a"), revision("b"));
     let deleted = |spec: &StatefulSetSpec, pods: &[Arc<Pod>]| -> Vec<i32> {
         let plan = plan(&View { set: &set, spec, pods, current: &current, update: &update, now: now() });

@@ -6,6 +6,7 @@ use keelson_routing::certificate;
 use rustls::sign::SingleCertAndKey;
 
 use super::*;
+use crate::serve::backend::MISSING;
 
 #[tokio::test]
 async fn a_trusted_proxy_may_add_ports_and_speak_of_websockets() {
@@ -44,7 +45,7 @@ async fn one_cookie_keeps_a_client_with_an_endpoint_of_each_service() {
     let (gateway, mut jar) = (Gateway::new(&[("affinity", "cookie")], &endpoints), "INGRESSCOOKIE=<b>".to_owned());
     let mut given = Vec::new();
     for service in ["web", "api"].repeat(3) {
-        gateway.backend.set_missing();
+        gateway.backend.refuse(MISSING);
         gateway.backend.set(Default::default(), endpoints, service);
         let response = gateway.ask("GET /", &format!("Cookie: {jar}\r\n")).await;
         let cookie = response.split("set-cookie: ").nth(1).and_then(|rest| rest.split(';').next());
