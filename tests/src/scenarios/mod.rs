@@ -3,7 +3,7 @@
 mod acme;
 mod admission_policies;
 mod applications;
-mod asking;
+pub(crate) mod asking;
 mod bad_input;
 mod between_nodes;
 mod configuration;
