@@ -13,6 +13,8 @@ mod cluster;
 mod error;
 mod forecast;
 mod framework;
+#[doc(hidden)]
+pub mod log_filter;
 mod network;
 mod objects;
 mod options;
