@@ -36,7 +36,11 @@ fn program<'a>(keys: impl Iterator<Item = &'a str>, present: &items::Items) -> S
             _ => Some(format!("let _ = {path};\n")),
         }
     };
-    keys.filter_map(statement).map(|it| format!("const _: fn() = || {{ {it} }};")).collect()
+    // Nothing links the fuzzer's library, so only its tests are built.
+    keys.filter(|key| !key.contains(" keelson_fuzz"))
+        .filter_map(statement)
+        .map(|it| format!("const _: fn() = || {{ {it} }};"))
+        .collect()
 }
 
 fn compile(program: &str, externs: &[String], build: &Path) {
