@@ -74,7 +74,12 @@ impl Outcomes {
     /// An event about a pod that this one's scheduling is about, or about the pod itself.
     fn tell(&self, pod: &PodInfo, about: &PodInfo, kind: EventType, reason: &str, message: String) {
         if let Some(recorder) = self.recorders.get(pod.scheduler_name()) {
-            recorder.event(&about.pod.reference(), kind, reason, limited(message));
+            let action = match reason {
+                "Scheduled" => "Binding",
+                "Preempted" => "Preempting",
+                _ => "Scheduling",
+            };
+            recorder.record(&about.pod.reference(), kind, reason, Some(action), limited(message));
         }
     }
 

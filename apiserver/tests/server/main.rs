@@ -20,6 +20,7 @@ mod fairness;
 mod field_names;
 mod grpc;
 mod harness;
+mod keys;
 mod kinds;
 mod kubectl;
 mod limits;

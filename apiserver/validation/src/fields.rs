@@ -4,9 +4,16 @@
 //! reads as absent here instead of being an error a second time.
 
 use keelson_objects::{schema, value::member};
+use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
 static NULL: Value = Value::Null;
+
+/// For `deserialize_with`, at a list that Go writes as `null` when it is empty.
+#[doc(hidden)]
+pub fn null_as_empty<'de, D: Deserializer<'de>, Item: Deserialize<'de>>(from: D) -> Result<Vec<Item>, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
+}
 
 pub trait Fields {
     /// The field, or `null`.

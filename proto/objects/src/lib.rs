@@ -9,6 +9,8 @@ pub mod cron;
 pub mod field;
 pub mod go_regex;
 pub mod int_or_string;
+#[doc(hidden)]
+pub mod locate;
 pub mod managed_fields;
 pub mod meta;
 pub mod names;

@@ -6,13 +6,14 @@
 //! In the cache, every object of a kind begins with the same bytes, `apiVersion` and `kind`, which lists leave out.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use keelson_objects::locate;
 use serde::{
     Deserialize, Deserializer,
     de::{IgnoredAny, MapAccess, Visitor},
 };
 use serde_json::{Map, Value};
 
-use super::{Entry, canonical, encode::encode, entry::Foreign, locate, outline::Outline, texts::Texts, trace};
+use super::{Entry, canonical, encode::encode, entry::Foreign, outline::Outline, texts::Texts, trace};
 use crate::registry::Kind;
 
 const PROTOBUF_MAGIC: &[u8] = b"k8s\0";
@@ -94,10 +95,7 @@ pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<En
         let Value::Object(members) = object else { return Err(Malformed::NoObject) };
         return Ok(Entry { foreign, ..decode_json(kind, key, &opened(kind, members), revision)? });
     }
-    match canonical::mended(kind, stored) {
-        Some(object) => decode_json(kind, key, &encode(&object), revision),
-        None => decode_json(kind, key, stored, revision),
-    }
+    decode_json(kind, key, stored, revision)
 }
 
 /// What selectors ask for, from one pass over the text, which also checks its syntax.
@@ -123,6 +121,8 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
     if !stored.starts_with(kind.opening.as_bytes()) {
         return decode_json(kind, key, &opened(kind, serde_json::from_slice(stored)?), revision);
     }
+    let canonical = canonical::from_store(kind, stored);
+    let stored = canonical.as_deref().unwrap_or(stored);
     let brace = inside_metadata(stored).ok_or(Malformed::NoObject)?;
     let (json, version_at) = splice(stored, brace, revision);
     let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
@@ -178,7 +178,7 @@ mod tests {
             (r#"{"metadata":{}}"#, r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"resourceVersion":"7"}}"#),
             (
                 r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"metadata":{"a":1}},"metadata":{ "name":"x"}}"#,
-                r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"metadata":{"a":1}},"metadata":{"resourceVersion":"7", "name":"x"}}"#,
+                r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"metadata":{"a":1}},"metadata":{"resourceVersion":"7","name":"x"}}"#,
             ),
             (
                 r#"{"kind":"ConfigMap","metadata":{"name":"x","resourceVersion":"3"},"apiVersion":"v1"}"#,
@@ -190,6 +190,13 @@ mod tests {
             assert_eq!(entry.json(), expected);
             assert_eq!(entry.json_at(123), expected.replace("\"7\"", "\"123\""));
         }
+    }
+
+    #[test]
+    fn what_an_earlier_release_stored_is_served_with_upstreams_keys() {
+        let stored = br#"{"apiVersion":"v1","kind":"Event","metadata":{"name":"x"},"count":0}"#;
+        let event = decode(&Kind::new("", "v1", "Event", "events"), "ns/x", stored, 7).unwrap().value().unwrap();
+        assert_eq!((event.get("eventTime"), event.get("count")), (Some(&Value::Null), None));
     }
 
     #[test]

@@ -27,7 +27,6 @@ mod kind_cache;
 mod kinds;
 mod listeners;
 mod listing;
-mod locate;
 pub(crate) mod node_view;
 mod outline;
 mod own_write;
@@ -54,6 +53,7 @@ use keelson_process::health::HealthCheck;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch as channel};
 
+pub(crate) use canonical::as_served;
 pub use decode::{decode, with_version};
 pub use derived::Derived;
 pub use encode::encode;

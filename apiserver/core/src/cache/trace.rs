@@ -5,8 +5,8 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::locate;
 use super::{Change, Entry, WatchItem, entry::Cut};
+use keelson_objects::locate;
 
 const MEMBER: &str = r#""keelson.dev/traceparent":""#;
 const MAP: &[u8] = br#","annotations":"#;

@@ -1,9 +1,10 @@
 //! From a request's body to an object: media type, syntax, kind, schema, fields.
 
+use bytes::Bytes;
 use keelson_objects::{
     managed_fields::SchemaNode,
     meta, protobuf,
-    schema::{self, FieldValidation, Limits, SchemaRef},
+    schema::{self, FieldValidation, Limits, SchemaRef, Source},
     status::StatusError,
     value::equal,
 };
@@ -11,8 +12,9 @@ use serde_json::Value;
 use std::borrow::Cow;
 
 use super::{Body, Pipeline, Request};
+use crate::cache;
 use crate::fields::Fields;
-use crate::registry::{Form, Kind, Subresource};
+use crate::registry::{Form, Kind, Subresource, Verb};
 use crate::request::APPLY;
 
 /// Upstream's limit of a request body.
@@ -295,6 +297,19 @@ pub(super) fn default_shown(kind: &Kind, subresource: &str, object: &mut Value) 
         default(kind, object);
     } else if let Some(schema) = expected.schema() {
         schema::default(object, schema);
+    }
+}
+
+/// Gives the object of a response the keys that upstream writes. One from the cache has them already.
+pub(super) fn spell(request: &Request, json: &mut Bytes) {
+    let kind = &request.kind;
+    if request.verb == Verb::Get && request.subresource.is_empty() && kind.translation.is_none() {
+        return;
+    }
+    let source = if kind.answered_by.is_some() { Source::Memory } else { Source::Store };
+    let schema = Expected::at(kind, &request.subresource).schema();
+    if let Some(served) = schema.and_then(|schema| cache::as_served(json, schema, source)) {
+        *json = served.into();
     }
 }
 

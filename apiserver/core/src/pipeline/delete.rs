@@ -119,6 +119,7 @@ impl Pipeline {
             true => self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?,
             false => self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?,
         };
+        let mut is_marked = false;
         for _ in 0..ATTEMPTS {
             if let Some(admission) = &mut admission
                 && let Err(error) = admission.renew(request, (name, options), &current).await
@@ -132,7 +133,7 @@ impl Pipeline {
                 }
                 continue;
             }
-            let (uid, version) = (options.uid.as_deref(), options.resource_version.as_deref());
+            let (uid, version) = (options.uid.as_deref(), options.resource_version.as_deref().filter(|_| !is_marked));
             if let Err(error) = metadata::check_preconditions(&current.value, uid, version, &resource, name) {
                 if current.exact {
                     return Err(error);
@@ -148,6 +149,18 @@ impl Pipeline {
                     Plan::Leave => Reply::bytes(200, current.json),
                 });
             }
+            if planned == Plan::Remove
+                && let Some(marked) = marked_first(kind, &current.value, options, &now)
+            {
+                match self.commit(request, kind, (namespace, name), Some(&current), Some(&marked), Vec::new()).await? {
+                    Written::Done { json } => (current, is_marked) = (current.replaced_by(json)?, true),
+                    Written::Changed(newer) => {
+                        current = newer.ok_or_else(missing)?;
+                        continue;
+                    }
+                    Written::ExtraOperation => continue,
+                }
+            }
             let (value, companions) = match &planned {
                 Plan::Leave if current.exact => return Ok(Reply::bytes(200, current.json)),
                 Plan::Leave => {
@@ -162,6 +175,13 @@ impl Pipeline {
                     return Ok(Reply::bytes(200, json));
                 }
                 Written::Done { .. } => return Ok(removed(kind, name, &current)),
+                // Somebody who saw the mark was faster, and the name may be another pod's by now.
+                Written::Changed(newer)
+                    if is_marked
+                        && newer.as_ref().is_none_or(|newer| meta::uid(&newer.value) != meta::uid(&current.value)) =>
+                {
+                    return Ok(removed(kind, name, &current));
+                }
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
                 Written::ExtraOperation => {}
@@ -231,6 +251,16 @@ fn plan(kind: &Kind, object: &Value, options: &DeleteOptions, now: &str) -> Plan
         meta::metadata_mut(&mut wanted).insert("deletionGracePeriodSeconds".to_owned(), json!(0));
     }
     if wanted == *object { Plan::Leave } else { Plan::Mark(wanted) }
+}
+
+/// Upstream marks a pod also if it goes at once, and watchers such as Airflow's count on the timestamp in its last state.
+fn marked_first(kind: &Kind, object: &Value, options: &DeleteOptions, now: &str) -> Option<Value> {
+    let is_graceful = matches!(kind.strategy.termination(object, options), Termination::Graceful { .. });
+    (is_graceful && meta::deletion_timestamp(object).is_none()).then(|| {
+        let mut marked = object.clone();
+        metadata::mark_deleting(&mut marked, now, 0);
+        marked
+    })
 }
 
 /// A time in whole seconds, moved. An unreadable one is left alone.

@@ -120,6 +120,9 @@ impl Pipeline {
             // The write has succeeded, whether or not the cache follows in time.
             let _ = self.cache.shows_own_writes(&request.kind).await;
         }
+        if let Content::Object(json) = &mut response.content {
+            codec::spell(request, json);
+        }
         response.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
         Ok(response)
     }

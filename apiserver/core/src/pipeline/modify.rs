@@ -7,12 +7,11 @@ use keelson_objects::{
     meta,
     status::{GroupResource, StatusError},
     time,
-    value::equal,
 };
 use serde_json::Value;
 
 use super::{
-    Pipeline, Request,
+    Pipeline, Request, codec,
     create::with_old_version,
     ownership,
     update::{ATTEMPTS, is_released},
@@ -44,7 +43,7 @@ impl Pipeline {
                 current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
                 continue;
             }
-            if equal(&object, &current.value) {
+            if codec::is_unchanged(kind, &object, &current.value) {
                 if current.exact {
                     return Ok(current.json);
                 }

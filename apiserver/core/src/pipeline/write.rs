@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use keelson_objects::status::StatusError;
+use keelson_objects::{meta, status::StatusError};
 use serde_json::Value;
 
 use super::{Pipeline, Request, author, essential::is_essential, trace};
@@ -189,6 +189,13 @@ impl Current {
         };
         let why = format!("node {node:?} can only {allowed}");
         Err(StatusError::forbidden(&request.kind.as_group_resource(), &request.name, why))
+    }
+
+    /// The object after a write of this request. `json` is what that has returned.
+    pub(super) fn replaced_by(self, json: Bytes) -> Result<Current, StatusError> {
+        let value: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
+        let revision = meta::resource_version(&value).parse().map_err(StatusError::internal)?;
+        Ok(Current { value, revision, json, exact: true, is_outdated: false, ..self })
     }
 
     async fn cached(user: &User, kind: &Kind, entry: Arc<Entry>) -> Result<Current, StatusError> {

@@ -52,6 +52,7 @@ struct ResourceRule {
     api_groups: Vec<String>,
     resources: Vec<String>,
     cluster_scope: bool,
+    #[serde(deserialize_with = "crate::fields::null_as_empty")]
     namespaces: Vec<String>,
 }
 

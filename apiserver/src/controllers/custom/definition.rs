@@ -110,6 +110,7 @@ pub struct Scale {
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
     pub accepted_names: Names,
+    #[serde(deserialize_with = "crate::fields::null_as_empty")]
     pub conditions: Vec<Condition>,
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use keelson_process::Shutdown;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -43,6 +43,7 @@ struct Recorded {
     event_type: EventType,
     reason: String,
     message: String,
+    action: Option<&'static str>,
     at: jiff::Timestamp,
 }
 
@@ -69,13 +70,21 @@ impl EventRecorder {
 
     /// Says something of an object ([`crate::reference`]).
     pub fn event(&self, about: &ObjectReference, event_type: EventType, reason: &str, message: impl Into<String>) {
-        let recorded = Recorded {
-            about: about.clone(),
-            event_type,
-            reason: reason.to_owned(),
-            message: message.into(),
-            at: jiff::Timestamp::now(),
-        };
+        self.record(about, event_type, reason, None, message.into());
+    }
+
+    /// With an `action`, the event also has the fields of one that was written through events.k8s.io.
+    #[doc(hidden)]
+    pub fn record(
+        &self,
+        about: &ObjectReference,
+        event_type: EventType,
+        reason: &str,
+        action: Option<&'static str>,
+        message: String,
+    ) {
+        let at = jiff::Timestamp::now();
+        let recorded = Recorded { about: about.clone(), event_type, reason: reason.to_owned(), message, action, at };
         if self.sender.try_send(recorded).is_err() {
             tracing::warn!(component = &*self.component, reason, "too many events wait, dropping one");
         }
@@ -141,6 +150,11 @@ impl Sink {
             involved_object: about,
             ..Event::default()
         };
+        if let Some(action) = recorded.action {
+            event.action = Some(action.to_owned());
+            event.event_time = Some(MicroTime(recorded.at));
+            event.reporting_instance = self.source.host.clone().or_else(|| self.source.component.clone());
+        }
         event.metadata.name = Some(format!("{name}.{:x}", recorded.at.as_nanosecond()));
         event.metadata.namespace = Some(namespace);
         event

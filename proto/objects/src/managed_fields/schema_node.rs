@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
-use crate::schema::{FieldFlags, ListType, SchemaRef, Shape, builtin};
+use crate::schema::{ListType, SchemaRef, Shape, builtin, is_always_written, is_null_when_unset};
 use crate::structural::{self, METADATA, Schema, Type};
 
 /// A node in a schema.
@@ -122,13 +122,17 @@ impl<'s> SchemaNode<'s> {
     /// What upstream's types write for a member that nobody has set, if they write it at all: such a member is never added or
     /// removed, only what is in it.
     pub(super) fn unset(self) -> Option<&'static Value> {
-        static NULL: Value = Value::Null;
-        static EMPTY: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));
+        static ZEROS: LazyLock<[Value; 5]> =
+            LazyLock::new(|| [json!(null), json!({}), json!(""), json!(0), json!(false)]);
+        let [null, members, text, number, flag] = &*ZEROS;
         let SchemaNode::BuiltIn(schema) = self else { return None };
-        let flags = schema.field()?.flags;
+        let field = schema.field().filter(|field| is_always_written(schema.definitions(), field))?;
         match schema.shape() {
-            Shape::Object if !flags.has(FieldFlags::POINTER) => (!flags.has(FieldFlags::OMIT_ZERO)).then(|| &*EMPTY),
-            Shape::Object | Shape::Map | Shape::List => (!flags.has(FieldFlags::OMIT_EMPTY)).then_some(&NULL),
+            _ if is_null_when_unset(schema.definitions(), field) => Some(null),
+            Shape::Object => Some(members),
+            Shape::String => Some(text),
+            Shape::Integer32 | Shape::Integer64 => Some(number),
+            Shape::Boolean => Some(flag),
             _ => None,
         }
     }

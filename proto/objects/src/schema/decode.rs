@@ -224,7 +224,7 @@ impl Decoder<'_> {
             };
             let field = definitions.field(index);
             if value.is_null() {
-                return normalize::keeps_null(field);
+                return normalize::keeps_null(definitions, field);
             }
             let inside = Position { owner: Some(id), fields: Fields::Field(&position.fields, key) };
             failed = self.value(value, field.node, &here, &inside).err();

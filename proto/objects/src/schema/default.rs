@@ -67,7 +67,7 @@ fn set_object(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value
 
 fn is_missing(value: Option<&Value>, default: &StaticDefault) -> bool {
     match value {
-        None => true,
+        None | Some(Value::Null) => true,
         Some(_) if !default.replaces_zero => false,
         Some(Value::String(text)) => text.is_empty(),
         Some(Value::Number(number)) => number.as_i64() == Some(0),

@@ -18,6 +18,7 @@ mod model;
 mod normalize;
 mod openapi_source;
 mod reference;
+mod served;
 
 use std::sync::LazyLock;
 
@@ -28,8 +29,10 @@ pub use self::default::default;
 pub use self::equality::{equivalent, identical, respell};
 pub use self::model::{Definitions, ListType, PatchStrategy, Shape};
 pub(crate) use self::model::{Field, FieldFlags, NodeId, TypeId};
-pub(crate) use self::normalize::{complete, is_omitted};
+pub(crate) use self::normalize::{complete, is_always_written, is_null_when_unset, is_omitted};
 pub use self::reference::{OwnedSchema, SchemaRef};
+#[doc(hidden)]
+pub use self::served::{Source, as_served, as_stored};
 pub use keelson_formats::json::{Limits, ParseError, Parsed, parse_json};
 pub(crate) use keelson_formats::path::Path;
 pub use keelson_formats::yaml::parse_yaml;

@@ -238,9 +238,12 @@ impl Definitions {
 
     /// Index of the field behind a JSON property.
     pub(crate) fn find_property(&self, id: TypeId, name: &str) -> Option<u32> {
-        let properties = self.properties_of(id);
-        let index = properties.binary_search_by(|property| self.text(property.name).cmp(name)).ok()?;
-        Some(properties[index].field)
+        Some(self.properties_of(id)[self.position_of(id, name)?].field)
+    }
+
+    /// Index of a JSON property among those of its type.
+    pub(crate) fn position_of(&self, id: TypeId, name: &str) -> Option<usize> {
+        self.properties_of(id).binary_search_by(|property| self.text(property.name).cmp(name)).ok()
     }
 
     pub(crate) fn field(&self, index: u32) -> &Field {

@@ -2,7 +2,7 @@
 //!
 //! Built-in kinds are stored as upstream would store them after decoding into Go structs and encoding again. So a
 //! client that sends `paused: false` and one that leaves it out make the same object, and no generation is bumped.
-//! One difference is deliberate: where Go writes `null`, a required list or map is written empty and a zero time not at all.
+//! What Go writes as `null` is there as `null`, because clients read such fields by key: `event["lastTimestamp"]`.
 
 use serde_json::{Map, Value};
 
@@ -28,9 +28,9 @@ pub(super) fn is_resource_list(definitions: &Definitions, id: NodeId) -> bool {
     definitions.text(definitions.node(id).go_name) == "v1.ResourceList"
 }
 
-/// Only a custom resource's nullable field keeps its null.
-pub(super) fn keeps_null(field: &Field) -> bool {
-    field.flags.has(FieldFlags::NULLABLE)
+/// Whether a `null` that was sent stays. Of a custom resource that is so for a nullable field.
+pub(super) fn keeps_null(definitions: &Definitions, field: &Field) -> bool {
+    field.flags.has(FieldFlags::NULLABLE) || is_null_when_unset(definitions, field)
 }
 
 /// Go's `omitempty` would leave the field out.
@@ -52,36 +52,43 @@ pub(crate) fn is_omitted(definitions: &Definitions, field: &Field, value: &Value
     }
 }
 
+/// Whether Go writes the field although it is not set. `omitempty` has no effect on a struct.
+pub(crate) fn is_always_written(definitions: &Definitions, field: &Field) -> bool {
+    use Shape::{Duration, IntOrString, MicroTime, Object, Quantity, RawObject, Time};
+    let shape = definitions.node(field.node).shape;
+    let is_struct = !field.flags.has(FieldFlags::POINTER)
+        && matches!(shape, Object | Quantity | Duration | IntOrString | Time | MicroTime | RawObject);
+    // Without a number it is no field of a stored Go type.
+    field.number != 0
+        && !field.flags.has(FieldFlags::OMIT_ZERO)
+        && (is_struct || !field.flags.has(FieldFlags::OMIT_EMPTY))
+}
+
+pub(crate) fn is_null_when_unset(definitions: &Definitions, field: &Field) -> bool {
+    use Shape::{Bytes, List, Map, MicroTime, RawObject, Time};
+    let shape = definitions.node(field.node).shape;
+    is_always_written(definitions, field)
+        && (field.flags.has(FieldFlags::POINTER) || matches!(shape, List | Map | Bytes | Time | MicroTime | RawObject))
+}
+
+/// What Go writes for a field that [is always written](is_always_written) and is not set.
+pub(super) fn unset(definitions: &Definitions, field: &Field) -> Value {
+    if is_null_when_unset(definitions, field) {
+        return Value::Null;
+    }
+    let mut value = zero(definitions, field.node);
+    if let Value::Object(members) = &mut value {
+        complete(definitions, TypeId(definitions.node(field.node).inner), members);
+    }
+    value
+}
+
 /// Adds the fields that Go writes whether set or not.
 pub(crate) fn complete(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value>) {
-    let always = |field: &Field| {
-        if field.flags.has(FieldFlags::POINTER) || field.flags.has(FieldFlags::OMIT_ZERO) || field.number == 0 {
-            return false;
-        }
-        match definitions.node(field.node).shape {
-            Shape::Object | Shape::Quantity | Shape::Duration | Shape::IntOrString => true,
-            Shape::String
-            | Shape::Boolean
-            | Shape::Integer32
-            | Shape::Integer64
-            | Shape::Number
-            | Shape::List
-            | Shape::Map => !field.flags.has(FieldFlags::OMIT_EMPTY),
-            _ => false,
-        }
-    };
     for property in definitions.properties_of(id) {
-        let field = definitions.field(property.field);
-        if !always(field) {
-            continue;
-        }
-        let name = definitions.text(property.name);
-        if crate::value::find(map, name).is_none() {
-            let mut value = zero(definitions, field.node);
-            if let (Value::Object(inner), Shape::Object) = (&mut value, definitions.node(field.node).shape) {
-                complete(definitions, TypeId(definitions.node(field.node).inner), inner);
-            }
-            map.insert(name.to_owned(), value);
+        let (field, name) = (definitions.field(property.field), definitions.text(property.name));
+        if is_always_written(definitions, field) && crate::value::find(map, name).is_none() {
+            map.insert(name.to_owned(), unset(definitions, field));
         }
     }
 }

@@ -226,8 +226,12 @@ fn unschedulable(world: &World) -> Result<()> {
         if said && pod["status"]["phase"] == "Pending" { Ok(()) } else { Err(pod["status"].to_string().into()) }
     })?;
     eventually("an event says so too", || {
-        let events = kubectl.run("get events --field-selector=involvedObject.name=huge")?;
-        if events.contains("FailedScheduling") { Ok(()) } else { Err(events.into()) }
+        let events = kubectl.run("get events --field-selector=involvedObject.name=huge --output=yaml")?;
+        if events.contains("reason: FailedScheduling") && events.contains("action: Scheduling") {
+            Ok(())
+        } else {
+            Err(events.into())
+        }
     })?;
     kubectl.run("delete pod huge").map(drop)
 }

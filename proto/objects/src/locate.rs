@@ -3,12 +3,12 @@
 //! It does not check the syntax. Text that is no JSON gives a wrong position or none, and never a panic.
 
 /// Where the value of a member begins. `object` is where its object does.
-pub(super) fn member(json: &[u8], object: usize, name: &str) -> Option<usize> {
+pub fn member(json: &[u8], object: usize, name: &str) -> Option<usize> {
     parts(json, object).find(|(own, _)| *own == Some(name.as_bytes())).map(|(_, start)| start)
 }
 
 /// The members of an object or the items of a list: the name as it is written, and where the value begins.
-pub(super) fn parts(json: &[u8], container: usize) -> impl Iterator<Item = (Option<&[u8]>, usize)> {
+fn parts(json: &[u8], container: usize) -> impl Iterator<Item = (Option<&[u8]>, usize)> {
     let opening = after_space(json, container);
     let mut previous = None;
     std::iter::from_fn(move || {
@@ -31,7 +31,7 @@ pub(super) fn parts(json: &[u8], container: usize) -> impl Iterator<Item = (Opti
 }
 
 /// The position just behind the value that begins at `start`.
-pub(super) fn end(json: &[u8], start: usize) -> Option<usize> {
+pub fn end(json: &[u8], start: usize) -> Option<usize> {
     let (mut at, mut depth) = (start, 0_usize);
     loop {
         match *json.get(at)? {
@@ -62,7 +62,7 @@ fn closing_quote(json: &[u8], mut at: usize) -> Option<usize> {
     None
 }
 
-fn after_space(json: &[u8], mut at: usize) -> usize {
+pub(crate) fn after_space(json: &[u8], mut at: usize) -> usize {
     while json.get(at).is_some_and(u8::is_ascii_whitespace) {
         at += 1;
     }
