@@ -281,24 +281,45 @@ async fn what_upstream_has_written_is_read() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_kms_plugin_rotates_its_key_fails_and_recovers() {
+async fn with_a_plugin() -> (Cluster, Arc<Mutex<plugin::State>>) {
     let state = Arc::new(Mutex::new(plugin::State::default()));
-    let mut cluster = start(|directory| {
+    let configure = |directory: &Path| {
         plugin::serve(&directory.join("kms"), state.clone());
         secrets_by(&kms(directory))
-    })
-    .await;
+    };
+    let cluster = start(configure).await;
     let mut admin = cluster.rest(ADMIN).await;
     for name in ["a", "b"] {
         admin.create(SECRETS, secret(name)).await;
     }
+    (cluster, state)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_poll_of_a_kms_plugin_finds_a_new_key_or_a_failure() {
+    let rotating = async {
+        let (cluster, state) = with_a_plugin().await;
+        let mut admin = cluster.rest(ADMIN).await;
+        state.lock().rotations += 1;
+        eventually("the new key makes the object stale", async || replace_unchanged(&mut admin, "a").await).await;
+        assert!(stored(&cluster, "secrets/default/a").await.windows(5).any(|part| part == b"key-2"));
+    };
+    let failing = async {
+        let (cluster, state) = with_a_plugin().await;
+        let mut admin = cluster.rest(ADMIN).await;
+        state.lock().is_unhealthy = true;
+        eventually("readiness tells of it", async || shows(&mut admin, "/readyz", "[-]kms-providers").await).await;
+        admin.create(SECRETS, secret("within-three-minutes")).await;
+    };
+    tokio::join!(rotating, failing);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kms_plugin_fails_to_decrypt_and_recovers() {
+    let (mut cluster, state) = with_a_plugin().await;
     assert_stored(&cluster, "secrets/default/a", "k8s:enc:kms:v2:plugin:").await;
     assert_eq!(state.lock().encrypt_calls, 1, "one seed serves all objects");
-    assert!(!replace_unchanged(&mut admin, "a").await);
-    state.lock().rotations += 1;
-    eventually("the new key makes the object stale", async || replace_unchanged(&mut admin, "a").await).await;
-    assert!(stored(&cluster, "secrets/default/a").await.windows(5).any(|part| part == b"key-2"));
+    assert!(!replace_unchanged(&mut cluster.rest(ADMIN).await, "a").await);
 
     state.lock().refuses_to_decrypt = true;
     cluster.restart().await;
@@ -306,10 +327,6 @@ async fn a_kms_plugin_rotates_its_key_fails_and_recovers() {
     assert_undecryptable(admin.json(Method::PUT, &format!("{SECRETS}/b"), secret("b")).await);
     state.lock().refuses_to_decrypt = false;
     admin.once(SECRETS, |list| list["items"].as_array().is_some_and(|items| items.len() == 2)).await;
-
-    state.lock().is_unhealthy = true;
-    eventually("readiness tells of it", async || shows(&mut admin, "/readyz", "[-]kms-providers").await).await;
-    admin.create(SECRETS, secret("within-three-minutes")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

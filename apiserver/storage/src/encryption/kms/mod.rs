@@ -17,7 +17,10 @@ use prost::Message;
 use super::ciphers::{self, Algorithm};
 use plugin::{Annotations, Plugin, WrappedKey};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// As upstream, because a plugin may call a service that charges for each request.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Of a seed that could not be decrypted.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long writes go on after the plugin last confirmed its key, as upstream.
 const SEED_LIFETIME: Duration = Duration::from_secs(180);
@@ -104,7 +107,7 @@ impl Kms {
             Err(error) if before.is_ok() => tracing::error!(error, "a KMS plugin fails"),
             Err(_) => {}
         }
-        RETRY_INTERVAL
+        UNHEALTHY_POLL_INTERVAL
     }
 
     async fn renew_seed(&self) -> Result<(), String> {
