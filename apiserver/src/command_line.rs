@@ -42,6 +42,10 @@ pub struct CommandLine {
     /// IP address that one of the API servers with this flag holds at a time, on its interface in the same subnet
     #[arg(long, value_name = "ADDRESS")]
     virtual_ip: Option<std::net::IpAddr>,
+    /// Where this server has routes to pods: `host`, or the file of a network namespace. Without it, webhooks, extension API servers and
+    /// proxies reach pods only through their node agents
+    #[arg(long, value_name = "host|PATH")]
+    pod_network: Option<crate::reach::PodNetwork>,
     #[command(flatten)]
     monitoring: crate::monitoring::Flags,
     #[command(flatten)]
@@ -103,6 +107,7 @@ impl CommandLine {
             encryption: self.encryption.load()?,
             gate: self.gate.load()?,
             virtual_ip: self.virtual_ip,
+            pod_network: self.pod_network,
             relays: self.monitoring.relays(),
             history: self.history.load()?,
         };

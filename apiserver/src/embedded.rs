@@ -40,7 +40,14 @@ impl Server {
         let cache =
             Cache::start(&registry, &store, metrics.clone(), process.health.check("etcd"), || drop(filled), drop);
         let authorizer = Modes::configured(Default::default(), &registry, &cache);
-        let ground = Parts::load(options, Default::default())?.assemble(options, registry, store, cache, authorizer);
+        let ground = Parts::load(options, Default::default())?.assemble(
+            options,
+            registry,
+            store,
+            cache,
+            authorizer,
+            Default::default(),
+        );
         let limits = Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight);
         let pipeline = Arc::new(Pipeline { ground, admission: admission::chain(), metrics, limits });
         let _ = fill.await;

@@ -29,7 +29,7 @@ use crate::{
     options::Options,
     pipeline::{Limits, Pipeline},
     quota,
-    reach::Reach,
+    reach::{PodNetwork, Reach},
     registry::Registry,
     repair, roles,
     settings::{Settings, Trusted},
@@ -71,6 +71,7 @@ pub(crate) struct Security {
     pub skips_encryption_check: bool,
     pub gate: gate::Config,
     pub virtual_ip: Option<std::net::IpAddr>,
+    pub pod_network: Option<PodNetwork>,
     pub relays: Vec<monitoring::Relay>,
     pub history: Option<crate::history::Config>,
 }
@@ -120,7 +121,7 @@ pub(crate) async fn serve(
     }
     let authorizer = Modes::configured(security.authorization, &registry, &cache);
     let pipeline = Arc::new(Pipeline {
-        ground: pipeline_parts.assemble(&options, registry, store, cache, authorizer),
+        ground: pipeline_parts.assemble(&options, registry, store, cache, authorizer, Reach::new(security.pod_network)),
         admission: admission::configured_chain(security.admission),
         metrics,
         limits: Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight),
@@ -258,6 +259,7 @@ impl Parts {
         store: Store,
         cache: Arc<Cache>,
         authorizer: Modes,
+        reach: Reach,
     ) -> Shared {
         let settings = Settings {
             service_cidr: options.service_cluster_ip_range,
@@ -278,7 +280,7 @@ impl Parts {
             store,
             cache,
             issuer: self.issuer,
-            reach: Reach::default(),
+            reach,
         }
     }
 }

@@ -64,7 +64,7 @@ async fn a_websocket_message_is_refused_without_waiting_for_its_end() {
     let read = tokio::time::timeout(std::time::Duration::from_secs(60), socket.read_to_end(&mut frame));
     read.await.expect("the server closes").expect("in order");
     assert_eq!((frame[0], &frame[2..4]), (0x88, &1009u16.to_be_bytes()[..]), "a closing frame: message too big");
-    assert_eq!(&frame[4..], b"a message is larger than 1 MiB");
+    assert_eq!(&frame[4..], b"a message is larger than 32 MiB");
 }
 
 #[tokio::test(flavor = "multi_thread")]

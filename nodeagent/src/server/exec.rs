@@ -1,67 +1,101 @@
 //! The streams of an exec or attach: the caller's input to the process, its output and exit code to the caller.
+//!
+//! A command outlives its caller, as upstream: it may be a migration or a restore. What it writes from then on is discarded.
 
+use std::future::pending;
 use std::time::Duration;
 
-use async_stream::stream;
 use futures::Stream;
 use keelson_wire::node::{ExecInput, ExecOutput, exec_input, exec_output};
 use tokio::io::AsyncWriteExt as _;
-use tokio::sync::oneshot;
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::quota::{Kind, Quota};
 use crate::runtime::{Output, Resizer, Session, TerminalSize};
 
 /// When a session ends with its input, what the process still says in this time is handed over.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 type Stdin = Box<dyn tokio::io::AsyncWrite + Send + Unpin>;
+type Sink = mpsc::Sender<Result<ExecOutput, Status>>;
+
+/// What an exec has beyond an attach.
+pub struct Command {
+    pub namespace: String,
+    pub quota: Quota,
+    pub has_terminal: bool,
+}
 
 /// Runs until the process has ended and all it said was handed over, until the caller has gone, or, where the session ends
 /// with its input, until the caller has ended that.
 pub fn stream(
-    mut session: Session,
+    session: Session,
     inputs: Streaming<ExecInput>,
+    command: Option<Command>,
 ) -> impl Stream<Item = Result<ExecOutput, Status>> + Send {
-    let stdin = session.stdin.take();
+    let (sink, outputs) = mpsc::channel(1);
+    tokio::spawn(serve(session, inputs, command, sink));
+    ReceiverStream::new(outputs)
+}
+
+async fn serve(mut session: Session, inputs: Streaming<ExecInput>, command: Option<Command>, sink: Sink) {
+    let (mut stdin, resizer) = (session.stdin.take(), session.resizer());
     let (closed, closing) = oneshot::channel();
-    let input = AbortOnDropHandle::new(tokio::spawn(feed(inputs, stdin, session.resizer(), closed)));
+    // To close the input of a terminal would hang it up.
+    let has_terminal = command.as_ref().is_some_and(|command| command.has_terminal);
+    let feeding = async {
+        feed(inputs, &mut stdin, resizer, closed).await;
+        stdin.take_if(|_| !has_terminal);
+        let _ = sink.send(Ok(ExecOutput { output: None })).await;
+        pending().await
+    };
+    tokio::select! {
+        () = relay(&mut session, closing, &sink) => return,
+        () = feeding => {}
+        () = sink.closed() => {}
+    }
+    stdin.take_if(|_| !has_terminal);
+    let Some(Command { namespace, quota, .. }) = command else { return };
+    let Ok(_permit) = quota.take(&namespace, Kind::Detached) else {
+        return tracing::warn!(namespace, "too many commands have outlived their clients, so one is killed");
+    };
+    while session.output.recv().await.is_some() {}
+    // Nobody is left to tell how it ended.
+    let _ = session.wait().await;
+}
+
+/// Returns when the session is over. A caller that has gone is noticed by [`serve`].
+async fn relay(session: &mut Session, closing: oneshot::Receiver<()>, sink: &Sink) {
     let ends_with_input = session.ends_with_input;
-    let mut over = Box::pin(async move {
+    let over = async move {
         if !ends_with_input || closing.await.is_err() {
-            std::future::pending::<()>().await;
+            pending::<()>().await;
         }
         tokio::time::sleep(LAST_WORDS).await;
-    });
-    stream! {
-        // Dropped with the stream: a caller that has gone types nothing more.
-        let _input = input;
-        loop {
-            let output = tokio::select! {
-                output = session.output.recv() => output,
-                () = &mut over => {
-                    yield Ok(ExecOutput { output: Some(exec_output::Output::ExitCode(0)) });
-                    return;
-                }
-            };
-            let Some(output) = output else { break };
+    };
+    let running = async {
+        while let Some(output) = session.output.recv().await {
             let output = match output {
                 Output::Stdout(data) => exec_output::Output::Stdout(data),
                 Output::Stderr(data) => exec_output::Output::Stderr(data),
             };
-            yield Ok(ExecOutput { output: Some(output) });
+            let _ = sink.send(Ok(ExecOutput { output: Some(output) })).await;
         }
-        match session.wait().await {
-            Ok(code) => yield Ok(ExecOutput { output: Some(exec_output::Output::ExitCode(code)) }),
-            Err(error) => yield Err(Status::internal(error.to_string())),
-        }
-    }
+        session.wait().await.map_err(|error| Status::internal(error.to_string()))
+    };
+    let code = tokio::select! {
+        code = running => code,
+        () = over => Ok(0),
+    };
+    let _ = sink.send(code.map(|code| ExecOutput { output: Some(exec_output::Output::ExitCode(code)) })).await;
 }
 
 /// In the caller's order: what is typed after a resize meets the new size.
 async fn feed(
     mut inputs: Streaming<ExecInput>,
-    mut stdin: Option<Stdin>,
+    stdin: &mut Option<Stdin>,
     resizer: Resizer,
     closed: oneshot::Sender<()>,
 ) {
@@ -69,14 +103,14 @@ async fn feed(
     while let Ok(Some(message)) = inputs.message().await {
         match message.input {
             Some(exec_input::Input::Stdin(data)) => {
-                let Some(pipe) = &mut stdin else { continue };
+                let Some(pipe) = stdin else { continue };
                 let written = async {
                     pipe.write_all(&data).await?;
                     pipe.flush().await
                 };
                 if written.await.is_err() {
                     // The process has closed its input; what comes later has nowhere to go.
-                    stdin = None;
+                    *stdin = None;
                 }
             }
             Some(exec_input::Input::Resize(size)) => {
@@ -87,7 +121,7 @@ async fn feed(
                 }
             }
             Some(exec_input::Input::StdinClosed(true)) => {
-                stdin = None;
+                *stdin = None;
                 // Nobody listens to it where the session goes on.
                 let _ = closed.take().map(|closed| closed.send(()));
             }

@@ -1,10 +1,11 @@
-//! Port-forward: connections of the caller, made from within the pod's network namespace.
+//! Port-forward: connections of the caller, made from within the pod's network namespace. They go to its loopback, unless the
+//! API server names the pod's addresses, as it does for webhooks and proxies.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream as BlockingStream};
-use std::path::{Path, PathBuf};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream as BlockingStream};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,20 +26,37 @@ const PIECES: usize = 4;
 const PIECE: usize = 32 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+
+#[derive(Clone)]
+struct Target {
+    netns: Option<PathBuf>,
+    /// Tried in this order; the loopback if there are none.
+    addresses: Vec<IpAddr>,
+    port: u16,
+}
+
 type Sink = mpsc::Sender<Result<PortForwardOutput, Status>>;
 
 /// Runs until the caller's side of the stream ends.
 pub fn stream(
     sandbox: Sandbox,
+    addresses: Vec<IpAddr>,
     quota: Quota,
     inputs: Streaming<PortForwardInput>,
 ) -> impl Stream<Item = Result<PortForwardOutput, Status>> + Send {
     let (sink, outputs) = mpsc::channel(PIECES);
-    tokio::spawn(serve(sandbox, quota, inputs, sink));
+    tokio::spawn(serve(sandbox, addresses, quota, inputs, sink));
     ReceiverStream::new(outputs)
 }
 
-async fn serve(sandbox: Sandbox, quota: Quota, mut inputs: Streaming<PortForwardInput>, sink: Sink) {
+async fn serve(
+    sandbox: Sandbox,
+    addresses: Vec<IpAddr>,
+    quota: Quota,
+    mut inputs: Streaming<PortForwardInput>,
+    sink: Sink,
+) {
     let mut connections: HashMap<u32, mpsc::Sender<Bytes>> = HashMap::new();
     while let Ok(Some(message)) = inputs.message().await {
         let number = message.connection;
@@ -59,12 +77,13 @@ async fn serve(sandbox: Sandbox, quota: Quota, mut inputs: Streaming<PortForward
                 };
                 let (data, pieces) = mpsc::channel(PIECES);
                 connections.insert(number, data);
-                let (netns, sink) = (sandbox.netns.clone(), sink.clone());
+                let target = Target { netns: sandbox.netns.clone(), addresses: addresses.clone(), port };
+                let sink = sink.clone();
                 tokio::spawn(async move {
                     let _permit = permit;
                     // A pod may keep its end open for ever after the caller has gone.
                     tokio::select! {
-                        () = forward(netns, number, port, pieces, sink.clone()) => {}
+                        () = forward(target, number, pieces, sink.clone()) => {}
                         () = sink.closed() => {}
                     }
                 });
@@ -88,11 +107,13 @@ async fn say(sink: &Sink, connection: u32, output: port_forward_output::Output) 
     let _ = sink.send(Ok(PortForwardOutput { connection, output: Some(output) })).await;
 }
 
-async fn forward(netns: Option<PathBuf>, number: u32, port: u16, mut pieces: mpsc::Receiver<Bytes>, sink: Sink) {
-    let stream = match connect(netns, port).await {
+async fn forward(target: Target, number: u32, mut pieces: mpsc::Receiver<Bytes>, sink: Sink) {
+    let stream = match connect(target.clone()).await {
         Ok(stream) => stream,
         Err(error) => {
-            let text = format!("failed to connect to localhost:{port} inside namespace: {error}");
+            let (host, port) =
+                (target.addresses.first().map_or("localhost".to_owned(), IpAddr::to_string), target.port);
+            let text = format!("failed to connect to {host}:{port} inside namespace: {error}");
             return say(&sink, number, port_forward_output::Output::Error(text)).await;
         }
     };
@@ -128,24 +149,23 @@ async fn forward(netns: Option<PathBuf>, number: u32, port: u16, mut pieces: mps
     }
 }
 
-async fn connect(netns: Option<PathBuf>, port: u16) -> io::Result<TcpStream> {
+async fn connect(target: Target) -> io::Result<TcpStream> {
     // A thread of its own: it changes its network namespace and must never be given other work.
     let (done, connected) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().name("port-forward".to_owned()).spawn(move || {
         // The caller may have stopped waiting.
-        let _ = done.send(connect_within(netns.as_deref(), port));
+        let _ = done.send(connect_within(&target));
     })?;
     let stream = connected.await.map_err(io::Error::other)??;
     stream.set_nonblocking(true)?;
     TcpStream::from_std(stream)
 }
 
-fn connect_within(netns: Option<&Path>, port: u16) -> io::Result<BlockingStream> {
-    if let Some(netns) = netns {
+fn connect_within(target: &Target) -> io::Result<BlockingStream> {
+    if let Some(netns) = &target.netns {
         setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     }
-    let four = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let six = SocketAddr::from((Ipv6Addr::LOCALHOST, port));
-    BlockingStream::connect_timeout(&four, TIMEOUT)
-        .or_else(|error| BlockingStream::connect_timeout(&six, TIMEOUT).map_err(|_| error))
+    let addresses = if target.addresses.is_empty() { &LOOPBACK[..] } else { &target.addresses };
+    let connect = |address: &IpAddr| BlockingStream::connect_timeout(&SocketAddr::new(*address, target.port), TIMEOUT);
+    connect(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|next| connect(next).ok()).ok_or(error))
 }

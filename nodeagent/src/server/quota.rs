@@ -20,6 +20,8 @@ pub enum Kind {
     Log,
     FollowedLog,
     Session,
+    /// A command whose client has gone.
+    Detached,
     PortForward,
     ForwardedConnection,
 }
@@ -30,6 +32,7 @@ impl Kind {
             Kind::Log => "log requests",
             Kind::FollowedLog => "followed logs",
             Kind::Session => "exec and attach sessions",
+            Kind::Detached => "commands without a client",
             Kind::PortForward => "port-forward sessions",
             Kind::ForwardedConnection => "forwarded connections",
         }

@@ -99,7 +99,8 @@ impl Node for NodeService {
             stderr: start.stderr && !start.tty,
         };
         let session = self.context.runtime.exec(spec).await.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(Box::pin(permit.attach(exec::stream(session, inputs)))))
+        let command = exec::Command { namespace: start.namespace, quota: self.quota.clone(), has_terminal: start.tty };
+        Ok(Response::new(Box::pin(permit.attach(exec::stream(session, inputs, Some(command))))))
     }
 
     async fn attach(&self, request: Request<Streaming<ExecInput>>) -> Result<Response<Self::AttachStream>, Status> {
@@ -109,13 +110,16 @@ impl Node for NodeService {
         let permit = self.quota.take(&container.pod.namespace, Kind::Session)?;
         let session = self.context.runtime.attach(&container.id, start.stdin).await;
         let session = session.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(Box::pin(permit.attach(exec::stream(session, inputs)))))
+        Ok(Response::new(Box::pin(permit.attach(exec::stream(session, inputs, None)))))
     }
 
     async fn port_forward(
         &self,
         request: Request<Streaming<PortForwardInput>>,
     ) -> Result<Response<Self::PortForwardStream>, Status> {
+        let addresses = request.metadata().get_all(keelson_wire::POD_ADDRESS).iter();
+        let addresses: Option<Vec<_>> = addresses.map(|address| address.to_str().ok()?.parse().ok()).collect();
+        let addresses = addresses.ok_or_else(|| Status::invalid_argument("the pod's address is no IP address"))?;
         let mut inputs = request.into_inner();
         let start = match inputs.message().await?.and_then(|message| message.input) {
             Some(port_forward_input::Input::Start(start)) => start,
@@ -131,7 +135,7 @@ impl Node for NodeService {
                 Status::failed_precondition(format!("pod {} has no running sandbox", spec::long_name(&pod)))
             })?;
         let permit = self.quota.take(&sandbox.pod.namespace, Kind::PortForward)?;
-        Ok(Response::new(Box::pin(permit.attach(port_forward::stream(sandbox, self.quota.clone(), inputs)))))
+        Ok(Response::new(Box::pin(permit.attach(port_forward::stream(sandbox, addresses, self.quota.clone(), inputs)))))
     }
 }
 

@@ -10,6 +10,7 @@ pub mod choice;
 pub mod configuration;
 mod delegate;
 pub mod descriptors;
+mod dial;
 mod eager;
 mod file_stream;
 pub mod health;
@@ -35,7 +36,7 @@ pub use socket_store::SocketStore;
 pub use task::{spawn, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
 #[doc(hidden)]
-pub use {backoff::Backoff, token_bucket::TokenBucket};
+pub use {backoff::Backoff, dial::dial, token_bucket::TokenBucket};
 
 /// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

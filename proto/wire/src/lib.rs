@@ -23,6 +23,10 @@ pub mod node {
     tonic::include_proto!("keelson.node.v1");
 }
 
+/// Metadata of a call of PortForward, once for each address of the pod: connections go there, and not to its loopback.
+#[doc(hidden)]
+pub const POD_ADDRESS: &str = "keelson-pod-address";
+
 /// etcd's v3 API, which raftstore serves.
 pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");

@@ -1,6 +1,7 @@
 //! One request to an extender, and its response.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -13,9 +14,10 @@ use keelson_process::identity::{TlsMaterial, Trust};
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::net::TcpStream;
 
 const LARGEST: usize = 64 << 20;
+/// As Go's dialers wait.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An extender's `tlsConfig`.
 #[derive(Clone, Default, Deserialize)]
@@ -66,7 +68,7 @@ pub(super) async fn post(url: &str, tls: &Tls, enable_https: bool, body: &Value)
         .header(header::HOST, uri.authority().map_or(host, http::uri::Authority::as_str))
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(body.to_string())))?;
-    let stream = TcpStream::connect((host, port)).await?;
+    let stream = keelson_process::dial(&format!("{}:{port}", uri.host().unwrap_or(host)), CONNECT_TIMEOUT).await?;
     if !is_secure {
         return exchange(TokioIo::new(stream), request).await;
     }

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 
 use super::connector::Connector;
+use super::pods::PodNetwork;
 use crate::cluster::Cluster;
 
 /// Clients that are kept. One that goes is made again when it is needed.
@@ -61,6 +62,8 @@ impl Client {
 pub struct Reach {
     /// The one used last stands last.
     clients: Mutex<Vec<Kept>>,
+    /// None: pods are reached only through their agents.
+    pub(super) pod_network: Option<PodNetwork>,
 }
 
 struct Kept {
@@ -72,6 +75,11 @@ struct Kept {
 }
 
 impl Reach {
+    #[doc(hidden)]
+    pub fn new(pod_network: Option<PodNetwork>) -> Reach {
+        Reach { clients: Mutex::default(), pod_network }
+    }
+
     /// `own` is what this process shows of itself, if anything.
     ///
     /// # Errors

@@ -14,12 +14,11 @@ use keelson_process::identity::Identity;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower::Service;
 
 use super::destination::Destination;
-use super::tunnel::Tunnel;
+use super::pods;
 use crate::cluster::{Cluster, Requests};
 
 /// As Go's dialers wait, whose clients are tuned for it.
@@ -72,12 +71,11 @@ impl Connector {
             Destination::Pod { namespace, name, port } => {
                 let cluster = self.cluster.as_ref().and_then(Weak::upgrade);
                 let cluster = cluster.ok_or_else(|| io::Error::other("the server is stopping"))?;
-                Ok(Stream(Box::new(Tunnel::open(&Cluster(cluster), &namespace, &name, port).await?)))
+                Ok(Stream(Box::new(pods::connect(&Cluster(cluster), &namespace, &name, port).await?)))
             }
-            Destination::Host { host, port } => {
-                let stream = TcpStream::connect((host, port)).await?;
-                stream.set_nodelay(true)?;
-                Ok(Stream(Box::new(stream)))
+            Destination::Host { .. } => {
+                let authority = uri.authority().map_or("", http::uri::Authority::as_str);
+                Ok(Stream(Box::new(keelson_process::dial(authority, TIMEOUT).await?)))
             }
         }
     }

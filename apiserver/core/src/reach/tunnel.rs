@@ -1,6 +1,7 @@
-//! A byte stream to a pod's port, carried by its node's agent as a port-forward of one connection.
+//! A byte stream to a port at a pod's address, carried by its node's agent as a port-forward of one connection.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -9,6 +10,7 @@ use futures::Stream;
 use keelson_wire::node::port_forward_input::{Input, Open};
 use keelson_wire::node::port_forward_output::Output;
 use keelson_wire::node::{PortForwardInput, PortForwardOutput, PortForwardStart};
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,21 +36,21 @@ pub struct Tunnel {
 
 impl Tunnel {
     /// Comes back when the agent has taken the request. Whether the port responds is seen with the first read.
-    pub async fn open(cluster: &Cluster, namespace: &str, name: &str, port: u16) -> io::Result<Tunnel> {
-        let found = cluster.find("", "pods", namespace, name).await.map_err(io::Error::other)?;
-        let entry = found.ok_or_else(|| io::Error::other(format!("pods {name:?} not found")))?;
-        let pod = entry.value().map_err(io::Error::other)?;
-        let mut agent = agent(cluster, node_name(&pod).map_err(io::Error::other)?).await.map_err(io::Error::other)?;
-        let start = PortForwardStart {
-            namespace: namespace.to_owned(),
-            pod: name.to_owned(),
-            pod_uid: pod.sub("metadata").text("uid").to_owned(),
-        };
+    pub async fn open(cluster: &Cluster, pod: &Value, addresses: &[IpAddr], port: u16) -> io::Result<Tunnel> {
+        let mut agent = agent(cluster, node_name(pod).map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+        let [namespace, pod, pod_uid] =
+            ["namespace", "name", "uid"].map(|key| pod.sub("metadata").text(key).to_owned());
+        let start = PortForwardStart { namespace, pod, pod_uid };
         let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
         for input in [Input::Start(start), Input::Open(Open { port: port.into() })] {
             to_agent.try_send(message(input)).expect("there is room for two");
         }
-        let outputs = agent.port_forward(ReceiverStream::new(inputs)).await;
+        let mut request = tonic::Request::new(ReceiverStream::new(inputs));
+        for address in addresses {
+            let address = address.to_string().parse().map_err(io::Error::other)?;
+            request.metadata_mut().append(keelson_wire::POD_ADDRESS, address);
+        }
+        let outputs = agent.port_forward(request).await;
         let outputs = outputs.map_err(|status| io::Error::other(status.message().to_owned()))?.into_inner();
         Ok(Tunnel { to_agent: PollSender::new(to_agent), outputs, rest: Bytes::new(), ended: false })
     }

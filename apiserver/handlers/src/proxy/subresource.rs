@@ -1,7 +1,5 @@
 //! The `proxy` subresource of Services, pods and nodes: `…/services/https:web:443/proxy/a/path`.
 
-use std::net::IpAddr;
-
 use actix_web::{HttpRequest, HttpResponse, http::header, web::Payload};
 use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
@@ -11,7 +9,7 @@ use serde_json::Value;
 use super::forward::{Target, forward};
 use crate::cluster::Cluster;
 use crate::fields::Fields;
-use crate::reach::{Access, Client, Destination};
+use crate::reach::{Access, Client, Destination, is_proxyable};
 use crate::registry::Connect;
 use crate::request::Request;
 use crate::streams;
@@ -103,7 +101,8 @@ impl Connect for OfNode {
             port => port.parse().map_err(|_| invalid())?,
         };
         if port != agent {
-            if !is_proxyable(host) {
+            // A name may stand for anything.
+            if !host.parse().is_ok_and(is_proxyable) {
                 return Err(StatusError::bad_request("address not allowed"));
             }
             let destination = Destination::Host { host: host.to_owned(), port };
@@ -112,18 +111,6 @@ impl Connect for OfNode {
         let client = crate::reach::own::agent_client(cluster, asked.name, host).map_err(StatusError::internal)?;
         let destination = Destination::Host { host: host.to_owned(), port };
         pass_with(client, cluster, &request, &http, payload, destination).await
-    }
-}
-
-/// Nobody is led to this machine's own ports, or to a link-local address.
-fn is_proxyable(host: &str) -> bool {
-    match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-        Ok(IpAddr::V4(ip)) => !(ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_unspecified()),
-        Ok(IpAddr::V6(ip)) => {
-            !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_multicast() || ip.is_unspecified())
-        }
-        // A name may stand for anything.
-        Err(_) => false,
     }
 }
 

@@ -7,7 +7,8 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::PIECE;
 
-pub const LONGEST_MESSAGE: u64 = 1 << 20;
+/// As containerd's streaming server takes them.
+const LONGEST_MESSAGE: u64 = 32 << 20;
 const LONGEST_CONTROL: u64 = 125;
 
 const CONTINUATION: u8 = 0;

@@ -1,10 +1,12 @@
 //! pods/exec and pods/attach: a remote command session over a WebSocket or SPDY.
 
+use std::time::Duration;
+
 use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::stream::LocalBoxStream;
-use futures::{StreamExt, TryStreamExt};
+use futures::stream::{self, LocalBoxStream};
+use futures::{StreamExt, TryStreamExt, future};
 use keelson_objects::status::StatusError;
 use keelson_wire::node::exec_input::Input;
 use keelson_wire::node::exec_output::Output;
@@ -25,6 +27,8 @@ use crate::fields::Fields;
 use crate::reach::agents;
 use crate::registry::Connect;
 use crate::request::Request;
+
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub struct Exec;
 pub struct Attach;
@@ -136,16 +140,14 @@ async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Cli
         return;
     }
     // the agent may begin its response with the first output, which may need input first
-    let outputs = futures::stream::once(async move {
+    let outputs = stream::once(async move {
         let inputs = ReceiverStream::new(inputs);
         let response = if is_attach { agent.attach(inputs).await } else { agent.exec(inputs).await };
         response.map(tonic::Response::into_inner)
     });
     let outputs = outputs.try_flatten().boxed_local();
-    // tells the client that the session stands
-    if client.send(session::framed(session::STDOUT, &[])).await.is_err() {
-        return;
-    }
+    // tells the client that the session stands; one that has gone already may have left input
+    let _ = client.send(session::framed(session::STDOUT, &[])).await;
     if let Err(status) = carry(to_agent, outputs, &mut client, is_attach).await {
         let what = if is_attach { "attaching to container" } else { "executing command in container" };
         tracing::debug!(%container, %status, "remote command session failed");
@@ -156,7 +158,7 @@ async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Cli
     client.link.close(None).await;
 }
 
-/// `Err` when the agent broke off; a client that goes ends the session quietly, and with it the agent's stream.
+/// `Err` when the agent broke off; a client that goes ends the session quietly, once its input has arrived.
 async fn carry(
     to_agent: mpsc::Sender<ExecInput>,
     mut outputs: LocalBoxStream<'static, Result<ExecOutput, tonic::Status>>,
@@ -180,8 +182,9 @@ async fn carry(
                 };
                 if let Some(message) = message
                     && client.send(message).await.is_err()
+                    && !is_last
                 {
-                    return Ok(());
+                    break;
                 }
                 if is_last {
                     return Ok(());
@@ -195,8 +198,37 @@ async fn carry(
             },
             message = client.link.input.next(), if pending.is_none() => match message {
                 Some(message) => pending = client.dialect.input(&message).map(|input| ExecInput { input: Some(input) }),
-                None => return Ok(()),
+                None => break,
             },
         }
+    }
+    // what has not arrived by then goes to a process that does not read
+    let _ = tokio::time::timeout(DELIVERY_TIMEOUT, deliver(pending, to_agent, outputs, client)).await;
+    Ok(())
+}
+
+/// Passes on what a client sent before it went. To end the call sooner would discard what the agent has not read yet.
+async fn deliver(
+    pending: Option<ExecInput>,
+    to_agent: mpsc::Sender<ExecInput>,
+    mut outputs: LocalBoxStream<'static, Result<ExecOutput, tonic::Status>>,
+    Client { link, dialect }: &mut Client,
+) {
+    let sending = async move {
+        let rest = link.input.by_ref().filter_map(|message| future::ready(dialect.input(&message)));
+        let mut rest = stream::iter(pending).chain(rest.map(|input| ExecInput { input: Some(input) }));
+        while let Some(input) = rest.next().await
+            && to_agent.send(input).await.is_ok()
+        {}
+        drop(to_agent);
+        future::pending().await
+    };
+    // The agent confirms the end of the input by an output without content.
+    let confirmed = async {
+        while let Some(Ok(ExecOutput { output: Some(Output::Stdout(_) | Output::Stderr(_)) })) = outputs.next().await {}
+    };
+    tokio::select! {
+        () = sending => {}
+        () = confirmed => {}
     }
 }

@@ -11,11 +11,12 @@ use futures::stream::{self, LocalBoxStream, StreamExt};
 use keelson_objects::status::StatusError;
 
 use super::link::{Gone, Link, Output};
-use super::messages::{Content, Error, LONGEST_MESSAGE, Message, Reader};
+use super::messages::{Content, Error, Message, Reader};
 
 const PROTOCOL: HeaderName = HeaderName::from_static("sec-websocket-protocol");
 /// A token takes the place of a subprotocol where a client, such as a browser, can set no headers; it is in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
+const LONGEST_HELD_FRAME: usize = 1 << 20;
 /// What a closing frame has room for (RFC 6455, section 5.5).
 const LONGEST_REASON: usize = 123;
 
@@ -78,7 +79,7 @@ fn upgrade(
     if !protocol.is_empty() {
         response.headers_mut().insert(PROTOCOL, HeaderValue::from_str(protocol).map_err(StatusError::internal)?);
     }
-    Ok((response, session, messages.max_frame_size(LONGEST_MESSAGE as usize)))
+    Ok((response, session, messages.max_frame_size(LONGEST_HELD_FRAME)))
 }
 
 /// Takes over the connection. actix-ws only writes to it.
@@ -96,7 +97,8 @@ pub(super) fn link(
             match reader.next() {
                 Ok(None) => reader.push(&payload.next().await?.ok()?),
                 Ok(Some(Message::Data(data))) => return Some((data, (session, payload, reader))),
-                Ok(Some(Message::Ping(data))) => session.pong(&data).await.ok()?,
+                // A client that has gone may have sent more before it went.
+                Ok(Some(Message::Ping(data))) => drop(session.pong(&data).await),
                 Ok(Some(Message::Close)) => return None,
                 Err(error) => {
                     let code = if error == Error::TooLong { CloseCode::Size } else { CloseCode::Protocol };

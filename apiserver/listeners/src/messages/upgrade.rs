@@ -49,7 +49,9 @@ impl Upgrade {
         let writing = async {
             while let Some(Ok(piece)) = output.next().await {
                 if writer.write_all(&piece).await.is_err() || writer.flush().await.is_err() {
-                    return;
+                    // What the client sent before it went is still to be read.
+                    drop(output);
+                    return std::future::pending().await;
                 }
             }
         };
@@ -79,5 +81,16 @@ mod tests {
         };
         let ((), heard, pieces) = tokio::join!(upgrade.carry(ours, "early".into()), client, pieces.collect::<Vec<_>>());
         assert_eq!((&heard, &pieces.concat()[..]), (b"hello", &b"early and late"[..]));
+    }
+
+    #[tokio::test]
+    async fn input_is_read_to_its_end_after_a_write_has_failed() {
+        let ((ours, mut theirs), (input, pieces)) = (tokio::io::duplex(8 * READ), input());
+        theirs.write_all(&[7; 8 * READ]).await.expect("room");
+        drop(theirs);
+        let output = futures::stream::iter([Ok(Bytes::from("too late"))]);
+        let upgrade = Upgrade { input, output: Body::Chunks(output.boxed_local(), None) };
+        let ((), pieces) = tokio::join!(upgrade.carry(ours, Bytes::new()), pieces.collect::<Vec<_>>());
+        assert_eq!(pieces.concat().len(), 8 * READ);
     }
 }

@@ -5,7 +5,8 @@ use keelson_formats::family::Family;
 use super::flags::Flags;
 use super::process::api_address;
 use super::{Facts, ProcessSpec, Stage, metrics_ports};
-use crate::cluster::{Cluster, Layout, Part, Ranges};
+use crate::cluster::{Cluster, Layout, Network, Part, Ranges};
+use crate::machine::network;
 
 pub fn store(cluster: &Cluster, layout: &Layout, index: u8) -> ProcessSpec {
     let name = &cluster.member_names()[usize::from(index)];
@@ -89,11 +90,21 @@ pub fn apiserver(cluster: &Cluster, layout: &Layout, facts: &Facts) -> ProcessSp
         .set("relay-metrics", metrics_ports::relays(cluster))
         .optional("service-node-port-range", cluster.networking.node_ports.as_ref())
         .optional("cluster-dns", cluster.networking.has(Part::Dns).then(|| cluster.dns_address()))
+        .optional("pod-network", pod_network(cluster))
         .path("history-dir", layout.state().join("history"))
         .traces("apiserver");
     let flags = flags.optional("virtual-ip", cluster.virtual_ip.filter(|_| !cluster.is_trial));
     let flags = if cluster.writes_audit_log { flags.path("audit-log-path", layout.log("audit")) } else { flags };
     flags.process(cluster, "apiserver", Stage::Api)
+}
+
+/// The routes to pods are in the namespace of a node.
+fn pod_network(cluster: &Cluster) -> Option<String> {
+    let node = cluster.node_names().into_iter().next().filter(|_| !cluster.is_trial)?;
+    Some(match cluster.network {
+        Network::Host => "host".to_owned(),
+        Network::Namespaces => network::namespace_file(&cluster.namespace(&node)).display().to_string(),
+    })
 }
 
 /// A client of the API server whose own port is for this machine alone.

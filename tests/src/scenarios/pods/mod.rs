@@ -2,6 +2,7 @@
 
 mod basics;
 mod confinement;
+mod connections;
 mod devices;
 mod drivers;
 mod endings;
@@ -32,6 +33,7 @@ pub fn scenarios() -> Vec<Scenario<World>> {
     all.extend(images::SCENARIOS);
     all.extend(confinement::SCENARIOS);
     all.extend(running::SCENARIOS);
+    all.extend(connections::SCENARIOS);
     all.extend(monitoring::SCENARIOS);
     all.extend(habits::SCENARIOS);
     all.extend(drivers::SCENARIOS);

@@ -16,11 +16,10 @@ use crate::scenarios::pods::phase;
 type Socket = WebSocket<StreamOwned<ClientConnection, TcpStream>>;
 
 const CHANNELS: &str = "v4.channel.k8s.io";
-const MESSAGE: usize = 1 << 20;
+const MESSAGE: usize = 32 << 20;
 
-pub const LIMITS: [Limit; 6] = [
-    Limit { name: "streams: bytes of a WebSocket message", amount: MESSAGE, error: Some("1 MiB"), send: message },
-    Limit { name: "streams: bytes of a SPDY frame", amount: MESSAGE, error: Some("too long"), send: spdy_frame },
+pub const LIMITS: [Limit; 5] = [
+    Limit { name: "streams: bytes of a WebSocket message", amount: MESSAGE, error: Some("32 MiB"), send: message },
     Limit { name: "streams: unread logs", amount: 256, error: Some("256 followed logs"), send: unread_logs },
     Limit { name: "streams: exec sessions", amount: 256, error: Some("256 exec and attach"), send: sessions },
     Limit {
@@ -75,16 +74,6 @@ fn message(tenant: &Tenant, bytes: usize) -> Result<Rejection> {
     // The server does not wait for the end of what is too large, and has said so.
     let _ = socket.send(Message::binary(vec![0; bytes]));
     Ok(unless(&(bytes - 1).to_string(), next(&mut socket)?))
-}
-
-/// A frame of data for no stream, within a WebSocket as kubectl sends it, and then a ping.
-fn spdy_frame(tenant: &Tenant, bytes: usize) -> Result<Rejection> {
-    const PING: &[u8] = b"\x80\x03\0\x06\0\0\0\x04ping";
-    run(tenant, "busybox", json!(["sleep", "1d"]))?;
-    let mut socket = open(tenant, "portforward", "SPDY/3.1+portforward.k8s.io")?;
-    let frames = [&[0, 0, 0, 1], &(bytes as u32).to_be_bytes(), &vec![0; bytes][..], PING].concat();
-    let _ = frames.chunks(32 << 10).try_for_each(|piece| socket.send(Message::binary(piece.to_vec())));
-    Ok(Some(next(&mut socket)?).filter(|said| !said.ends_with("ping")))
 }
 
 /// Each log is larger than all buffers on its way, and they are full when the agent reads no more.

@@ -59,7 +59,9 @@ impl Reading {
             Frame::Open { stream, headers, .. } => self.opened(stream, &headers),
             Frame::Ping { id } => frame::pong(id),
         };
-        mpsc::Sender::send(&self.connection.frames, response).await.ok().map(|()| Vec::new())
+        // A client that has gone may have sent more before it went.
+        let _ = mpsc::Sender::send(&self.connection.frames, response).await;
+        Some(Vec::new())
     }
 
     fn opened(&mut self, stream: u32, headers: &[(String, String)]) -> Bytes {

@@ -6,9 +6,7 @@ use super::{Error, PIECE, headers};
 
 const VERSION: u16 = 3;
 const HEAD: usize = 8;
-/// The longest frame that is taken. Clients write what one read gave them, some tens of kilobytes.
-const LONGEST: usize = 1024 * 1024;
-/// It has to be held whole.
+/// It has to be held whole. A frame of data is passed on in pieces, and may be as long as its head can say.
 const LONGEST_CONTROL: usize = 64 * 1024;
 const FIN: u8 = 1;
 
@@ -53,7 +51,7 @@ impl Reader {
         while self.buffer.len() >= HEAD {
             let length = u32::from_be_bytes([0, self.buffer[5], self.buffer[6], self.buffer[7]]) as usize;
             let is_data = self.buffer[0] >> 7 == 0;
-            if length > if is_data { LONGEST } else { LONGEST_CONTROL } {
+            if !is_data && length > LONGEST_CONTROL {
                 return Err(Error::TooLong(length));
             }
             if is_data && length > PIECE && self.buffer.len() >= HEAD + PIECE {
@@ -196,6 +194,7 @@ mod tests {
 
     #[test]
     fn a_long_frame_of_data_is_passed_on_as_it_comes() {
+        const LONGEST: usize = 0xff_ffff;
         let content = Vec::from_iter((0..LONGEST).map(|index| (index % 251) as u8));
         let (mut reader, mut got, mut ends) = (Reader::new(), Vec::new(), Vec::new());
         for piece in data(3, &content, true).chunks(10_000) {
@@ -216,7 +215,7 @@ mod tests {
             reader.push(bytes);
             reader.next()
         };
-        assert_eq!(read(&[0, 0, 0, 1, 0, 0xff, 0xff, 0xff]), Err(Error::TooLong(0xff_ffff)));
+        assert_eq!(read(&[0x80, 3, 0, 1, 0, 0xff, 0xff, 0xff]), Err(Error::TooLong(0xff_ffff)));
         assert_eq!(read(&[0x80, 9, 0, 6, 0, 0, 0, 0]), Err(Error::Version(9)));
         assert_eq!(read(&control(PING, 0, &[0])), Err(Error::TooShort("PING")));
         assert_eq!(read(&[0, 0, 0]), Ok(None));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keelson_formats::text;
+use keelson_process::dial;
 use keelson_process::identity::verifier::{self, Presented};
 use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs;
@@ -14,9 +15,10 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore, SignatureScheme};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 use super::host::Host;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the host's files. Blocks.
 pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
@@ -112,9 +114,9 @@ fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(),
 pub async fn is_spoken_at(address: &str) -> bool {
     let probe = async {
         if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-            return TcpStream::connect(format!("{address}:443")).await.map(|_| true);
+            return dial(&format!("{address}:443"), PROBE_TIMEOUT).await.map(|_| true);
         }
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = dial(address, PROBE_TIMEOUT).await?;
         stream
             .write_all(format!("GET /v2/ HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
             .await?;
@@ -123,7 +125,7 @@ pub async fn is_spoken_at(address: &str) -> bool {
         let _ = stream.take("HTTP/1.1 400".len() as u64).read_to_end(&mut response).await;
         Ok(!response.starts_with(b"HTTP/") || response.ends_with(b" 400"))
     };
-    matches!(tokio::time::timeout(Duration::from_secs(5), probe).await, Ok(Ok(true)))
+    matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use keelson_claims::reservations::is_host;
 use keelson_formats::host::without_brackets;
 use keelson_process::BoxError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::network::gateway::acme::record::Txt;
 
@@ -44,7 +43,7 @@ pub fn new_query(name: Name, kind: RecordType) -> Message {
 
 pub async fn exchange(server: &str, request: &[u8]) -> Result<Vec<u8>, BoxError> {
     let exchange = async {
-        let mut stream = TcpStream::connect(server).await?;
+        let mut stream = keelson_process::dial(server, TIMEOUT).await?;
         stream.write_all(&[&u16::try_from(request.len())?.to_be_bytes(), request].concat()).await?;
         let mut response = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut response).await?;
