@@ -209,6 +209,7 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
         critical_grace: options.shutdown_grace_period_critical_pods,
         changed: changed.clone(),
     };
+    let pods_with_tokens = directory.clone();
     let pods_here = directory.clone();
     let devices = context.devices.start(&process, Arc::new(move || pods_here.all()));
     devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
@@ -225,6 +226,15 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
         async { forwarding.await.map_err(part("the way through firewalls")) },
         async { collection.await.map_err(part("the removal of images")) },
         async { drivers.await.map_err(part("the registration of CSI drivers")) },
+        async {
+            let pods = &pods_with_tokens;
+            let wake = |uid: String| async move { pods.send(&uid, crate::pods::message::Message::Wake).await };
+            tokio::select! {
+                () = supervised!("clock", context.tokens.follow_clock(wake)) => {}
+                () = shutdown.begun() => {}
+            }
+            Ok(())
+        },
         async {
             supervised!("node-shutdown", warden.run()).await;
             Ok(())

@@ -2,10 +2,16 @@
 //!
 //! A token is bound to its pod (TokenRequest API): it dies with it. It is renewed when 80 % of its life is over, and
 //! after a day at the latest, as upstream does it.
+//!
+//! A token that was issued under a wrong clock is invalid once that is corrected. So all are renewed when this machine's clock
+//! is set, and every minute while the API server's differs from it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest as Request, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
@@ -18,6 +24,9 @@ use crate::spec;
 use crate::time::later;
 
 const LONGEST_USE: SignedDuration = SignedDuration::from_hours(24);
+/// By which the API server lets clocks differ when it validates a token.
+const LEEWAY: SignedDuration = SignedDuration::from_secs(60);
+const CLOCK_CHECK: Duration = Duration::from_secs(4);
 
 /// The tokens of all pods of the node. Cheap to clone.
 #[derive(Clone)]
@@ -31,6 +40,32 @@ pub struct Tokens {
 struct Issued {
     token: String,
     renew_at: Timestamp,
+    asked: Clocks,
+}
+
+impl Issued {
+    fn due(&self, now: Clocks) -> Timestamp {
+        if now.was_set_since(self.asked) { Timestamp::UNIX_EPOCH } else { self.renew_at }
+    }
+}
+
+/// One moment by the clock that can be set, and by the one that cannot.
+#[derive(Clone, Copy, Debug)]
+struct Clocks {
+    wall: Timestamp,
+    monotonic: Instant,
+}
+
+impl Clocks {
+    fn now() -> Clocks {
+        Clocks { wall: Timestamp::now(), monotonic: Instant::now() }
+    }
+
+    /// Also true after the machine was suspended.
+    fn was_set_since(self, earlier: Clocks) -> bool {
+        let passed = self.monotonic.saturating_duration_since(earlier.monotonic).as_secs_f64();
+        (self.wall.duration_since(earlier.wall).as_secs_f64() - passed).abs() > LEEWAY.as_secs_f64()
+    }
 }
 
 impl Tokens {
@@ -42,14 +77,32 @@ impl Tokens {
     pub async fn get(&self, pod: &Pod, request: &TokenRequest) -> Result<String, ConfigError> {
         let known = self.issued.lock().get(spec::uid(pod)).and_then(|tokens| tokens.get(request)).cloned();
         match known {
-            Some(known) if known.renew_at > Timestamp::now() => Ok(known.token),
+            Some(known) if known.due(Clocks::now()) > Timestamp::now() => Ok(known.token),
             _ => self.ask(pod, request).await,
         }
     }
 
     /// When the first of the pod's tokens is due for renewal.
     pub fn renew_at(&self, pod_uid: &str) -> Option<Timestamp> {
-        self.issued.lock().get(pod_uid)?.values().map(|issued| issued.renew_at).min()
+        let now = Clocks::now();
+        self.issued.lock().get(pod_uid)?.values().map(|issued| issued.due(now)).min()
+    }
+
+    /// Calls `wake` with the uid of each pod that has tokens, when the clock was set: their timers do not notice. Never returns.
+    pub(crate) async fn follow_clock<Woken: Future<Output = ()>>(&self, wake: impl Fn(String) -> Woken) {
+        let mut before = Clocks::now();
+        loop {
+            keelson_process::next_poll(CLOCK_CHECK).await;
+            let now = Clocks::now();
+            if now.was_set_since(before) {
+                tracing::info!("the clock was set, so the tokens of pods are renewed");
+                let uids: Vec<String> = self.issued.lock().keys().cloned().collect();
+                for uid in uids {
+                    wake(uid).await;
+                }
+                before = now;
+            }
+        }
     }
 
     /// The pod is gone.
@@ -58,8 +111,10 @@ impl Tokens {
     }
 
     async fn ask(&self, pod: &Pod, request: &TokenRequest) -> Result<String, ConfigError> {
+        let asked = Clocks::now();
         let (token, expires) = self.issue(pod, request).await?;
-        let issued = Issued { token: token.clone(), renew_at: renewal(Timestamp::now(), expires) };
+        let issued =
+            Issued { token: token.clone(), renew_at: renewal(Timestamp::now(), issued_at(&token), expires), asked };
         self.issued.lock().entry(spec::uid(pod).to_owned()).or_default().insert(request.clone(), issued);
         Ok(token)
     }
@@ -95,9 +150,19 @@ impl Tokens {
     }
 }
 
-fn renewal(issued: Timestamp, expires: Timestamp) -> Timestamp {
-    let life = expires.duration_since(issued);
-    later(issued, (life * 4 / 5).min(LONGEST_USE))
+/// By the API server's clock: the claim `iat`.
+fn issued_at(token: &str) -> Option<Timestamp> {
+    let claims: serde_json::Value =
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()?;
+    Timestamp::from_second(claims["iat"].as_i64()?).ok()
+}
+
+/// `received` is by this machine's clock, and the others are by the API server's.
+fn renewal(received: Timestamp, issued: Option<Timestamp>, expires: Timestamp) -> Timestamp {
+    if issued.is_some_and(|issued| issued.duration_since(received).abs() > LEEWAY) {
+        return later(received, LEEWAY);
+    }
+    later(received, (expires.duration_since(received) * 4 / 5).min(LONGEST_USE))
 }
 
 #[cfg(test)]
@@ -109,7 +174,27 @@ mod tests {
         let issued = Timestamp::UNIX_EPOCH;
         for (life, want) in [(3600, 2880), (3607, 2885), (365 * 86400, 86400)] {
             let expires = later(issued, SignedDuration::from_secs(life));
-            assert_eq!(renewal(issued, expires).as_second(), want, "a life of {life} s");
+            assert_eq!(renewal(issued, Some(issued), expires).as_second(), want, "a life of {life} s");
+        }
+    }
+
+    #[test]
+    fn a_token_of_a_server_with_another_clock_is_kept_for_a_minute() {
+        for ahead in [-86400, 86400] {
+            let token = format!("e30.{}.x", URL_SAFE_NO_PAD.encode(format!(r#"{{"iat":{ahead}}}"#)));
+            let expires = later(Timestamp::UNIX_EPOCH, SignedDuration::from_secs(ahead + 3600));
+            assert_eq!(renewal(Timestamp::UNIX_EPOCH, issued_at(&token), expires).as_second(), 60);
+        }
+    }
+
+    #[test]
+    fn a_token_is_due_once_the_clock_was_set_either_way() {
+        let asked = Clocks::now();
+        let after = |seconds| later(asked.wall, SignedDuration::from_secs(seconds));
+        let issued = Issued { token: String::new(), renew_at: after(2880), asked };
+        for (by_the_wall, is_due) in [(600, false), (630, false), (1200, true), (0, true), (-86400, true)] {
+            let now = Clocks { wall: after(by_the_wall), monotonic: asked.monotonic + Duration::from_secs(600) };
+            assert_eq!(issued.due(now) <= now.wall, is_due, "{by_the_wall}");
         }
     }
 }
