@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use crate::context::Context;
+use crate::options::Part;
 
 const ANNOTATION: &str = "keelson.dev/metrics-ports";
 const DNS: &str = "kube-dns";
@@ -30,8 +31,10 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Runs until the process stops.
 pub(crate) async fn run(context: Context) {
     let (ports, mut open) = (&context.options.metrics_ports, Vec::new());
-    let wanted = [("kube-proxy", ports.metrics_port), (DNS, ports.dns_metrics_port)];
-    for (service, port) in wanted.into_iter().filter(|(_, port)| *port != 0) {
+    let wanted = [(Part::Services, "kube-proxy", ports.metrics_port), (Part::Dns, DNS, ports.dns_metrics_port)];
+    // What replaces a part has its own endpoints in that Service, and may need the port.
+    let wanted = wanted.into_iter().filter(|(part, _, port)| *port != 0 && !context.options.disable.contains(part));
+    for (_, service, port) in wanted {
         match TcpListener::bind((context.node_ip, port)).await {
             Ok(listener) => {
                 open.push((listener, port, Page { context: &context, service, permitted: Mutex::default() }))

@@ -67,6 +67,11 @@ fn story(world: &mut World) -> Result<()> {
         if output.stdout.contains("hello") { Ok(()) } else { Err(output.stdout.into()) }
     })?;
 
+    eventually("only the parts that are on have endpoints", || {
+        let slices = kubectl.run("get endpointslices --namespace=kube-system --output=name")?;
+        if slices.contains("kube-proxy-") && !slices.contains("kube-dns-9153") { Ok(()) } else { Err(slices.into()) }
+    })?;
+
     let specs = fs::read(root.join("specs"))?;
     let specs = serde_json::Deserializer::from_slice(&specs).into_iter().collect::<serde_json::Result<Vec<Value>>>()?;
     let [sandbox, container] = [&specs[0]["annotations"], &specs[1]["annotations"]];
