@@ -42,11 +42,11 @@ services:
     command: [server]
     ports: ["127.0.0.1:${KEELSON_PORT_3:-26443}:6443"]
     volumes: ["join:/join", "server-3-state:/var/lib/keelson", "server-3-configuration:/etc/keelson"]
-  # Each has volumes of its own without a name.
+  # Each takes a directory of the volume, and with it a name: worker-1, worker-2 and so on.
   worker:
     <<: *machine
     command: [worker]
-    volumes: ["join:/join:ro"]
+    volumes: ["join:/join:ro", "workers:/workers"]
     deploy: {replicas: 2}
 
 # Servers find each other by address, so theirs stay when the containers are made anew.
@@ -57,6 +57,7 @@ networks:
 
 volumes:
   join:
+  workers:
   server-1-state:
   server-1-configuration:
   server-2-state:

@@ -115,6 +115,13 @@ fn story(project: &Project) -> Result<()> {
     }
     println!("Of {} acknowledged writes none was lost.", writers.none_is_lost(|words| kubectl.run(words))?);
 
+    project.shell("compose down; compose up --detach")?;
+    until(5, " Ready ", || status(first))?;
+    let names = kubectl.run("get nodes --output=jsonpath={.items[*].metadata.name}")?;
+    assert_eq!(names.trim(), "server-1 server-2 server-3 worker-1 worker-2");
+    project.shell(&format!("docker cp -L /bin/busybox {first}:/usr/local/bin"))?;
+    pods_run()?;
+
     project.shell("compose up --detach --no-recreate --scale worker=3")?;
     until(6, " Ready ", || status(first))?;
     project.shell("compose down --volumes")?;
