@@ -156,6 +156,23 @@ fn manifests(world: &World) -> Result<()> {
         }
     })?;
     assert_eq!(kubectl.get("configmap new")?["data"], json!({ "a": "b" }));
+
+    // As the supervisor of another server would. The Node of that name has to exist.
+    kubectl.feed("create --filename=-", r#"{"apiVersion":"v1","kind":"Node","metadata":{"name":"other"}}"#)?;
+    let apply = "apply --server-side --force-conflicts --field-manager=keelson-manifests-other --filename=-";
+    kubectl.feed(apply, &map("earlier").replace("a: b", "a: c"))?;
+    fs::write(directory.join("b.yaml"), "")?;
+    eventually("status names the manifest that disagrees", || {
+        match run(program("keelson")?, &["status", "--root", &root], None)? {
+            output if output.stderr.contains("on other gives ConfigMap earlier another .data.a") => Ok(()),
+            other => Err(format!("{other:?}").into()),
+        }
+    })?;
+    assert_eq!(kubectl.get("configmap earlier")?["data"], json!({ "a": "c" }));
+    fs::write(directory.join("a.yaml"), map("earlier") + &map("new"))?;
+    kubectl.run("wait configmap/earlier --for=jsonpath={.data.a}=b --timeout=60s")?;
+    kubectl.run("delete node other")?;
+
     ["a.yaml", "b.yaml"].iter().try_for_each(|file| fs::remove_file(directory.join(file)))?;
     kubectl.run("wait configmap/new --for=delete --timeout=60s")?;
     assert_eq!(kubectl.get("configmap earlier")?["data"], json!({ "a": "b" }), "what was there before stays");

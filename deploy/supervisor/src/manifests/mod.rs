@@ -2,15 +2,18 @@
 //!
 //! Deleting is cautious. Nothing is deleted while any manifest has an error, nor an object that existed before its manifest, nor
 //! one that another server's directory still has.
+//!
+//! Where the manifests of two servers disagree, the file that was written last wins, and the other server reports it. So a change
+//! can be made on one server after the other.
 
 mod documents;
 mod rest;
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use keelson_cli::Result;
+use keelson_cli::{Error, Result};
 use keelson_process::Backoff;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -32,6 +35,9 @@ struct State {
     /// URL paths of the objects that were applied, or were about to be.
     objects: BTreeSet<String>,
     errors: Vec<String>,
+    /// By URL path, the stamp that the object's file had when it was last applied.
+    #[serde(default)]
+    applied: BTreeMap<String, Option<String>>,
 }
 
 impl State {
@@ -82,6 +88,9 @@ pub async fn keep(layout: &Layout) {
 /// Returns whether everything went well.
 async fn sync(layout: &Layout) -> Result<bool> {
     let mut state = State::load(layout);
+    // Before the files are read, so that an edit in between counts as new at the next round.
+    let stamps: BTreeMap<_, _> =
+        documents::paths(layout).into_iter().map(|file| (file.clone(), files::stamp(&file))).collect();
     let (objects, mut errors) = documents::read(layout);
     if objects.is_empty() && errors.is_empty() && state.objects.is_empty() && state.errors.is_empty() {
         return Ok(true);
@@ -91,10 +100,18 @@ async fn sync(layout: &Layout) -> Result<bool> {
         return Ok(true);
     }
     let mut rest = Rest::connect(layout, &cluster, format!("{MANAGER}{}", cluster.node_names()[0])).await?;
-    let mut wanted = Vec::new();
+    let mut wanted: Vec<(String, String, Value)> = Vec::new();
     for (origin, object) in objects {
         match rest.path_of(&object).await {
-            Ok(path) => wanted.push((origin, path, object)),
+            Ok(path) => {
+                // Each would undo the other at every round.
+                for (earlier, _, other) in wanted.extract_if(.., |(_, known, _)| *known == path) {
+                    if other != object {
+                        errors.push(format!("{earlier}: not applied, since {origin} has {} too", described(&object)));
+                    }
+                }
+                wanted.push((origin, path, object));
+            }
             Err(error) => errors.push(format!("{origin}: {error}")),
         }
     }
@@ -105,8 +122,12 @@ async fn sync(layout: &Layout) -> Result<bool> {
     state.save(layout)?;
     let mut uids = Vec::new();
     for (origin, path, object) in wanted {
-        match apply(&rest, &path, object).await {
-            Ok(applied) => uids.push(applied["metadata"]["uid"].clone()),
+        let stamp = origin.rsplit_once(':').and_then(|(file, _line)| stamps.get(Path::new(file)).cloned()?);
+        match apply(&rest, &path, object, state.applied.get(&path) != Some(&stamp)).await {
+            Ok(applied) => {
+                uids.push(applied["metadata"]["uid"].clone());
+                state.applied.insert(path, stamp);
+            }
             Err(error) => errors.push(format!("{origin}: {error}")),
         }
     }
@@ -121,6 +142,7 @@ async fn sync(layout: &Layout) -> Result<bool> {
         .filter(|error| !state.errors.contains(error))
         .for_each(|error| tracing::warn!(error, "a manifest is not applied"));
     state.errors = errors;
+    state.applied.retain(|path, _| state.objects.contains(path));
     state.save(layout).map(|()| state.errors.is_empty())
 }
 
@@ -128,13 +150,49 @@ fn was_created(object: &Value) -> bool {
     object["metadata"]["annotations"][CREATED] == "true"
 }
 
-async fn apply(rest: &Rest, path: &str, mut object: Value) -> Result<Value> {
+fn described(object: &Value) -> String {
+    let [kind, name] = [&object["kind"], &object["metadata"]["name"]].map(|text| text.as_str().unwrap_or_default());
+    format!("{kind} {name}")
+}
+
+/// It overwrites changes by hand, and those of another server's manifest only if its own file `is_new`.
+async fn apply(rest: &Rest, path: &str, mut object: Value, is_new: bool) -> Result<Value> {
     let annotations = &mut object["metadata"]["annotations"];
     if rest.get(path).await?.is_none_or(|live| was_created(&live)) && (annotations.is_null() || annotations.is_object())
     {
         annotations[CREATED] = "true".into();
     }
+    if !is_new {
+        let causes = match rest.apply_without_force(path, &object).await? {
+            Ok(applied) => return Ok(applied),
+            Err(causes) => causes,
+        };
+        for (server, fields) in fields_by_server(&causes) {
+            // One that was removed from the cluster has no say any more.
+            if rest.get(&format!("/api/v1/nodes/{server}")).await?.is_some() {
+                let (object, fields) = (described(&object), fields.join(", "));
+                return Err(Error::new(format!(
+                    "not applied: a newer manifest on {server} gives {object} another {fields}"
+                ))
+                .hint("make the two files agree, or touch this one to let it win"));
+            }
+        }
+    }
     rest.apply(path, &object).await
+}
+
+/// From the causes of a conflict, whose messages are like `conflict with "MANAGER"`. Only a few fields of each are named.
+fn fields_by_server(causes: &[Value]) -> BTreeMap<&str, Vec<&str>> {
+    const NAMED: usize = 5;
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for cause in causes {
+        let server = cause["message"].as_str().and_then(|message| message.split('"').nth(1)?.strip_prefix(MANAGER));
+        if let Some(fields) = server.map(|server| all.entry(server).or_default()).filter(|fields| fields.len() < NAMED)
+        {
+            fields.extend(cause["field"].as_str());
+        }
+    }
+    all
 }
 
 /// `applied` has the UIDs of what the manifests have now: one object has a path for each version of its API.

@@ -33,23 +33,26 @@ impl Rest {
         rest.get("/readyz").await.map(|_| rest)
     }
 
-    /// None for 404.
-    async fn call(&self, method: Method, path: &str, query: &str, body: Option<&Value>) -> Result<Option<Value>> {
-        let failed = |error: &dyn std::fmt::Display| Error::new(format!("{method} {path}: {error}"));
+    async fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        query: &str,
+        body: Option<&Value>,
+    ) -> Result<(StatusCode, Value)> {
+        let failed = |error| Error::new(format!("{method} {path}: {error}"));
         let mut request = self.client.request(method.clone(), format!("{}{path}{query}", self.server));
         if let Some(body) = body {
             let media_type = if method == Method::PATCH { "application/apply-patch+yaml" } else { "application/json" };
             request = request.header("content-type", media_type).body(body.to_string());
         }
-        let response = request.send().await.map_err(|error| failed(&error))?;
-        let status = response.status();
-        let body: Value =
-            serde_json::from_slice(&response.bytes().await.map_err(|error| failed(&error))?).unwrap_or_default();
-        match status {
-            StatusCode::NOT_FOUND if method != Method::PATCH => Ok(None),
-            _ if status.is_success() => Ok(Some(body)),
-            _ => Err(failed(&body["message"].as_str().unwrap_or(status.as_str()))),
-        }
+        let response = request.send().await.map_err(failed)?;
+        Ok((response.status(), serde_json::from_slice(&response.bytes().await.map_err(failed)?).unwrap_or_default()))
+    }
+
+    /// None for 404.
+    async fn call(&self, method: Method, path: &str, query: &str, body: Option<&Value>) -> Result<Option<Value>> {
+        outcome(&method, path, self.send(&method, path, query, body).await?)
     }
 
     pub async fn get(&self, path: &str) -> Result<Option<Value>> {
@@ -59,6 +62,17 @@ impl Rest {
     pub async fn apply(&self, path: &str, object: &Value) -> Result<Value> {
         let query = format!("?fieldManager={}&force=true&fieldValidation=Strict", self.manager);
         self.call(Method::PATCH, path, &query, Some(object)).await.map(Option::unwrap_or_default)
+    }
+
+    /// Changes nothing if other managers have given fields other values. Then it gives the causes of that conflict.
+    pub async fn apply_without_force(&self, path: &str, object: &Value) -> Result<Result<Value, Vec<Value>>> {
+        let query = format!("?fieldManager={}&fieldValidation=Strict", self.manager);
+        match self.send(&Method::PATCH, path, &query, Some(object)).await? {
+            (StatusCode::CONFLICT, status) => {
+                Ok(Err(status["details"]["causes"].as_array().cloned().unwrap_or_default()))
+            }
+            response => Ok(Ok(outcome(&Method::PATCH, path, response)?.unwrap_or_default())),
+        }
     }
 
     pub async fn delete(&self, path: &str, uid: &Value) -> Result<()> {
@@ -86,6 +100,14 @@ impl Rest {
         let [plural, name] =
             [&resource["name"], &object["metadata"]["name"]].map(|text| segment(text.as_str().unwrap_or_default()));
         Ok(format!("{base}{scope}/{plural}/{name}"))
+    }
+}
+
+fn outcome(method: &Method, path: &str, (status, body): (StatusCode, Value)) -> Result<Option<Value>> {
+    match status {
+        StatusCode::NOT_FOUND if method != Method::PATCH => Ok(None),
+        _ if status.is_success() => Ok(Some(body)),
+        _ => Err(Error::new(format!("{method} {path}: {}", body["message"].as_str().unwrap_or(status.as_str())))),
     }
 }
 
