@@ -33,6 +33,7 @@ pub fn isolate(draft: &Layout, real: &Cluster, slot: u8, encryption: Option<Path
     let is_kubeconfig = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "kubeconfig");
     removed.extend(files::entries(&draft.configuration()).into_iter().filter(is_kubeconfig));
     removed.extend([draft.config_file(), draft.config_file().with_added_extension("d"), draft.backup_schedule()]);
+    removed.push(draft.config_file_as_yml());
     removed.extend(["servers.json", "members"].map(|name| draft.configuration().join(name)));
     removed.iter().try_for_each(|path| files::remove(path))?;
     incarnation::forget(draft)?;

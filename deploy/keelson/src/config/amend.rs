@@ -8,6 +8,7 @@ use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
 
 use super::file::Config;
+use super::spelling;
 
 /// The keys whose settings differ between the two.
 fn outdated(before: &Cluster, now: &Cluster) -> Vec<&'static str> {
@@ -38,6 +39,7 @@ pub fn drop_outdated_keys(layout: &Layout, before: &Cluster, now: &Cluster) -> R
         }
         for path in paths {
             let (mut content, copy) = (files::yaml(path)?, path.with_added_extension("before"));
+            spelling::restore(&mut content, &files::text(path)?);
             let mut dropped = keys.clone();
             dropped.retain(|key| content.as_object_mut().and_then(|all| all.remove(*key)).is_some());
             let mode = path.metadata().map_err(|error| Error::file("read", path, error))?.permissions().mode() & 0o777;
@@ -60,13 +62,14 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let further = layout.config_file().with_added_extension("d").join("a.json");
-        let main = "\u{feff}# mine\r\nnode-ip: 192.0.2.1\r\nvirtual-ip: 192.0.2.9\r\n";
+        let main = "\u{feff}# mine\r\nnode-ip: 192.0.2.1\r\nvirtual-ip: 192.0.2.9\r\ntls-san: 1.10\r\n";
         files::write(&layout.config_file(), main.as_bytes(), 0o600)?;
         files::write(&further, br#"{"node-ip": ["192.0.2.1"]}"#, 0o600)?;
         let before = Cluster::new(0, Network::Host, 1, 1, root.path().to_owned());
         drop_outdated_keys(&layout, &before, &Cluster { address: Some([192, 0, 2, 2].into()), ..before.clone() })?;
-        let left: Vec<String> = Config::load(&layout, None, None)?.entries.into_iter().map(|entry| entry.key).collect();
-        assert_eq!(left, ["virtual-ip"]);
+        let left: Vec<String> =
+            Config::load(&layout, None, None)?.entries.into_iter().map(|entry| entry.text()).collect();
+        assert_eq!(left, ["1.10", "192.0.2.9"]);
         assert!(files::text(&layout.config_file().with_added_extension("before"))?.contains("# mine"));
         Ok(())
     }

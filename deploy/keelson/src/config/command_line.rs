@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
-use keelson_cli::Result;
+use keelson_cli::{Result, output};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::processes::supervisor::STORED_SETTINGS;
 
 use super::file::{Config, Entry, FLAGS};
+use super::spelling;
 use crate::upgrade;
 
 pub fn with_configured_flags(command: Command, mut arguments: Vec<OsString>) -> Result<Vec<OsString>> {
@@ -28,6 +29,7 @@ pub fn with_configured_flags(command: Command, mut arguments: Vec<OsString>) -> 
     }
     let file = given.get_one::<PathBuf>("config").map(PathBuf::as_path);
     let config = Config::load(&layout, file, Cluster::load(&layout)?.as_ref())?;
+    config.warnings(&layout).iter().for_each(|warning| output::warn(format_args!("{warning}")));
     let subcommand = command.find_subcommand(name).expect("it was just parsed");
     for entry in config.entries.iter().filter(|entry| FLAGS.contains(&entry.key.as_str()) || entry.key == "token") {
         arguments.extend(argument(subcommand, given, entry)?.map(OsString::from));
@@ -49,7 +51,7 @@ fn argument(command: &Command, given: &ArgMatches, entry: &Entry) -> Result<Opti
     if given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine) || entry.items().is_empty() {
         return Ok(None);
     }
-    let argument = match (flag.get_action().takes_values(), entry.value.as_bool()) {
+    let argument = match (flag.get_action().takes_values(), spelling::boolean(&entry.value)) {
         (false, Some(false)) => return Ok(None),
         (false, Some(true)) => format!("--{key}"),
         (false, None) => return Err(entry.error(format!("{key} is true or false"))),

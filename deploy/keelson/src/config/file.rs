@@ -8,6 +8,7 @@ use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::files;
 use serde_json::Value;
 
+use super::spelling;
 use crate::host::arguments::text;
 
 /// Keys that are flags of `up` or `join`.
@@ -40,6 +41,8 @@ const MAPPINGS: [&str; 4] = ["node-labels", "proxy", "registry-mirrors", "runtim
 const OTHERS: [&str; 3] = ["insecure-registries", "node-taints", "token"];
 const PROXY: [&str; 3] = ["http", "https", "no-proxy"];
 const RUNTIME: [&str; 5] = ["binary", "config", "pod-annotations", "runsc-flags", "shim"];
+const MISNAMED: [&str; 8] =
+    ["config", "config.d", "config.json", "config.yaml", "config.yml", "config.yml.d", "keelson.yaml", "keelson.yml"];
 
 #[derive(Debug)]
 pub struct Entry {
@@ -98,8 +101,8 @@ impl Config {
             return Err(Error::new(format!("there is no configuration file {}", file.display()))
                 .hint(format!("name another one, or return to the default: --config {}", default.display())));
         }
-        let main = named.clone().unwrap_or(default);
-        let mut paths = files::entries(&main.with_added_extension("d"));
+        let main = named.clone().unwrap_or_else(|| layout.main_config_file());
+        let mut paths = files::entries(&named.as_ref().unwrap_or(&default).with_added_extension("d"));
         paths.retain(|path| manifests::is_yaml(path));
         let mut config = Self { named, entries: Vec::new() };
         for path in [main].into_iter().filter(|main| main.exists()).chain(paths) {
@@ -108,15 +111,38 @@ impl Config {
         Ok(config)
     }
 
+    /// For each file that was probably meant to be read, and is not.
+    pub fn warnings(&self, layout: &Layout) -> Vec<String> {
+        let (main, further) = (layout.main_config_file(), layout.config_file().with_added_extension("d"));
+        let is_misnamed = |path: &PathBuf| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+            MISNAMED.contains(&name.trim_end_matches(".txt")) && *path != main && *path != further
+        };
+        let misnamed = files::entries(&layout.configuration()).into_iter().filter(is_misnamed);
+        let warning = |path: PathBuf| {
+            format!("Warning: {} is not read. Move its settings to {}.", path.display(), main.display())
+        };
+        misnamed.filter(|_| self.named.is_none()).map(warning).collect()
+    }
+
     /// An entry replaces an earlier one of the same key, and `null` removes it.
     pub(super) fn add(&mut self, file: &Path, source: &str) -> Result<()> {
         let source = source.trim_start_matches('\u{feff}');
         let parsed = keelson_objects::schema::parse_yaml(source.as_bytes(), &Default::default());
-        let parsed = parsed.map_err(|error| Error::tried(format!("read {}", file.display()), error))?;
+        let parsed = parsed.map_err(|error| {
+            let error = Error::tried(format!("read {}", file.display()), error);
+            // It comes with text that is copied from a web page, and looks like any space.
+            match source.lines().position(|line| line.contains('\u{a0}')) {
+                Some(index) => error.hint(format!("line {} has a no-break space; type a plain one", index + 1)),
+                None => error,
+            }
+        })?;
         if let Some(key) = parsed.duplicates.first() {
             return Err(Error::new(format!("{} has the key {key} twice", file.display())).hint("merge the two"));
         }
-        let mapping = match parsed.value {
+        let mut document = parsed.value;
+        spelling::restore(&mut document, source);
+        let mapping = match document {
             Value::Null => return Ok(()),
             Value::Object(mapping) => mapping,
             _ => return Err(Error::new(format!("{} is not a mapping of keys to values", file.display()))),
@@ -124,8 +150,13 @@ impl Config {
         for (key, value) in mapping {
             let line = line_of(source, &key, None);
             let whole = Entry { key, name: String::new(), value, file: file.to_owned(), line };
-            for entry in split(whole, source)? {
-                self.entries.retain(|old| old.key != entry.key || old.name != entry.name);
+            for mut entry in split(whole, source)? {
+                let replaced =
+                    self.entries.extract_if(.., |old| old.key == entry.key && old.name == entry.name).count();
+                // Labels such as those of roles have no value.
+                if entry.key == "node-labels" && replaced == 0 && spelling::is_blank(source, &entry.key, &entry.name) {
+                    entry.value = "".into();
+                }
                 self.entries.extend(Some(entry).filter(|entry| !entry.value.is_null()));
             }
         }
@@ -158,7 +189,9 @@ fn split(whole: Entry, source: &str) -> Result<Vec<Entry>> {
                     file: whole.file.clone(),
                     line,
                 };
-                if key == "proxy" && !PROXY.contains(&name.as_str()) {
+                if is_converted(name, source) {
+                    Err(entry.error(format!("YAML reads a key of {key} as {name}")).hint("put it in quotes"))
+                } else if key == "proxy" && !PROXY.contains(&name.as_str()) {
                     Err(unknown(&entry, name, &PROXY))
                 } else if key == "runtimes"
                     && let Some(fields) = value.as_object()
@@ -173,6 +206,15 @@ fn split(whole: Entry, source: &str) -> Result<Vec<Entry>> {
         }
         (_, true) => Err(whole.error(format!("{key} takes a mapping: indented lines of the form `name: value`"))),
     }
+}
+
+/// Whether a key was typed otherwise than it has been read, as `on` or `1.10` is.
+fn is_converted(name: &str, source: &str) -> bool {
+    let is_typed = source.match_indices(name).any(|(start, _)| {
+        let is_whole = !source[..start].ends_with(|before: char| before.is_alphanumeric() || before == '.');
+        is_whole && source[start + name.len()..].trim_start_matches(['"', '\'', ' ']).starts_with(':')
+    });
+    serde_json::from_str::<Value>(name).is_ok() && !is_typed
 }
 
 /// The nearest known key is found as that of a mistyped flag is.
@@ -222,6 +264,35 @@ mod tests {
     }
 
     #[test]
+    fn values_stay_as_they_were_typed() -> Result<()> {
+        let mut config = Config::default();
+        let source = "node-name: 007\ntls-san: [1e3, x]\nnode-labels: {a: 1.10, b: no, c: 0x1F, d: , e: ~, '1.10': 1_0}\n\
+            nodeagent: {system-reserved: {cpu: 0.50}}\nruntimes: {r: {pod-annotations: [2.0]}}";
+        config.add(Path::new("f"), source)?;
+        let all: Vec<String> = config.entries.iter().map(|it| format!("{}:{}", it.name, it.text())).collect();
+        assert_eq!(
+            all.join(" "),
+            ":007 :1e3,x a:1.10 b:no c:0x1F d: 1.10:1_0 system-reserved:cpu=0.50 r:pod-annotations=2.0"
+        );
+        config.add(Path::new("g"), "node-labels:\n  a:\n")?;
+        assert!(config.entries.iter().all(|entry| entry.name != "a"));
+        Ok(())
+    }
+
+    #[test]
+    fn config_yml_is_read_or_named() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        for (name, text, warnings) in [("config.yml", "nodes: 2", 0), ("config.yaml", "nodes: 3", 1)] {
+            files::write(&layout.configuration().join(name), text.as_bytes(), 0o600)?;
+            let config = Config::load(&layout, None, None)?;
+            assert_eq!(format!("nodes: {}", config.entries[0].text()), text);
+            assert_eq!(config.warnings(&layout).iter().filter(|it| it.contains("config.yml is not")).count(), warnings);
+        }
+        Ok(())
+    }
+
+    #[test]
     fn a_mistake_is_named_with_its_line() {
         for (source, expected) in [
             ("nodes: 1\nclustr-cidr: x\n", "f:2: unknown key clustr-cidr (did you mean cluster-cidr?)"),
@@ -230,6 +301,9 @@ mod tests {
             ("zzz: 1", "f:1: unknown key zzz (use one of"),
             ("apiserver: [--v=2]", "f:1: apiserver takes a mapping"),
             ("nodes: 1\nnodes: 2", "twice"),
+            ("node-labels:\n  on: call", "YAML reads a key of node-labels as true (put it in quotes)"),
+            ("node-labels: {1.10: a}", "as 1.1 "),
+            ("nodes:\u{a0}1\nmembers: 1", "line 1 has a no-break space"),
             ("- a", "not a mapping"),
         ] {
             let error = Config::default().add(Path::new("f"), source).expect_err(source).to_string();

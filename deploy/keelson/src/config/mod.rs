@@ -9,6 +9,7 @@ mod file;
 pub mod node_metadata;
 mod settings;
 mod show;
+mod spelling;
 
 pub use amend::drop_outdated_keys;
 pub use command_line::with_configured_flags;

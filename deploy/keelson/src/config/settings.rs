@@ -13,7 +13,7 @@ use keelson_supervisor::{files, machine};
 use sha2::{Digest, Sha256};
 
 use super::file::{COMPONENTS, Config, Entry};
-use super::node_metadata;
+use super::{node_metadata, spelling};
 
 const LARGEST_FILE: u64 = 4 << 20;
 
@@ -145,6 +145,31 @@ fn help(cluster: &Cluster, component: &str) -> String {
     machine::printed(&binary(&cluster.binaries, component), "--help")
 }
 
+/// What stands after a flag.
+#[derive(Debug, PartialEq)]
+enum Takes {
+    Nothing,
+    Boolean,
+    Text,
+}
+
+fn takes(help: &str, flag: &str) -> Takes {
+    let begins_a_flag = |line: &&str| line.trim_start().starts_with('-') && !line.starts_with("       ");
+    let is_this =
+        |line: &&str| begins_a_flag(line) && line.split([' ', '[', '=']).find(|it| it.starts_with("--")) == Some(flag);
+    let mut lines = help.lines().skip_while(|line| !is_this(line));
+    // One that is hidden from the help gets what YAML makes of the value.
+    let Some(first) = lines.next() else { return Takes::Boolean };
+    let mut all = [first].into_iter().chain(lines.take_while(|line| !begins_a_flag(line)));
+    if all.any(|line| line.contains("[possible values: true, false]")) {
+        Takes::Boolean
+    } else if first.contains('<') {
+        Takes::Text
+    } else {
+        Takes::Nothing
+    }
+}
+
 /// Sections of components that a worker does not run are left out: one file may serve many machines.
 fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
     let mut flags = Flags::new();
@@ -161,13 +186,12 @@ fn configured_flags(config: &Config, cluster: &Cluster) -> Flags {
     for component in COMPONENTS.into_iter().filter(runs_here) {
         for entry in config.of(component) {
             let flag = format!("--{}", entry.name.trim_start_matches('-'));
-            let is_switch = || {
-                help(cluster, component).lines().any(|line| line.trim_start().starts_with('-') && line.ends_with(&flag))
-            };
-            let flag = match entry.value.as_bool().filter(|_| is_switch()) {
-                Some(true) => flag,
-                Some(false) => continue,
-                None => with_absolute_path(
+            let boolean = spelling::boolean(&entry.value).map(|value| (value, takes(&help(cluster, component), &flag)));
+            let flag = match boolean {
+                Some((true, Takes::Nothing)) => flag,
+                Some((false, Takes::Nothing)) => continue,
+                Some((value, Takes::Boolean)) => format!("{flag}={value}"),
+                _ => with_absolute_path(
                     &format!("{flag}={}", entry.text()),
                     entry.file.parent().unwrap_or(Path::new("/")),
                 ),
@@ -319,6 +343,17 @@ mod tests {
             "localhost,127.0.0.0/8,10.244.0.0/16,10.96.0.0/16,.svc,.cluster.local,x.example"
         );
         Ok(())
+    }
+
+    #[test]
+    fn the_help_tells_where_yes_is_a_boolean() {
+        let help = "Options:\n  -q, --quiet\n          Less\n\n      --prefix <TEXT>\n          - for none\n\n      \
+            --auth[=<BOOL>]\n          Like\n          --prefix\n\n          [possible values: true, false]\n\n      \
+            --log <BOOL>  Lines [possible values: true, false]\n";
+        assert_eq!(
+            ["--quiet", "--prefix", "--auth", "--log", "--other"].map(|flag| takes(help, flag)),
+            [Takes::Nothing, Takes::Text, Takes::Boolean, Takes::Boolean, Takes::Boolean]
+        );
     }
 
     #[test]

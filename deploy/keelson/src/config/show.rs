@@ -8,6 +8,7 @@ use keelson_supervisor::cluster::{Cluster, Layout, Network, Networking, Part, Pe
 use keelson_supervisor::machine;
 
 use super::file::{COMPONENTS, Config, Entry};
+use super::spelling;
 
 /// Key, value in force, and the origin if the file does not say it.
 type Row = (String, String, &'static str);
@@ -16,6 +17,7 @@ pub fn show(layout: &Layout) -> Result<()> {
     machine::need_root()?;
     let cluster = Cluster::load(layout)?;
     let config = Config::load(layout, None, cluster.as_ref())?;
+    config.warnings(layout).iter().for_each(|warning| output::warn(format_args!("{warning}")));
     let rows = cluster.as_ref().map(in_force).unwrap_or_default();
     let mut pending: Vec<(String, String, &Entry)> = Vec::new();
     for entry in &config.entries {
@@ -25,7 +27,12 @@ pub fn show(layout: &Layout) -> Result<()> {
     let mut lines = vec![line("KEY", "VALUE", "FROM")];
     for (key, value, fallback) in &rows {
         // Paths were made absolute.
-        let is_it = |own: &str| own == value || value.ends_with(&format!("/{own}")) || is_first_of(key, own, value);
+        let is_it = |own: &str| {
+            own == value
+                || is_same_boolean(own, value)
+                || value.ends_with(&format!("/{own}"))
+                || is_first_of(key, own, value)
+        };
         let found =
             pending.iter().position(|(own_key, own, _)| own_key == key && is_it(own)).filter(|_| *fallback != "--flag");
         lines.push(line(key, value, &found.map_or((*fallback).to_owned(), |index| pending.remove(index).2.origin())));
@@ -46,6 +53,10 @@ pub fn show(layout: &Layout) -> Result<()> {
         lines.push(line(&key, &value, &format!("{} ({state})", entry.origin())));
     }
     output::lines(lines)
+}
+
+fn is_same_boolean(configured: &str, in_force: &str) -> bool {
+    spelling::boolean(&configured.into()).is_some_and(|it| in_force.parse() == Ok(it))
 }
 
 /// The second family's range may have come from another machine, and its address may have been found.

@@ -44,6 +44,17 @@ impl Layout {
         self.configuration().join("config.yaml")
     }
 
+    /// The same under the other usual name.
+    pub fn config_file_as_yml(&self) -> PathBuf {
+        self.config_file().with_extension("yml")
+    }
+
+    /// The one of the two that is read.
+    pub fn main_config_file(&self) -> PathBuf {
+        let other = self.config_file_as_yml();
+        if !self.config_file().exists() && other.exists() { other } else { self.config_file() }
+    }
+
     /// Where the files that flags name are kept under their digests, for the way back from an edit that does not work.
     pub fn last_good(&self) -> PathBuf {
         self.configuration().join("last-good")
