@@ -14,6 +14,7 @@ mod join;
 mod keys;
 mod node;
 mod remote;
+mod service;
 mod status;
 mod store;
 mod up;
@@ -82,7 +83,7 @@ enum Action {
     },
     /// Show the settings that are in force, and where each comes from
     Config(Root),
-    /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock and address ranges
+    /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock, address ranges and firewalls
     Doctor(Root),
     /// Evaluate this machine and its cluster against the CIS Kubernetes Benchmark
     Check(With<Root, check::Options>),
@@ -135,6 +136,9 @@ enum Action {
     /// What the systemd unit runs
     #[command(hide = true)]
     Boot(Root),
+    /// What the systemd unit runs when its main process has ended
+    #[command(hide = true)]
+    AfterStop(Root),
     /// Manage the Raft store: members, snapshots, maintenance and recovery
     Store {
         #[command(flatten)]
@@ -211,10 +215,8 @@ async fn act(action: Action) -> Result<()> {
             upgrade::turn(&layout, back).await?;
             up::up(&layout, up::Options::of_binaries(binaries)).await
         }
-        Action::Boot(location) => {
-            let layout = layout(location)?;
-            daemon::boot(&layout, upgrade::returned_to(&layout))
-        }
+        Action::Boot(location) => service::boot(&layout(location)?).await,
+        Action::AfterStop(location) => service::after_stop(&layout(location)?).await,
         Action::Completions { shell } => {
             let (mut command, mut text) = (Command::command(), Vec::new());
             clap_complete::generate(shell, &mut command, "keelson", &mut text);

@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::{World, in_cluster, life_cycle, names, readme, services};
-use crate::harness::{Collector, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, run};
+use super::{World, add_ons, in_cluster, life_cycle, names, readme, services};
+use crate::harness::{
+    Collector, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run,
+};
 
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("one-node-that-is-the-machine", one_node)];
 
@@ -39,6 +41,8 @@ fn story(world: &mut World) -> Result<()> {
     names::services(world)?;
     services::following(world)?;
     in_cluster::python(world)?;
+    add_ons::standard_paths(world)?;
+    host_changes(world)?;
     exported(world)?;
     life_cycle::down_and_up_again(world)?;
     life_cycle::purge(world)?;
@@ -92,6 +96,47 @@ fn configured(world: &World) -> Result<()> {
     let line = log.lines().next().unwrap_or_default();
     assert!(serde_json::from_str::<Value>(line).is_ok(), "{line}");
     Ok(())
+}
+
+/// What is done to the machine under a running node is put right, or named with what to type.
+fn host_changes(world: &World) -> Result<()> {
+    let shell = |script: &str| -> Result<String> {
+        let output = run("sh", &["-ec", script], None)?;
+        if output.succeeded() { Ok(output.stdout) } else { Err(format!("{script}: {}", output.stderr).into()) }
+    };
+    let root = world.cluster.root().display().to_string();
+    let says = |command: &str, text: &str, expected: bool| {
+        eventually(&format!("whether {command} says {text:?} is {expected}"), || {
+            let words: Vec<&str> = command.split(' ').chain(["--root", &root]).collect();
+            let output = run(program("keelson")?, &words, None)?;
+            let said = output.stdout + &output.stderr;
+            if said.contains(text) == expected { Ok(()) } else { Err(said.into()) }
+        })
+    };
+    let kubectl = world.namespace("host-changes")?;
+    eventually("a pod is created", || kubectl.run(&format!("run web --image={}", world.image("nginx:1")?)))?;
+    kubectl.run("wait --for=condition=Ready pod/web --timeout=120s")?;
+
+    shell(
+        "echo 0 >/proc/sys/net/ipv4/ip_forward
+        nft 'add table inet later; add chain inet later in { type filter hook input priority 0; }
+            add rule inet later in iif lo accept; add rule inet later in ct state established accept; add rule inet later in reject'",
+    )?;
+    eventually("the machine forwards again", || shell("grep 1 /proc/sys/net/ipv4/ip_forward"))?;
+    says("doctor", "PASS DNS from a pod", true)?;
+    says("doctor", "PASS API from a pod", true)?;
+    shell("nft insert rule inet later in udp dport 53 drop")?;
+    says("doctor", "WARN DNS from a pod", true)?;
+
+    shell(
+        "nft 'delete table inet later; add table inet firewalld; add chain inet firewalld c; add rule inet firewalld c accept'",
+    )?;
+    for command in ["status", "doctor", "why", "why --namespace=host-changes pod/web"] {
+        says(command, "--add-source=10.244.0.0/16", true)?;
+    }
+    shell("nft delete table inet firewalld")?;
+    says("why", "firewalld", false)?;
+    kubectl.run("delete pod web --wait=false").map(drop)
 }
 
 /// One trace reaches the OTLP collector from every process that had a hand in a deployment.

@@ -21,7 +21,7 @@ const PRIVATE: [(&str, &str); 13] = [
 
 /// Fields, variants, trait methods and texts that were released with such a word, and where they are used.
 const RELEASED: [(&str, &str); 13] = [
-    ("Door", "deploy/supervisor/src/machine/firewall.rs"),
+    ("Door", "deploy/supervisor/src/machine/firewall"),
     ("Door", "nodeagent/proxy/src/firewall.rs"),
     ("Door", "nodeagent/src/run.rs"),
     ("Door", "proto/nftables"),

@@ -91,6 +91,7 @@ pub fn between(
     let is_allowed = causes.is_empty();
     causes.extend(network::ports(inquiry, &service, std::slice::from_ref(port), first));
     causes.extend(name_resolution(inquiry, &source)?);
+    causes.extend([pod, first].into_iter().find_map(|pod| super::node::blocked_traffic(inquiry, pod)));
     let state = match is_allowed {
         true => format!(
             "is allowed to connect to {} on port {}: {}",

@@ -10,11 +10,15 @@ use super::inquiry::Inquiry;
 use crate::budgets::{self, Blocked, Budgets};
 use crate::fields::Fields;
 use crate::objects::{
-    PODS, Ref, condition, condition_if, count, counted, duration, has_ended, is_leaving, is_ready, listed,
+    NODES, PODS, Ref, condition, condition_if, count, counted, duration, has_ended, is_leaving, is_ready, listed,
+    node_of,
 };
 use crate::view::selector_of;
 
-const PRESSURES: [(&str, &str); 4] = [
+/// The condition by which a machine's supervisor says that a firewall or a sysctl is in the way of its pods.
+const TRAFFIC_BLOCKED: (&str, &str) = ("PodTrafficBlocked", "type that as root on the node's machine");
+const PRESSURES: [(&str, &str); 5] = [
+    TRAFFIC_BLOCKED,
     ("MemoryPressure", "give its pods memory limits, or add memory"),
     ("DiskPressure", "free or enlarge the disk of its pods and images"),
     ("PIDPressure", "find the pod that leaks processes"),
@@ -37,10 +41,7 @@ pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
         );
         return Finding::new("is NotReady", [Cause::new("NodeNotReady", this, message, next)]);
     }
-    let pressed = |(kind, next): (&'static str, &str)| {
-        let message = format!("{this} has {kind}: {}", condition_if(node, kind, "True")?.text("message"));
-        Some(Cause::new(kind, this.clone(), message, next))
-    };
+    let pressed = |condition| cause_of(node, condition);
     let mut causes: Vec<Cause> = PRESSURES.into_iter().chain(damage::CONDITIONS).filter_map(pressed).collect();
     if node.sub("spec").flag("unschedulable") != Some(true) {
         return Finding::new("is Ready", causes);
@@ -55,6 +56,17 @@ pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
         );
     }
     Finding::new(format!("is cordoned, with {} left to drain", counted(left, "pod")), causes)
+}
+
+fn cause_of(node: &Value, (kind, next): (&'static str, &str)) -> Option<Cause> {
+    let message = format!("{} has {kind}: {}", Ref::of(node), condition_if(node, kind, "True")?.text("message"));
+    Some(Cause::new(kind, Ref::of(node), message, next))
+}
+
+/// What the machine of a pod's node does to the pod's traffic.
+pub fn blocked_traffic(inquiry: &Inquiry, pod: &Value) -> Option<Cause> {
+    let has_own_network = pod.sub("spec").flag("hostNetwork") != Some(true);
+    cause_of(&inquiry.get(NODES, "", node_of(pod)).found().filter(|_| has_own_network)?, TRAFFIC_BLOCKED)
 }
 
 /// How many pods a drain has yet to move, and what keeps them.

@@ -31,6 +31,7 @@ pub fn pod(inquiry: &Inquiry, pod: &Value) -> Finding {
             if causes.is_empty() && !is_ready(pod) {
                 causes.extend(not_started(inquiry, pod));
             }
+            causes.extend(super::node::blocked_traffic(inquiry, pod));
             Finding::new(containers::state(inquiry, pod), causes)
         }
     }

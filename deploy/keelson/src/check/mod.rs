@@ -24,7 +24,7 @@ use objects::Objects;
 use process::Processes;
 use report::Report;
 
-pub use report::{Outcome, Status, fail, pass, warn};
+pub use report::{Outcome, Status, fail, not_applicable, pass, warn, worst};
 
 const BENCHMARK: &str = "CIS Kubernetes Benchmark 1.12";
 

@@ -3,6 +3,7 @@
 //! Only what certainly keeps every pod from starting is a failure. Whatever is uncertain is a warning.
 
 pub mod disks;
+mod pods;
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -12,6 +13,7 @@ use keelson_formats::family::Family;
 use keelson_supervisor::cluster::networking::CNI_CONFIGURATIONS;
 use keelson_supervisor::cluster::ranges::Options;
 use keelson_supervisor::cluster::{Cluster, Layout, Network, Part};
+use keelson_supervisor::daemon::pod_traffic;
 use keelson_supervisor::processes::{self, supervisor};
 use keelson_supervisor::{files, machine, plan, runtime};
 
@@ -30,6 +32,10 @@ pub fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     all.push(("address ranges", ranges(cluster.as_ref())));
     all.extend(cluster.iter().filter(|cluster| cluster.ranges.has(Family::V6)).map(|cluster| ("IPv6", ipv6(cluster))));
     all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));
+    if let Some(cluster) = cluster.as_ref().filter(|cluster| !cluster.is_trial && supervisor::is_running(layout)) {
+        all.extend(firewall(cluster).into_iter().map(|outcome| ("firewall", outcome)));
+        all.extend(pods::check(layout, cluster));
+    }
     output::lines(all.iter().map(|(name, outcome)| format!("{:<4} {name}: {outcome}", outcome.status.label())))?;
     match all.iter().filter(|(_, outcome)| outcome.status == Status::Fail).count() {
         0 => Ok(()),
@@ -153,7 +159,7 @@ fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
 /// Whether the nodes have the default snapshotter. A new cluster's flags have not been read yet, so any mention of another counts.
 fn uses_overlayfs(layout: &Layout, cluster: Option<&Cluster>) -> bool {
     let more = files::entries(&layout.config_file().with_added_extension("d"));
-    let files = more.into_iter().chain([layout.config_file()]).filter_map(|file| files::text(&file).ok());
+    let files = more.into_iter().chain([layout.main_config_file()]).filter_map(|file| files::text(&file).ok());
     let stored = cluster.iter().flat_map(|cluster| cluster.extra_flags.values().flatten().cloned());
     let typed = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let names_another = |line: &str| line.contains("snapshotter") && !line.contains("overlayfs");
@@ -198,18 +204,34 @@ fn selinux() -> Outcome {
 }
 
 fn pod_network(cluster: &Cluster, directory: &Path) -> Outcome {
+    const OWN: &str = "10-keelson.conflist";
     let mut names = files::names(directory);
     names.retain(|name| [".conf", ".conflist", ".json"].iter().any(|ending| name.ends_with(ending)));
     let (is_built_in, directory) = (cluster.networking.has(Part::Cni), directory.display());
     names.retain(|name| !(is_built_in && (name.contains("podman") || name.contains("nerdctl"))));
     match (is_built_in, names.first()) {
         (true, None) => pass("the built-in one"),
+        // The node's own directory is mounted there.
+        (true, Some(name)) if name == OWN => pass("the built-in one"),
+        (true, Some(name)) if names.iter().any(|other| other == OWN) => warn(
+            format!("{directory}/{name} is used in place of the built-in configuration"),
+            "if that is a pod network of its own: keelson down; keelson up --disable cni",
+        ),
         (true, Some(name)) => warn(
             format!("{directory}/{name} is not used"),
             "to use it in place of the built-in network: keelson down; keelson up --disable cni",
         ),
         (false, Some(name)) => pass(format!("{directory}/{name}")),
         (false, None) => warn(format!("{directory} has no configuration"), "install a CNI plugin"),
+    }
+}
+
+fn firewall(cluster: &Cluster) -> Vec<Outcome> {
+    match pod_traffic::problems(cluster) {
+        none if none.is_empty() => {
+            vec![pass("the machine forwards, and no chain is known to reject the packets of pods")]
+        }
+        problems => problems.into_iter().map(|problem| Outcome { status: Status::Warn, ..pass(problem) }).collect(),
     }
 }
 

@@ -13,6 +13,7 @@ use keelson_supervisor::machine::containers::remove_group;
 use keelson_supervisor::machine::mounts::{self, real};
 use keelson_supervisor::machine::{self, Mount, Table, network};
 use keelson_supervisor::plan::{self, containerd};
+use keelson_supervisor::processes::unit;
 
 use crate::doctor::disks;
 use crate::host::{person, slot};
@@ -22,7 +23,7 @@ const LONGEST_GRACE: u32 = 3600;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Also delete the cluster: its data, configuration, mounts, namespaces, cgroups, links, nft tables
+    /// Also delete the cluster: its data, configuration, mounts, namespaces, cgroups, links, routes, nft tables
     #[arg(long)]
     purge: bool,
     /// Do not ask before the purge deletes volumes; without a terminal it never does
@@ -31,6 +32,12 @@ pub struct Options {
     /// Upper limit for each pod's termination grace period; 0 kills pods at once [default: 3600, with --purge 10]
     #[arg(long, value_name = "SECONDS")]
     grace_period: Option<u32>,
+}
+
+impl Options {
+    pub fn with_grace(grace_period: Option<u32>) -> Self {
+        Self { purge: false, yes: false, grace_period }
+    }
 }
 
 pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
@@ -51,6 +58,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         let unmounted = points(in_the_way(layout, &Table::read()?));
         volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
     }
+    unit::cancel_start(layout)?;
     let mut progress = Progress::new(if purge { 5 } else { 3 });
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{Error, Format, Result, output};
 use keelson_supervisor::backup::report;
 use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::daemon::pod_traffic;
 use keelson_supervisor::plan::{self, ProcessSpec};
 use keelson_supervisor::processes::{Record, supervisor};
 use keelson_supervisor::store::{Access, Report, records};
@@ -120,6 +121,10 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     status.problems.extend(images::problems(layout, &cluster, nodes.into_iter().flatten()));
     status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
     status.problems.extend(integrity::problems(layout, &cluster));
+    if supervisor_running {
+        status.problems.extend(pod_traffic::problems(&cluster));
+    }
+    status.problems.extend(nodes.into_iter().flatten().filter_map(|node| blocked_elsewhere(&cluster, node)));
     for (url, nodes) in servers {
         let error = nodes.err().map(|error| error.to_string());
         status.problems.extend(error.iter().map(|error| format!("API server {url}: {error}")));
@@ -143,6 +148,11 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
         0 => Ok(()),
         count => Err(Error::new(format!("{count} problem(s)")).listing(status.problems).hint(hint)),
     }
+}
+
+fn blocked_elsewhere(cluster: &Cluster, node: &Node) -> Option<String> {
+    let name = node.metadata.name.as_ref().filter(|name| !cluster.node_names().contains(name))?;
+    Some(format!("on the machine of node {name}, {}", pod_traffic::message(node)?))
 }
 
 fn disk_pressure(node: &Node) -> Option<String> {

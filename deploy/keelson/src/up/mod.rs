@@ -1,6 +1,5 @@
 //! `keelson up`: from nothing, or from what was there before, to a cluster whose nodes are Ready.
 
-mod firewalld;
 mod options;
 pub mod restart;
 mod rollout;
@@ -10,12 +9,12 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use keelson_cli::{Error, Progress, Result, output, say};
+use keelson_cli::{Error, Progress, Result, say};
 use keelson_supervisor::backup::local;
 use keelson_supervisor::certs::renewal;
 use keelson_supervisor::cluster::{self, Cluster, Layout, Part, networking, servers};
-use keelson_supervisor::daemon::second_family;
-use keelson_supervisor::machine::{self, binaries, firewall, network};
+use keelson_supervisor::daemon::{pod_traffic, second_family};
+use keelson_supervisor::machine::{self, binaries, network};
 use keelson_supervisor::pki::{self, kubeconfig};
 use keelson_supervisor::plan::{self, Facts, containerd};
 use keelson_supervisor::processes::supervisor;
@@ -109,15 +108,19 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
 async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
     progress.step("Issuing identities", async { issue(layout, cluster, facts) }).await?;
     progress.step("Preparing the network", network::ensure(cluster)).await?;
-    if let Some(advice) = firewalld::advice(&firewall::networks(cluster)).filter(|_| !cluster.is_trial) {
-        output::show(&format!("\n{advice}\n"))?;
-    }
+    warn_of_firewalls(cluster);
     progress.step("Starting the processes", async { start(layout, cluster) }).await?;
     // One that joins has to be let in before its API server finds anything.
     progress.step("Waiting for the store's members", store::settle(layout, cluster, MEMBERS_LIMIT)).await?;
     let client = api::client(layout)?;
     progress.step("Waiting for the API server", waiting::wait_until_served(layout, &client)).await?;
     progress.step("Waiting for the nodes", wait_for_nodes(layout, cluster)).await
+}
+
+fn warn_of_firewalls(cluster: &Cluster) {
+    for problem in pod_traffic::problems(cluster) {
+        say!("\nWarning: {problem}\n");
+    }
 }
 
 /// The processes first: a node that an agent with earlier settings has reported Ready says nothing.
@@ -146,6 +149,7 @@ async fn start_worker(layout: &Layout, cluster: &Cluster, progress: &mut Progres
     };
     progress.left(4);
     progress.step("Preparing the network", prepared).await?;
+    warn_of_firewalls(cluster);
     progress.step("Starting the processes", async { start(layout, cluster) }).await?;
     let client = api::client(layout)?;
     progress.step("Reaching the API server", waiting::wait_until_served(layout, &client)).await?;

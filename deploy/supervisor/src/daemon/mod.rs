@@ -4,6 +4,7 @@
 
 mod boot;
 mod fencing;
+pub mod pod_traffic;
 mod restarts;
 pub mod second_family;
 mod stopping;
@@ -20,12 +21,11 @@ use crate::backup::automatic;
 use crate::certs::renewal;
 use crate::cluster::{Cluster, Layout};
 use crate::join::listener;
-use crate::machine::{self, firewall};
 use crate::plan::{self, Stage, gateway};
 use crate::processes::supervisor::{self, NAME};
 use crate::processes::{Record, end_gateways};
 use crate::store::room;
-use crate::{files, incarnation, manifests, runtime};
+use crate::{files, incarnation, machine, manifests, runtime};
 
 pub use boot::boot;
 pub use stopping::{SHORT_GRACE, end_containers, stop, stop_agents};
@@ -81,7 +81,7 @@ pub async fn run(layout: Layout) -> Result<()> {
             () = supervised!("certificates", renewal::keep(&layout, &cluster)), if !cluster.is_trial => false,
             _ = reload.recv() => false,
             () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
-            () = supervised!("firewall", firewall::keep(&cluster)), if !cluster.is_trial => false,
+            () = supervised!("firewall", pod_traffic::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("trial-relay", trial_relay::relay(&cluster)), if cluster.is_trial => false,
         };

@@ -4,8 +4,10 @@ mod address;
 mod choosing;
 pub mod containers;
 pub mod firewall;
+pub mod forwarding;
 pub mod mounts;
 pub mod network;
+mod path;
 mod routes;
 
 use std::path::{Path, PathBuf};
@@ -15,6 +17,7 @@ use keelson_formats::family::Family;
 
 use crate::cluster::{COMPONENTS, binary};
 use crate::plan::Facts;
+use path::find;
 
 pub use address::{is_here, source_towards};
 pub use choosing::{Addresses, choose_address, choose_second_address};
@@ -73,12 +76,6 @@ pub fn facts() -> Facts {
         host_address: address::of_this_machine(Family::V4),
         containerd: find("containerd").unwrap_or_else(|| "/usr/bin/containerd".into()),
     }
-}
-
-fn find(binary: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let known = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from);
-    std::env::split_paths(&path).chain(known).map(|directory| directory.join(binary)).find(|path| path.is_file())
 }
 
 pub fn this_binary() -> Result<PathBuf> {

@@ -15,7 +15,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
-use super::firewall;
+use super::{firewall, forwarding, routes};
 use crate::cluster::{Cluster, Network, Part, PerFamily};
 use crate::files;
 
@@ -37,7 +37,7 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
         };
         return within(&cluster.trial_namespace(), loopback_alone).await;
     }
-    cluster.bridge_families().iter().try_for_each(forward)?;
+    cluster.bridge_families().iter().try_for_each(forwarding::enable)?;
     // It has the address that another plugin will give to its own bridge.
     let left_over = (!cluster.networking.has(Part::Cni)).then(|| cluster.pod_bridge());
     if cluster.network == Network::Host {
@@ -62,7 +62,7 @@ pub async fn ensure(cluster: &Cluster) -> Result<()> {
     firewall::ensure(cluster)
 }
 
-/// Removes every link, namespace and table of the cluster's.
+/// Removes every link, route, namespace and table of the cluster's.
 pub async fn remove(cluster: &Cluster) -> Result<()> {
     for node in cluster.node_names() {
         let file = namespace_file(&cluster.namespace(&node));
@@ -80,6 +80,7 @@ pub async fn remove(cluster: &Cluster) -> Result<()> {
         names.extend([cluster.pod_bridge(), TUNNEL].map(str::to_owned));
         remove_address(&links, "lo", cluster.dns_address()).await?;
         remove_gateway_address(cluster).await?;
+        routes::remove_those_of_agents(&links).await?;
     }
     for name in names {
         remove_link(&links, &name).await?;
@@ -95,7 +96,7 @@ async fn remove_link(links: &Handle, name: &str) -> Result<()> {
     }
 }
 
-fn remove_namespace(file: &Path) -> Result<()> {
+pub(super) fn remove_namespace(file: &Path) -> Result<()> {
     let remove = || {
         // A namespace that is only a file (its mount went with a reboot) needs no unmount.
         while umount2(file, MntFlags::MNT_DETACH).is_ok() {}
@@ -159,14 +160,6 @@ async fn set_up(links: &Handle, index: u32, name: &str) -> Result<()> {
 fn prepare_link(name: &str, family: Family) -> Result<()> {
     let mut settings = ["accept_dad", "accept_ra", "disable_ipv6"].into_iter().filter(|_| family == Family::V6);
     settings.try_for_each(|setting| write_sysctl(&format!("net/ipv6/conf/{name}/{setting}"), "0"))
-}
-
-fn forward(family: Family) -> Result<()> {
-    match family {
-        Family::V4 => write_sysctl("net/ipv4/ip_forward", "1"),
-        Family::V6 => keelson_nftables::forwarding::enable_ipv6()
-            .map_err(|error| Error::tried("switch IPv6 forwarding on", error)),
-    }
 }
 
 async fn addresses(links: &Handle, index: u32) -> Result<Vec<AddressMessage>> {
@@ -259,7 +252,7 @@ async fn configure_node(addresses: PerFamily<IpNet>, gateways: PerFamily<IpAddr>
         let added = links.route().add(route).replace().execute().await;
         added.map_err(|error| Error::tried("set the default route", error))?;
     }
-    addresses.families().iter().try_for_each(forward)
+    addresses.families().iter().try_for_each(forwarding::enable)
 }
 
 /// Makes a named network namespace, as `ip netns add` does.

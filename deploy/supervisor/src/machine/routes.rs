@@ -1,12 +1,12 @@
-//! The networks that the machine uses apart from Keelson.
+//! The machine's routes: the networks that it uses apart from Keelson, and the routes that its node's agent has made.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures::TryStreamExt;
 use ipnet::IpNet;
 use keelson_cli::{Error, Result};
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
-use rtnetlink::RouteMessageBuilder;
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteProtocol};
+use rtnetlink::{Handle, RouteMessageBuilder};
 
 use crate::cluster::Route;
 
@@ -20,19 +20,35 @@ pub fn routes() -> Result<Vec<Route>> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let (connection, handle, _) = rtnetlink::new_connection()?;
             tokio::spawn(connection);
-            let mut all = Vec::new();
-            for family in
-                [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()]
-            {
-                let listed = handle.route().get(family).execute().try_collect::<Vec<_>>().await;
-                all.extend(listed.map_err(std::io::Error::other)?);
-            }
-            Ok(all)
+            list(&handle).await.map_err(std::io::Error::other)
         })
     };
     let messages = std::thread::spawn(dump).join().expect("nothing in there panics");
     let messages = messages.map_err(|error| Error::tried("list this machine's routes", error))?;
     Ok(messages.iter().filter_map(foreign).collect())
+}
+
+async fn list(handle: &Handle) -> Result<Vec<RouteMessage>, rtnetlink::Error> {
+    let mut all = Vec::new();
+    for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
+        all.extend(handle.route().get(family).execute().try_collect::<Vec<_>>().await?);
+    }
+    Ok(all)
+}
+
+/// Those to nodes on the same link go by the machine's own interface, so no link that is removed takes them along.
+pub(super) async fn remove_those_of_agents(handle: &Handle) -> Result<()> {
+    let failed = |error| Error::tried("remove the routes to the pods of other nodes", error);
+    for mut route in list(handle).await.map_err(failed)?.into_iter().filter(|it| it.header.protocol == OF_AGENTS) {
+        // The kernel reports flags, such as that of a link without carrier, which it does not take back.
+        route.header.flags = RouteFlags::empty();
+        route.attributes.retain(|it| matches!(it, RouteAttribute::Destination(_) | RouteAttribute::Table(_)));
+        match handle.route().del(route).execute().await {
+            Err(rtnetlink::Error::NetlinkError(gone)) if gone.raw_code() == -nix::libc::ESRCH => {}
+            removed => removed.map_err(failed)?,
+        }
+    }
+    Ok(())
 }
 
 fn foreign(message: &RouteMessage) -> Option<Route> {
@@ -53,4 +69,34 @@ fn foreign(message: &RouteMessage) -> Option<Route> {
         message.header.protocol == OF_AGENTS || link == "lo" || link == "cnio0" || link.starts_with("keelson");
     let widest = if network.addr().is_ipv4() { 8 } else { 16 };
     (network.prefix_len() >= widest && !is_ours).then_some(Route { network, link })
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_routes_of_agents_are_removed() -> Result<()> {
+        // The runtime of a test has only this thread.
+        unshare(CloneFlags::CLONE_NEWNET).expect("a new network namespace (is this root?)");
+        let shell = |script: &str| {
+            let output = std::process::Command::new("sh").args(["-ec", script]).output().expect("a shell");
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).expect("text")
+        };
+        shell(
+            "ip link add eth0 up type veth peer name outside
+            ip address add 198.18.0.2/24 dev eth0; ip address add 2001:db8::2/64 dev eth0 nodad
+            ip route add 10.244.7.0/24 via 198.18.0.7 proto 75; ip route add fd00:7::/64 via 2001:db8::7 proto 75
+            ip route add 10.244.8.0/24 via 198.18.0.8",
+        );
+        let (connection, handle, _) = rtnetlink::new_connection().expect("a socket");
+        tokio::spawn(connection);
+        remove_those_of_agents(&handle).await?;
+        let left = shell("ip route; ip -6 route");
+        assert!(left.contains("10.244.8.0/24") && !left.contains("proto 75"), "{left}");
+        Ok(())
+    }
 }

@@ -8,6 +8,7 @@ mod child;
 mod ending;
 mod record;
 pub mod supervisor;
+pub mod unit;
 
 pub use child::Child;
 pub use ending::{GRACE, end_gateways, end_if_outdated, end_process};

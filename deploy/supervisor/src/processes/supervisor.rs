@@ -1,4 +1,4 @@
-//! How the supervisor itself is started and ended: in the package's systemd unit where there is one, else in the background.
+//! How the supervisor itself is started and ended: in the systemd unit where there is one, else in the background.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,11 +12,10 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, setsid};
 
-use super::Record;
+use super::{Record, unit};
 use crate::cluster::Layout;
 use crate::machine;
 
-const PACKAGED: &str = "/usr/lib/keelson";
 /// Set for what the unit runs.
 pub const IN_UNIT: &str = "KEELSON_IN_UNIT";
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -52,17 +51,12 @@ pub fn start(layout: &Layout) -> Result<()> {
         tell(layout, Signal::SIGHUP);
         return Ok(());
     }
-    let binary = machine::this_binary()?;
-    // Below the state lie the package's earlier binaries.
-    let is_packaged =
-        Path::new(PACKAGED).exists() && (binary.starts_with(PACKAGED) || binary.starts_with(layout.state()));
-    let has_unit = is_packaged && layout.root() == Path::new("/") && Path::new("/run/systemd/system").exists();
-    if !has_unit || std::env::var_os(IN_UNIT).is_some() {
-        return spawn(layout, &binary);
+    if !unit::applies(layout) || std::env::var_os(IN_UNIT).is_some() {
+        return spawn(layout, &machine::this_binary()?);
     }
     // Again and again: systemd may not have seen yet that the last supervisor has ended.
     let start = || {
-        let _ = Command::new("systemctl").args(["start", "--no-block", "keelson.service"]).output();
+        let _ = unit::start();
         std::thread::sleep(PAUSE * 50);
     };
     appeared(layout, start).map(drop).map_err(|error| error.hint("see `systemctl status keelson`"))

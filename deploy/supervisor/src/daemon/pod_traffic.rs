@@ -1,0 +1,131 @@
+//! Keeps the machine forwarding for its pods, whatever others do to its sysctls and firewalls meanwhile. What cannot be put right
+//! becomes a condition of the machine's Nodes, so that `keelson why` knows of it anywhere.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Result, in_time};
+use keelson_client::Patch;
+use keelson_nftables::dump;
+use keelson_process::next_poll;
+use serde_json::json;
+use tokio::sync::watch;
+
+use crate::api;
+use crate::cluster::{Cluster, Layout};
+use crate::machine::firewall::{self, Filter};
+use crate::machine::forwarding;
+
+/// A Node has it only while it is true.
+const CONDITION: &str = "PodTrafficBlocked";
+const PERIOD: Duration = Duration::from_secs(2);
+/// The legacy iptables does not tell whether anything has changed, so it is listed at every so many polls.
+const LEGACY_POLLS: u64 = 3;
+/// A firewall that stays closed may only have been busy.
+const RECHECK_POLLS: u64 = 30;
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_secs(10);
+
+/// Never returns.
+pub(super) async fn keep(layout: &Layout, cluster: &Cluster) {
+    let (found, problems) = watch::channel(String::new());
+    tokio::join!(repair(cluster, found), report(layout, cluster, problems));
+}
+
+async fn repair(cluster: &Cluster, found: watch::Sender<String>) {
+    let (mut generation, mut foreign_rules) = (None, None);
+    let (mut of_nftables, mut of_legacy) = (Vec::new(), Vec::new());
+    for poll in 0u64.. {
+        if poll % RECHECK_POLLS == 0 && !of_nftables.is_empty() {
+            (generation, foreign_rules) = (None, None);
+        }
+        let now = dump::generation().ok();
+        if now != generation {
+            generation = now;
+            if let Err(error) = firewall::restore(cluster) {
+                tracing::warn!(%error, "nodes may not reach each other and the world");
+            }
+            let rules = Some(firewall::foreign_rules());
+            if rules != foreign_rules {
+                foreign_rules = rules;
+                of_nftables = aside(cluster, open_nftables).await;
+            }
+        }
+        if poll % LEGACY_POLLS == 0 && firewall::has_legacy() {
+            of_legacy = aside(cluster, |cluster| firewall::open(cluster, Filter::Legacy)).await;
+        }
+        let problems = [&of_nftables[..], &of_legacy, &forward(cluster)].concat().join(". ");
+        if *found.borrow() != problems {
+            tracing::warn!(problems, "what blocks the traffic of pods has changed");
+            found.send_replace(problems);
+        }
+        next_poll(PERIOD).await;
+    }
+}
+
+/// On another thread, since the commands of firewalls may take seconds.
+async fn aside(cluster: &Cluster, open: fn(&Cluster) -> Vec<String>) -> Vec<String> {
+    let cluster = cluster.clone();
+    tokio::task::spawn_blocking(move || open(&cluster)).await.unwrap_or_default()
+}
+
+fn open_nftables(cluster: &Cluster) -> Vec<String> {
+    firewall::open(cluster, Filter::Nftables).into_iter().chain(firewall::firewalld_problem(cluster)).collect()
+}
+
+fn forward(cluster: &Cluster) -> Vec<String> {
+    let mut problems = Vec::new();
+    for family in forwarding::switched_off(cluster) {
+        match forwarding::enable(family) {
+            Ok(()) => tracing::warn!(%family, "forwarding was switched off, and is on again; see /etc/sysctl.d"),
+            Err(_) => problems.push(forwarding::problem(family)),
+        }
+    }
+    problems
+}
+
+async fn report(layout: &Layout, cluster: &Cluster, mut problems: watch::Receiver<String>) {
+    loop {
+        let message = problems.borrow_and_update().clone();
+        if let Err(error) = set_condition(layout, cluster, &message).await {
+            tracing::debug!(%error, "the nodes do not show yet whether the traffic of pods is blocked");
+            let _ = tokio::time::timeout(RETRY, problems.changed()).await;
+        } else if problems.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// An empty message removes it.
+async fn set_condition(layout: &Layout, cluster: &Cluster, message: &str) -> Result<()> {
+    let nodes = api::client(layout)?.all::<Node>();
+    for name in cluster.node_names() {
+        let node = in_time("read the node", TIMEOUT, nodes.get(&name)).await?;
+        if self::message(&node).unwrap_or_default() == message {
+            continue;
+        }
+        let now = format!("{:.0}", jiff::Timestamp::now());
+        let condition = match message {
+            "" => json!({ "type": CONDITION, "$patch": "delete" }),
+            _ => json!({ "type": CONDITION, "status": "True", "reason": "HostNetworkSettings", "message": message,
+                "lastHeartbeatTime": now, "lastTransitionTime": now }),
+        };
+        let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
+        in_time("set the node's condition", TIMEOUT, nodes.patch_status(&name, &patch)).await?;
+    }
+    Ok(())
+}
+
+/// What blocks the traffic of a node's pods, by its machine's word.
+pub fn message(node: &Node) -> Option<&str> {
+    let conditions = node.status.as_ref()?.conditions.as_ref()?;
+    conditions.iter().find(|condition| condition.type_ == CONDITION)?.message.as_deref()
+}
+
+/// The same for this machine, as it is now.
+pub fn problems(cluster: &Cluster) -> Vec<String> {
+    if cluster.is_trial {
+        return Vec::new();
+    }
+    firewall::problems(cluster).into_iter().chain(forwarding::switched_off(cluster).map(forwarding::problem)).collect()
+}
