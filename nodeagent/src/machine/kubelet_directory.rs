@@ -1,10 +1,12 @@
 //! The agent's directory as pods know it.
 //!
 //! Published CSI drivers and backup agents mount `/var/lib/kubelet`. For pods that name stands for the agent's directory, so
-//! their manifests apply as they stand, also with several nodes on one machine.
+//! their manifests apply as they stand, also with several nodes on one machine. A node that is the machine also
+//! [has the directory itself](super::standard_paths).
 
 use std::io;
 use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -20,6 +22,12 @@ pub fn resolve(root: &Path, path: &Path) -> PathBuf {
         Ok(rest) if !path.starts_with(root) => root.join(rest),
         _ => path.to_owned(),
     }
+}
+
+/// Whether two paths lead to one file or directory.
+pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    identity(one).is_some_and(|found| identity(other) == Some(found))
 }
 
 /// The agent's directory, from one of its `pods/UID`.

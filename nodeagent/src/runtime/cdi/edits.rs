@@ -78,7 +78,8 @@ pub fn apply(edits: &Value, spec: &mut Spec, kubelet_directory: &Path) -> Result
     }
     let user = process.user().clone();
     let linux = spec.linux_mut().get_or_insert_default();
-    for node in edits.device_nodes {
+    for mut node in edits.device_nodes {
+        node.host_path = node.host_path.map(|path| kubelet_directory::resolve(kubelet_directory, &path));
         node.add_to(linux, &user)?;
     }
     if edits.intel_rdt.is_some() {
@@ -87,7 +88,11 @@ pub fn apply(edits: &Value, spec: &mut Spec, kubelet_directory: &Path) -> Result
     for mount in edits.mounts {
         mount.add_to(spec.mounts_mut().get_or_insert_default(), kubelet_directory);
     }
-    edits.hooks.into_iter().try_for_each(|hook| hook.add_to(spec.hooks_mut().get_or_insert_default()))
+    for mut hook in edits.hooks {
+        hook.resolve_paths(kubelet_directory);
+        hook.add_to(spec.hooks_mut().get_or_insert_default())?;
+    }
+    Ok(())
 }
 
 impl DeviceNode {
@@ -152,6 +157,21 @@ impl Mount {
 }
 
 impl Hook {
+    /// A driver names its files as its pod sees them, which is not how a node sees them that lacks `/var/lib/kubelet`.
+    fn resolve_paths(&mut self, root: &Path) {
+        // That one runs in the container's root.
+        if self.hook_name == "startContainer" || kubelet_directory::is_same(root, kubelet_directory::NAME.as_ref()) {
+            return;
+        }
+        self.path = kubelet_directory::resolve(root, &self.path);
+        for word in self.args.iter_mut().chain(&mut self.env).flatten() {
+            // A path, or NAME=PATH.
+            let start = if word.starts_with('/') { 0 } else { word.find('=').map_or(0, |sign| sign + 1) };
+            let resolved = kubelet_directory::resolve(root, Path::new(&word[start..]));
+            word.replace_range(start.., &resolved.to_string_lossy());
+        }
+    }
+
     fn add_to(self, hooks: &mut oci::Hooks) -> Result<(), String> {
         let list = match self.hook_name.as_str() {
             #[allow(deprecated, reason = "CDI has it, and runc runs it")]

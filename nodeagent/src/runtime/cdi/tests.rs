@@ -110,3 +110,20 @@ fn files_are_read_as_editors_save_them() {
         assert_eq!(injected(&[(0, "a.yaml", &content)], &["example.com/gpu=1"]), expected);
     }
 }
+
+#[test]
+fn hooks_on_the_node_find_their_files_in_the_agents_directory() {
+    let hook = |name: &str, top: &str| {
+        let args = ["hook".to_owned(), format!("{top}/a"), format!("--b={top}/b"), "/var/lib/kubelets".to_owned()];
+        json!({"hookName": name, "path": format!("{top}/plugins/hook"), "args": args, "env": [format!("C={top}/c")]})
+    };
+    let hooks = ["createContainer", "startContainer"].map(|name| hook(name, "/var/lib/kubelet"));
+    let devices = json!([{"name": "0", "containerEdits": {"hooks": hooks}}]);
+    let file = json!({"cdiVersion": "0.5.0", "kind": "example.com/gpu", "devices": devices}).to_string();
+    let spec = injected(&[(0, "gpus.json", &file)], &["example.com/gpu=0"]).expect("injected");
+    for (name, top) in [("createContainer", "/agent"), ("startContainer", "/var/lib/kubelet")] {
+        for field in ["path", "args", "env"] {
+            assert_eq!(spec["hooks"][name][0][field], hook(name, top)[field]);
+        }
+    }
+}
