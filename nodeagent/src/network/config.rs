@@ -16,10 +16,10 @@ fn is_configuration(path: &Path) -> bool {
     matches!(path.extension().and_then(|extension| extension.to_str()), Some("conf" | "conflist" | "json"))
 }
 
-/// Whether somebody else has put a configuration into the directory.
+/// Whether the first configuration of the directory, which is the one in force, is somebody else's.
 pub fn has_foreign_configuration(directory: &Path) -> std::io::Result<bool> {
-    let mut files = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
-    Ok(files.any(|file| is_configuration(&file) && !file.ends_with(OWN_CONFIGURATION)))
+    let files = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
+    Ok(files.filter(|file| is_configuration(file)).min().is_some_and(|first| !first.ends_with(OWN_CONFIGURATION)))
 }
 
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The CNI configuration that the agent writes once it knows its pod CIDR, on a node that has none.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 use keelson_files::Durable;
@@ -76,7 +76,7 @@ pub enum Outcome {
     Written(PathBuf),
 }
 
-/// Writes the configuration if the directory holds none but ours. `pods` has the cluster's range of each family, and `subnets` the
+/// Writes the configuration unless somebody else's is in force. `pods` has the cluster's range of each family, and `subnets` the
 /// node's. `mtu` is that of the pods' interfaces, where it is known.
 pub(crate) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu: Option<u32>) -> io::Result<Outcome> {
     let directory = &network.cni_conf_dir;
@@ -85,18 +85,34 @@ pub(crate) fn keep_for(network: &Network, pods: &[IpNet], subnets: &[IpNet], mtu
     if network::has_foreign_configuration(directory)? {
         return Ok(Outcome::Foreign);
     }
-    let text = serde_json::to_vec_pretty(&document(network, pods, subnets, mtu))?;
-    if std::fs::read(&path).is_ok_and(|known| known == text) {
+    let present = read(&path).ok();
+    let wanted = with_chained_plugins(document(network, pods, subnets, mtu), present.as_ref());
+    // An installer formats the file in its own way, and edits it again whenever it is written.
+    if present.as_ref() == Some(&wanted) {
         return Ok(Outcome::Kept);
     }
-    Durable.write(&path, &text, 0o644)?;
+    Durable.write(&path, &serde_json::to_vec_pretty(&wanted)?, 0o644)?;
     Ok(Outcome::Written(path))
 }
 
+/// The installers of Istio and Linkerd add their plugins to the node's file. Of such a chain, only the bridge is the agent's.
+fn with_chained_plugins(own: Value, present: Option<&Value>) -> Value {
+    let Some(mut chain) = present.cloned() else { return own };
+    let plugins = chain.get_mut("plugins").and_then(Value::as_array_mut).filter(|plugins| plugins.len() > 1);
+    let Some(bridge) = plugins.into_iter().flatten().find(|plugin| plugin["type"] == "bridge") else { return own };
+    *bridge = own["plugins"][0].clone();
+    chain
+}
+
+/// An installer may have edited it in place.
+fn read(path: &Path) -> io::Result<Value> {
+    Ok(serde_json::from_slice(&keelson_files::read_editable(path)?)?)
+}
+
 /// Pods start before the configuration is compared with the Node, and must not be attached by a damaged one.
-pub(crate) fn discard_if_damaged(directory: &std::path::Path) -> io::Result<()> {
+pub(crate) fn discard_if_damaged(directory: &Path) -> io::Result<()> {
     let path = directory.join(OWN_CONFIGURATION);
-    match examine(|| keelson_files::read(&path)) {
+    match examine(|| read(&path)) {
         Err(Failure::Damaged(_)) => Durable.remove(&path),
         _ => Ok(()),
     }
@@ -106,15 +122,41 @@ pub(crate) fn discard_if_damaged(directory: &std::path::Path) -> io::Result<()> 
 mod tests {
     use super::*;
 
-    #[test]
-    fn it_is_written_once_and_never_beside_another() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let network = Network {
+    fn network_in(directory: &tempfile::TempDir) -> Network {
+        Network {
             cni_conf_dir: directory.path().to_owned(),
             bridge: "cnio0".to_owned(),
             addresses: PathBuf::from("/node/addresses"),
             pods: "10.244.0.0/16".parse().expect("a network"),
-        };
+        }
+    }
+
+    #[test]
+    fn a_chained_plugin_stays_when_the_bridge_changes() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (network, subnet) = (network_in(&directory), "10.244.1.0/24".parse().expect("a network"));
+        let Ok(Outcome::Written(path)) = keep(&network, subnet, None) else { panic!("not written") };
+        let read = || read(&path).expect("read");
+        let (mut chain, mesh) = (read(), json!({"type": "mesh", "level": "info"}));
+        chain["plugins"].as_array_mut().expect("a list").push(mesh.clone());
+        std::fs::write(&path, chain.to_string()).expect("written");
+
+        discard_if_damaged(directory.path()).expect("examined");
+        assert_eq!(keep(&network, subnet, None).expect("unchanged"), Outcome::Kept);
+        assert!(matches!(keep(&network, subnet, Some(1450)), Ok(Outcome::Written(_))));
+        assert_eq!((&read()["plugins"][0]["mtu"], &read()["plugins"][1]), (&json!(1450), &mesh));
+
+        for broken in ["{", "[]", r#"{"plugins": [1, 2]}"#] {
+            std::fs::write(&path, broken).expect("written");
+            keep(&network, subnet, None).expect("written again");
+            assert_eq!(read(), document(&network, &[network.pods], &[subnet], None));
+        }
+    }
+
+    #[test]
+    fn it_is_written_once_and_never_beside_another() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let network = network_in(&directory);
         let [first, second] = ["10.244.1.0/24", "10.244.2.0/24"].map(|text| text.parse().expect("a network"));
         let Ok(Outcome::Written(path)) = keep(&network, first, None) else { panic!("not written") };
         let text = std::fs::read_to_string(path).expect("readable");
@@ -127,6 +169,9 @@ mod tests {
         let ipam = &document(&network, &[], &both, None)["plugins"][0]["ipam"];
         assert_eq!(ipam["routes"], json!([{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]));
         assert_eq!(ipam["ranges"][1], json!([{"subnet": both[1], "rangeEnd": "fd00::1:ffff:ffff:ffff:fffe"}]));
+
+        std::fs::write(directory.path().join("87-podman.conflist"), "{}").expect("written");
+        assert!(matches!(keep(&network, first, None), Ok(Outcome::Written(_))), "a later file is not in force");
 
         let other = tempfile::tempdir().expect("a directory");
         std::fs::write(other.path().join("05-mine.conf"), "{}").expect("written");
