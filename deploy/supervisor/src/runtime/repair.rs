@@ -90,7 +90,9 @@ pub fn repair(layout: &Layout, node: &str) -> Result<()> {
     aside::make_room(&root)?;
     let agent = layout.node_state(node).join("agent");
     files::directory(&agent, 0o750)?;
-    files::rename(&note, &agent.join(RUNTIME_RESET_FILE))
+    // Not a rename: the agent's directory may be a mount.
+    files::write(&agent.join(RUNTIME_RESET_FILE), files::text(&note).unwrap_or_default().as_bytes(), 0o600)?;
+    files::remove(&note)
 }
 
 /// With all that containerd, runc and the agent remember of them outside the databases.
