@@ -1,6 +1,7 @@
 //! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
 
 pub mod context;
+mod cri;
 pub mod csi;
 mod damage;
 mod devices;

@@ -38,6 +38,10 @@ pub struct Options {
     /// Directory for state that does not survive a reboot: network namespaces, pipes, shared memory.
     #[arg(long, default_value = "/run/keelson/node")]
     pub runtime_dir: PathBuf,
+    /// Also offer the node's files where add-ons look for them, below this root: at /var/lib/kubelet, /etc/cni/net.d and
+    /// /run/containerd/containerd.sock if those are free. Network namespaces are then in /var/run/netns too. Empty disables it.
+    #[arg(long, value_name = "ROOT", default_value = "", hide_default_value = true)]
+    pub standard_paths_root: String,
     /// Directory for container logs.
     #[arg(long, default_value = "/var/log/pods")]
     pub pod_logs_dir: PathBuf,

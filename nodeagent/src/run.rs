@@ -21,6 +21,7 @@ use crate::eviction::{Evictor, Soft};
 use crate::images::collector::{self, Collector};
 use crate::machine::pressure::{Lasting, Pressure};
 use crate::machine::readings::Machine;
+use crate::machine::standard_paths::{StandardPaths, show_kubelet_process};
 use crate::machine::thresholds::Thresholds;
 use crate::node::heartbeat::Heartbeat;
 use crate::node::object::{self, Description};
@@ -37,7 +38,7 @@ use crate::shutdown::Warden;
 use crate::usage::Meter;
 use crate::volumes::directories::Directories;
 use crate::volumes::tokens::Tokens;
-use crate::{huge_pages, kubelet_configuration, local_volumes, private_directory, server};
+use crate::{cri, huge_pages, kubelet_configuration, local_volumes, private_directory, server};
 
 /// Sandboxes and containers made at once: enough to keep containerd busy, few enough not to drown it.
 const PARALLEL_STARTS: usize = 10;
@@ -117,6 +118,11 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
     if let Err(error) = runtime.collect_garbage(&format!("{}/kubepods", facts.cgroup_root)).await {
         tracing::warn!(%error, "cannot remove all that an agent before this one has left");
     }
+    let standard_paths = (!options.standard_paths_root.is_empty()).then(|| StandardPaths {
+        root: options.standard_paths_root.clone().into(),
+        runtime_dir: options.runtime_dir.clone(),
+    });
+    let _kubelet_process = standard_paths.as_ref().and_then(|paths| take_standard_paths(paths, &options, &runtime));
     let directories = Directories::new(&facts.root_dir, &name);
     let description = Description {
         name: name.clone(),
@@ -213,6 +219,8 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
     let pods_here = directory.clone();
     let devices = context.devices.start(&process, Arc::new(move || pods_here.all()));
     devices.map_err(|error| Error::Part { part: "the sockets for device plugins", source: error.into() })?;
+    let socket_names = standard_paths.map(|paths| paths.socket_names()).unwrap_or_default();
+    let cri = cri::run(&context, directory.clone(), &options.runtime_dir, socket_names, settings(&options)?.endpoint);
     let drivers = supervised!("csi-registration", context.csi.run(nodes.clone(), shutdown));
     let network = supervised!(
         "pod-network",
@@ -243,6 +251,10 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
             supervised!("node-ports", context.runtime.track_listeners(shutdown)).await;
             Ok(())
         },
+        async {
+            cri.await;
+            Ok(())
+        },
         async { directories_task.await.map_err(part("the removal of volumes")) },
         async { supervised!("eviction", evictor.keep()).await.map_err(part("the eviction of pods")) },
         async {
@@ -252,6 +264,18 @@ pub(crate) async fn run(options: Options, process: Process) -> Result<(), Error>
         async { supervised!("usage", meter.run(&context)).await.map_err(part("the measuring of usage")) },
     )?;
     Ok(())
+}
+
+/// Pods run without any of this, so a failure is only a warning.
+fn take_standard_paths(paths: &StandardPaths, options: &Options, runtime: &Runtime) -> Option<tokio::process::Child> {
+    if let Err(error) = runtime.publish_network_namespaces() {
+        tracing::warn!(%error, "add-ons will not find the pods' network namespaces");
+    }
+    if !paths.bind_directories(&options.root_dir, &options.cni_conf_dir) {
+        return None;
+    }
+    let started = show_kubelet_process(runtime::PAUSE_BINARY, &options.root_dir.join("runtime/bin"));
+    started.inspect_err(|error| tracing::warn!(%error, "Longhorn will not find the kubelet's directory")).ok()
 }
 
 /// Tells the cluster DNS, which runs in the proxy, whom to ask for names outside the cluster. Upstream's CoreDNS learns that from

@@ -3,4 +3,5 @@
 pub mod kubelet_directory;
 pub mod pressure;
 pub mod readings;
+pub mod standard_paths;
 pub mod thresholds;

@@ -22,6 +22,7 @@ pub(crate) use capabilities::Capabilities;
 pub(crate) use config::{OWN_CONFIGURATION, has_foreign_configuration};
 pub use error::Error;
 pub use namespace::NetworkNamespaces;
+pub(crate) use namespace::STANDARD_DIRECTORY;
 
 use attachments::{Attachment, Attachments};
 use config::{NetworkList, Plugin};
@@ -147,11 +148,17 @@ impl Network {
 
     async fn delete_all(&self, list: &NetworkList, attachment: &Attachment) -> Result<(), Error> {
         let invocation = attachment.invocation(Command::Del);
-        for plugin in list.plugins.iter().rev() {
+        for plugin in list.plugins.iter().rev().filter(|plugin| !self.was_uninstalled(plugin)) {
             let config = plugin.request(list, attachment.result.as_ref(), &attachment.capabilities);
             self.plugins.run(&plugin.kind, &invocation, &config).await?;
         }
         Ok(())
+    }
+
+    /// A service mesh takes its plugin out of the chain and deletes the binary, and its pods must still be able to end.
+    fn was_uninstalled(&self, plugin: &Plugin) -> bool {
+        let is_without_it = |list: NetworkList| list.plugins.iter().all(|other| other.kind != plugin.kind);
+        self.plugins.find(&plugin.kind).is_err() && NetworkList::first(&self.options.conf_dir).is_ok_and(is_without_it)
     }
 
     /// Is the pod's network still as ADD made it? Networks that know no CHECK say yes.

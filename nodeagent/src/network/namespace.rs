@@ -1,6 +1,10 @@
 //! Named network namespaces: files that a namespace is bound to, so that it outlives every process.
+//!
+//! Istio, Cilium and Multus open the path that a CNI plugin was given from their own pods, which mount `/var/run/netns`. So a
+//! namespace can have a second name there. Others use that directory too, so only the node's own one tells what is the node's.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::{fs, io};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -9,13 +13,17 @@ use nix::sched::{CloneFlags, unshare};
 use super::Error;
 use crate::untrusted::if_found;
 
+pub(crate) const STANDARD_DIRECTORY: &str = "/var/run/netns";
+
 pub struct NetworkNamespaces {
     directory: PathBuf,
+    /// Where the second names are, once there are any.
+    public: OnceLock<PathBuf>,
 }
 
 impl NetworkNamespaces {
     pub fn new(directory: PathBuf) -> Self {
-        NetworkNamespaces { directory }
+        NetworkNamespaces { directory, public: OnceLock::new() }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -57,12 +65,37 @@ impl NetworkNamespaces {
             .map_err(|errno| Error::io("mounting", &path)(errno.into()))
     }
 
+    /// From now on namespaces have a second name in `directory`, also those that exist.
+    pub(crate) fn publish_in(&self, directory: &Path) -> Result<(), Error> {
+        share_as_iproute2_does(directory).map_err(Error::io("sharing", directory))?;
+        self.public.get_or_init(|| directory.to_owned());
+        let names = self.names()?;
+        names.iter().filter(|name| is_namespace(&self.path(name))).try_for_each(|name| self.publish(name).map(drop))
+    }
+
+    /// Gives it its second name, and returns the path for CNI plugins.
+    pub(crate) fn publish(&self, name: &str) -> Result<PathBuf, Error> {
+        let Some(directory) = self.public.get() else { return Ok(self.path(name)) };
+        let path = public_path(directory, name);
+        if !is_namespace(&path) {
+            fs::create_dir_all(directory).map_err(Error::io("creating", directory))?;
+            keelson_files::overwrite(&path, "").map_err(Error::io("creating", &path))?;
+            mount(Some(&self.path(name)), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+                .map_err(|errno| Error::io("mounting", &path)(errno.into()))?;
+        }
+        Ok(path)
+    }
+
     /// Gone already is no error.
     pub fn remove(&self, name: &str) -> Result<(), Error> {
-        let path = self.path(name);
-        // Unmounts whatever has piled up, then takes the file away.
-        while umount2(&path, MntFlags::MNT_DETACH).is_ok() {}
-        if_found(fs::remove_file(&path)).map(drop).map_err(Error::io("removing", path))
+        // An earlier agent may have published it.
+        let public = self.public.get().map_or(Path::new(STANDARD_DIRECTORY), PathBuf::as_path);
+        for path in [public_path(public, name), self.path(name)] {
+            // Unmounts whatever has piled up, then takes the file away.
+            while umount2(&path, MntFlags::MNT_DETACH).is_ok() {}
+            if_found(fs::remove_file(&path)).map_err(Error::io("removing", path))?;
+        }
+        Ok(())
     }
 
     pub fn names(&self) -> Result<Vec<String>, Error> {
@@ -70,6 +103,22 @@ impl NetworkNamespaces {
         let Some(entries) = listed else { return Ok(Vec::new()) };
         Ok(entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
     }
+}
+
+/// containerd's prefix. `keelson down` knows it too.
+fn public_path(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("cni-{name}"))
+}
+
+/// Or else the first `ip netns add` mounts the directory over itself, and the mounts that it covers keep their files for ever.
+fn share_as_iproute2_does(directory: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let share = || mount(None::<&str>, directory, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>);
+    if share().is_err() {
+        mount(Some(directory), directory, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+        share()?;
+    }
+    Ok(())
 }
 
 fn is_namespace(path: &Path) -> bool {

@@ -125,6 +125,23 @@ async fn readiness_needs_a_configuration_and_its_plugins() {
 }
 
 #[tokio::test]
+async fn a_pod_ends_without_a_plugin_that_was_uninstalled() {
+    let (directory, network) = setup(&chain());
+    for name in ["first", "second"] {
+        plugin(directory.path(), name, &format!("[ $CNI_COMMAND = ADD ] && {RESULT}; exit 0"));
+    }
+    network.add(&pod("sandbox", Path::new("/run/netns/none"))).await.expect("ADD");
+    fs::remove_file(directory.path().join("bin/second")).expect("removed");
+    network.del("sandbox").await.expect_err("it is still in the chain");
+
+    let without = json!({"cniVersion": "1.0.0", "name": "chain", "type": "first"});
+    fs::write(directory.path().join("net.d/10-test.conflist"), without.to_string()).expect("written");
+    network.del("sandbox").await.expect("DEL");
+    let (name, command, _) = calls(directory.path()).pop().expect("a call");
+    assert_eq!((name.as_str(), command.as_str()), ("first", "DEL"));
+}
+
+#[tokio::test]
 async fn garbage_is_what_nobody_claims() {
     let (directory, network) = setup(&json!({
         "cniVersion": "1.1.0", "name": "one", "type": "first",

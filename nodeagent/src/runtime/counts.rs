@@ -62,8 +62,12 @@ impl Counts {
     /// The kernel lists no disk of which it has counted nothing: then the result is a zero for the disk `usual`.
     pub(crate) fn by_disk(&self, count: Count, usual: &str) -> Vec<(String, u64)> {
         let listed = self.of_disks.iter().filter(|(of, ..)| *of == count);
-        let listed: Vec<_> = listed.map(|(_, disk, value)| (path_of(disk), *value)).collect();
-        if listed.is_empty() { self.get(count).map(|sum| (path_of(usual), sum)).into_iter().collect() } else { listed }
+        let listed: Vec<_> = listed.map(|(_, disk, value)| (disk_path(disk), *value)).collect();
+        if listed.is_empty() {
+            self.get(count).map(|sum| (disk_path(usual), sum)).into_iter().collect()
+        } else {
+            listed
+        }
     }
 
     pub(super) fn read(cgroups: &Cgroups, group: &str) -> Counts {
@@ -89,7 +93,8 @@ impl Counts {
     }
 }
 
-fn path_of(disk: &str) -> String {
+/// Of the disk `MAJOR:MINOR`.
+pub fn disk_path(disk: &str) -> String {
     let facts = std::fs::read_to_string(format!("/sys/dev/block/{disk}/uevent")).unwrap_or_default();
     let name = facts.lines().find_map(|line| line.strip_prefix("DEVNAME="));
     name.map_or_else(|| disk.to_owned(), |name| format!("/dev/{name}"))

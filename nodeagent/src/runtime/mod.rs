@@ -24,6 +24,7 @@ mod gvisor;
 pub(crate) mod handlers;
 mod image;
 mod image_volumes;
+mod inspection;
 mod logs;
 mod mounting;
 mod node_ports;
@@ -43,10 +44,12 @@ mod table;
 mod user_namespace;
 
 pub use crate::registries::RegistryAuth;
+pub(crate) use counts::disk_path;
 pub use counts::{Count, Counts};
 pub use error::Error;
 pub use exec::Resizer;
 pub(crate) use extras::{Extras, HugePageLimit};
+pub(crate) use image::{PAUSE_BINARY, full_image_name};
 pub use options::{Options, Registries};
 pub use request::*;
 pub(crate) use sandbox::PodDetails;
@@ -171,6 +174,11 @@ impl Runtime {
         }
     }
 
+    /// Shows the pods' network namespaces where add-ons look for them. To be called while nothing is being made.
+    pub(crate) fn publish_network_namespaces(&self) -> Result<(), Error> {
+        Ok(self.inner.namespaces.publish_in(network::STANDARD_DIRECTORY.as_ref())?)
+    }
+
     pub(crate) fn damage(&self) -> &Damage {
         &self.inner.images.damage
     }
@@ -233,7 +241,12 @@ impl Runtime {
     /// What else the kernel counts of a container. Blocks.
     pub fn counts(&self, id: &str) -> Counts {
         let row = self.inner.table.row(id);
-        row.map(|row| Counts::read(&self.inner.cgroups, &row.record.cgroup)).unwrap_or_default()
+        row.map(|row| self.counts_of_cgroup(&row.record.cgroup)).unwrap_or_default()
+    }
+
+    /// The same of any cgroup. Blocks.
+    pub(crate) fn counts_of_cgroup(&self, cgroup: &str) -> Counts {
+        Counts::read(&self.inner.cgroups, cgroup)
     }
 }
 

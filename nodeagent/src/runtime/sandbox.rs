@@ -118,8 +118,7 @@ impl Runtime {
         made?;
         let rootfs = rootfs?;
 
-        let (network, pause) =
-            (self.attach_network(id, spec, details, netns.as_deref()), self.start_pause(id, &handler, rootfs));
+        let (network, pause) = (self.attach_network(id, spec, details), self.start_pause(id, &handler, rootfs));
         let (addresses, pid) = if spec.own_users && !spec.host_network {
             let pid = pause.await?;
             inner.namespaces.adopt(id, pid)?;
@@ -144,17 +143,13 @@ impl Runtime {
         inner.table.require_sandbox(id)
     }
 
-    async fn attach_network(
-        &self,
-        id: &str,
-        spec: &SandboxSpec,
-        details: &PodDetails,
-        netns: Option<&Path>,
-    ) -> Result<Vec<IpAddr>, Error> {
-        let Some(netns) = netns else { return Ok(Vec::new()) };
+    async fn attach_network(&self, id: &str, spec: &SandboxSpec, details: &PodDetails) -> Result<Vec<IpAddr>, Error> {
+        if spec.host_network {
+            return Ok(Vec::new());
+        }
         let pod = network::Pod {
             sandbox_id: id,
-            netns,
+            netns: &self.inner.namespaces.publish(id)?,
             namespace: &spec.pod.namespace,
             name: &spec.pod.name,
             uid: &spec.pod.uid,

@@ -10,6 +10,7 @@ pub mod directories;
 mod empty_dir;
 mod host_path;
 pub mod kernel;
+pub(crate) mod local_mounts;
 pub mod mounts;
 mod nfs;
 pub mod ownership;
@@ -167,6 +168,7 @@ pub(crate) fn fs_group(pod: &Pod) -> Option<u32> {
 
 /// Takes away all that [`set_up`] made below the pod's directory, mounts first. Blocks.
 pub fn tear_down(pod_directory: &Path) -> std::io::Result<()> {
+    local_mounts::release(pod_directory)?;
     tmpfs::unmount_below(pod_directory)
 }
 

@@ -1,6 +1,7 @@
 //! What a user does, and what may happen meanwhile: each file one story.
 
 mod acme;
+mod add_ons;
 mod admission_policies;
 mod applications;
 pub(crate) mod asking;

@@ -33,6 +33,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("deploy/supervisor/src/daemon/restarts.rs", &["fs::copy", ".write(true)"], "a log"),
     ("deploy/supervisor/src/processes/supervisor.rs", &[".append(true)"], "logs and a lock"),
     ("deploy/supervisor/src/runtime/loaded_images.rs", &["hard_link("], "further names of blobs"),
+    ("nodeagent/src/cri/socket.rs", &["hard_link("], "further names of a socket"),
     ("nodeagent/src/runtime/declared_volumes.rs", &["File::create", "hard_link("], "made anew for each container"),
     ("nodeagent/src/runtime/logs.rs", &[".write(true)"], "named pipes"),
     ("nodeagent/src/runtime/user_namespace.rs", &["File::create"], "a mount point"),

@@ -55,7 +55,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     };
     machine::need_root()?;
     if purge {
-        let unmounted = points(in_the_way(layout, &Table::read()?));
+        let unmounted = spared(layout, &Table::read()?);
         volumes::confirm_purge(layout, &cluster, &unmounted, options.yes).await?;
     }
     unit::cancel_start(layout)?;
@@ -63,7 +63,11 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
     let facts = machine::facts();
     progress.step("Stopping the containers", stop_containers(layout, &cluster, &facts, grace)).await?;
     progress.step("Stopping the processes", daemon::stop(layout, &cluster, &facts)).await?;
-    progress.step("Unmounting the pods' volumes", async { mounts::unmount(|table| table.of_pods(layout)) }).await?;
+    let unmount = async {
+        machine::standard_paths::release(layout)?;
+        mounts::unmount(|table| table.of_pods(layout))
+    };
+    progress.step("Unmounting the pods' volumes", unmount).await?;
     let table = Table::read()?;
     if !purge {
         say!("\nThe cluster is stopped. `keelson up` starts it again; `keelson down --purge` removes it.");
@@ -74,7 +78,7 @@ pub async fn down(layout: &Layout, options: &Options) -> Result<()> {
         }
         return Ok(());
     }
-    let (unmounted, linked) = (points(in_the_way(layout, &table)), disks::link_targets(layout));
+    let (unmounted, linked) = (spared(layout, &table), disks::link_targets(layout));
     progress.step("Removing network, mounts and cgroups", remove_kernel_state(layout, &cluster)).await?;
     progress.step("Removing the data", async { remove_files(layout, &cluster) }).await?;
     if unmounted.is_empty() && linked.is_empty() {
@@ -137,6 +141,11 @@ fn in_the_way<'a>(layout: &Layout, table: &'a Table) -> Vec<&'a Mount> {
     within.filter(|mount| !emptied.contains(&mount.point)).collect()
 }
 
+/// The mounts whose files outlive a purge. An agent may have bound its directory to itself, which saves none.
+fn spared(layout: &Layout, table: &Table) -> Vec<PathBuf> {
+    points(in_the_way(layout, table).into_iter().filter(|mount| !table.is_bound_to_itself(mount)).collect())
+}
+
 /// For the name of a pod's log directory, `<namespace>_<name>_<uid>`.
 fn is_of_our_pods(layout: &Layout) -> impl Fn(&str) -> bool + use<> {
     let nodes = files::entries(&layout.state().join("nodes"));
@@ -193,8 +202,9 @@ mod tests {
                 "var/log/keelson/archive",
             ];
             shell(&format!("for d in {emptied} {}; do mkdir -p $d; mount -t tmpfs none $d; done", spared.join(" ")));
+            shell("agent=var/lib/keelson/nodes/m/agent; mkdir -p $agent; mount --bind $agent $agent");
             let table = Table::read().expect("read");
-            assert_eq!(points(in_the_way(layout, &table)), spared.map(|below| real(&layout.root().join(below))));
+            assert_eq!(super::spared(layout, &table), spared.map(|below| real(&layout.root().join(below))));
         });
     }
 }

@@ -61,13 +61,12 @@ pub async fn keep(layout: Layout, spec: ProcessSpec, stages: watch::Receiver<Opt
     supervised!(spec.name.clone(), keep_running(layout.clone(), spec.clone(), stages.clone())).await;
 }
 
-/// The store that keeps a gateway's ports open from one process to the next.
+/// The store that keeps a gateway's ports and an agent's CRI socket open from one process to the next.
 fn socket_store(spec: &ProcessSpec, running: Option<&Child>) -> Option<SocketStore> {
-    if !spec.is(gateway::NAME) {
+    if !spec.is(gateway::NAME) && !spec.is("nodeagent") {
         return None;
     }
-    let failed =
-        |error: &std::io::Error| tracing::warn!(%error, "the gateway's ports will be closed while it restarts");
+    let failed = |error: &std::io::Error| tracing::warn!(%error, process = spec.name, "its sockets will be closed while it restarts");
     running.and_then(Child::socket_store).or_else(|| SocketStore::new().inspect_err(failed).ok())
 }
 

@@ -9,6 +9,8 @@ pub mod mounts;
 pub mod network;
 mod path;
 mod routes;
+#[doc(hidden)]
+pub mod standard_paths;
 
 use std::path::{Path, PathBuf};
 

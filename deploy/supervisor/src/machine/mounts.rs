@@ -58,6 +58,12 @@ impl Table {
         Some((parent.source.0.clone(), parent.source.1.join(below)))
     }
 
+    /// Its files are still at that path when it has been unmounted.
+    #[doc(hidden)]
+    pub fn is_bound_to_itself(&self, mount: &Mount) -> bool {
+        self.covered_by(mount).as_ref() == Some(&mount.source)
+    }
+
     /// Those that the agents, containerd, CSI drivers and pods have made.
     pub fn of_pods(&self, layout: &Layout) -> Vec<&Mount> {
         let below = |directory: PathBuf, depth: usize| {
@@ -80,8 +86,7 @@ impl Table {
             // The agent binds its directory to itself to share it with pods. A disk below would go with that mount.
             if below(agent.clone(), 1).iter().all(|mount| found.contains(mount)) {
                 let agent = real(&agent);
-                let is_bound_to_itself = |mount: &&Mount| self.covered_by(mount).as_ref() == Some(&mount.source);
-                found.extend(self.0.iter().filter(|mount| mount.point == agent).filter(is_bound_to_itself));
+                found.extend(self.0.iter().filter(|mount| mount.point == agent && self.is_bound_to_itself(mount)));
             }
         }
         found

@@ -93,6 +93,7 @@ mod tests {
         let names: Vec<_> = all.iter().map(|process| process.name.as_str()).collect();
         assert_eq!(names, ["containerd-blue", "nodeproxy-blue", "nodeagent-blue"]);
         assert!(all[2].arguments.contains(&"--node-ip=192.0.2.2".to_owned()));
+        assert!(all[2].arguments.contains(&"--standard-paths-root=/tmp/x".to_owned()));
     }
 
     #[test]
@@ -194,6 +195,7 @@ mod tests {
         let agents: Vec<_> = all.iter().filter(|process| process.is("nodeagent")).collect();
         assert_eq!(agents[1].namespace.as_deref(), Some("keelson3-node-2"));
         assert!(agents[1].arguments.contains(&"--node-ip=172.29.3.11".to_owned()));
+        assert!(!agents[0].arguments.concat().contains("--standard-paths-root"));
         assert!(agents.iter().all(|agent| agent.arguments.last().is_some_and(|flag| flag == "--max-pods=7")));
     }
 }

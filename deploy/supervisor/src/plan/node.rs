@@ -76,6 +76,7 @@ pub fn nodeagent(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize
     let flags = node_flags(cluster, layout, facts, index)
         .optional("address", cluster.ranges.has(Family::V6).then(|| cluster.any_address()))
         .path("root-dir", state.join("agent"))
+        .optional("standard-paths-root", (cluster.network == Network::Host).then(|| layout.root().display()))
         .path("pod-logs-dir", layout.pod_logs())
         .path("runtime-dir", layout.node_runtime(node))
         .path("runtime-root", layout.node_runtime(node).join("runc"))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -15,9 +15,12 @@ use crate::csi::Wanted;
 use crate::environment::Budget;
 use crate::environment::fields::Surroundings;
 use crate::resources::quantity_value;
-use crate::volumes::directories::{self, Directories};
 use crate::volumes::payload::{self, Origin};
 use crate::volumes::{claimed, provision};
+use crate::volumes::{
+    directories::{self, Directories},
+    local_mounts,
+};
 use crate::{spec, volumes};
 
 /// Where a volume's content comes from.
@@ -29,6 +32,18 @@ enum Source {
     Ready(PathBuf),
     /// It is in place.
     Settled,
+}
+
+/// The pod does not need these mounts itself, so it starts without them. Blocks.
+fn offer_to_backups(pod_directory: &Path, volume: &Volume, local_name: Option<String>) {
+    let Some(path) = volumes::path(pod_directory, volume) else { return };
+    let outcome = match local_name {
+        Some(name) => local_mounts::add(pod_directory, &name, &path),
+        None => local_mounts::mount_for(volumes::kubelet_directory::of_pod(pod_directory), &path),
+    };
+    if let Err(error) = outcome {
+        tracing::warn!(%error, volume = volume.name, "backup agents will not find a local volume in its pod's directory");
+    }
 }
 
 impl Job {
@@ -65,15 +80,19 @@ impl Job {
             let declared = spec::spec(&pod).volumes.as_deref().unwrap_or_default();
             let mut failed = Vec::new();
             for ((volume, files), source) in declared.iter().zip(contents).zip(sources) {
-                let outcome = source.and_then(|source| match source {
-                    Source::Pod => volumes::set_up(&directory, &pod, &within(volume, memory), files),
-                    Source::Claim(persistent) => {
-                        let link = claimed::path(&directory, volume).unwrap_or_default();
-                        let name = persistent.metadata.name.as_deref().unwrap_or_default();
-                        claimed::set_up_existing(&link, &pod, &persistent).map_err(|problem| problem.of(name))
+                let outcome = source.and_then(|(source, local_name)| {
+                    match source {
+                        Source::Pod => volumes::set_up(&directory, &pod, &within(volume, memory), files)?,
+                        Source::Claim(persistent) => {
+                            let link = claimed::path(&directory, volume).unwrap_or_default();
+                            let name = persistent.metadata.name.as_deref().unwrap_or_default();
+                            claimed::set_up_existing(&link, &pod, &persistent).map_err(|problem| problem.of(name))?;
+                        }
+                        Source::Ready(target) => volumes::lead_to(&directory, volume, &target)?,
+                        Source::Settled => {}
                     }
-                    Source::Ready(target) => volumes::lead_to(&directory, volume, &target),
-                    Source::Settled => Ok(()),
+                    offer_to_backups(&directory, volume, local_name);
+                    Ok(())
                 });
                 failed.extend(outcome.err().map(|error| error.to_string()));
             }
@@ -89,12 +108,13 @@ impl Job {
         }
     }
 
-    async fn source(&self, volume: &Volume) -> Result<Source, volumes::Error> {
+    /// With the name of the PersistentVolume, if that is a local one.
+    async fn source(&self, volume: &Volume) -> Result<(Source, Option<String>), volumes::Error> {
         let csi = &self.context.csi;
         if let Some(inline) = &volume.csi {
-            return csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await.map(Source::Ready);
+            return Ok((Source::Ready(csi.provide(Wanted::inline(&self.pod, &volume.name, inline)).await?), None));
         }
-        let Some(name) = claim_behind(spec::name(&self.pod), volume) else { return Ok(Source::Pod) };
+        let Some(name) = claim_behind(spec::name(&self.pod), volume) else { return Ok((Source::Pod, None)) };
         // Giving it to the pod's group again would undo the modes that its processes have set.
         let had_it = claimed::path(&self.directory, volume).is_some_and(|link| link.is_symlink());
         let persistent = self.persistent_volume(volume, &name, had_it).await.map_err(|reason| {
@@ -102,14 +122,17 @@ impl Job {
             volumes::Error::Claim { volume: volume.name.clone(), claim, reason }
         })?;
         self.ensure_directory(volume, &persistent).await?;
-        match Wanted::claimed(&self.pod, volume, self.references.claim(&name), &persistent) {
-            Some(wanted) => csi.provide(wanted).await.map(Source::Ready),
-            None if had_it => Ok(Source::Settled),
-            None => Ok(match self.shared_with_running_pod(&persistent).await {
+        let is_local = persistent.spec.as_ref().is_some_and(|spec| spec.local.is_some());
+        let local_name = persistent.metadata.name.clone().filter(|_| is_local);
+        let source = match Wanted::claimed(&self.pod, volume, self.references.claim(&name), &persistent) {
+            Some(wanted) => Source::Ready(csi.provide(wanted).await?),
+            None if had_it => Source::Settled,
+            None => match self.shared_with_running_pod(&persistent).await {
                 Some(path) => Source::Ready(path),
                 None => Source::Claim(Box::new(persistent)),
-            }),
-        }
+            },
+        };
+        Ok((source, local_name))
     }
 
     /// Also for a pod that has had the volume: its disk may not have been mounted since.
@@ -140,8 +163,9 @@ impl Job {
 
     pub(super) async fn release_volumes(&self) -> Result<(), Failure> {
         let directory = self.directory.clone();
-        let unbound = super::blocking(move || volumes::sub_paths::release(&directory)).await?;
-        unbound.map_err(|error| Failure::new(format!("cannot unmount a subPath: {error}")))?;
+        let unbind = move || volumes::sub_paths::release(&directory).and_then(|()| local_mounts::release(&directory));
+        let unbound = super::blocking(unbind).await?;
+        unbound.map_err(|error| Failure::new(format!("cannot unmount a subPath or a local volume: {error}")))?;
         let released = self.context.csi.release(spec::uid(&self.pod)).await;
         released.inspect_err(|why| self.events.pod_warning("FailedUnMount", why)).map_err(Failure::new)
     }

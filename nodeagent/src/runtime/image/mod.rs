@@ -14,4 +14,6 @@ mod unpack;
 
 #[cfg(test)]
 pub use documents::Execution;
+pub use pause::BINARY as PAUSE_BINARY;
+pub use reference::full_name as full_image_name;
 pub use store::{Images, Unpacked};

@@ -13,7 +13,7 @@ use super::pull::references;
 use super::store::{Images, PAUSE, Unpacked};
 use crate::runtime::{Error, Image};
 
-const BINARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
+pub const BINARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
 
 struct Document {
     digest: String,

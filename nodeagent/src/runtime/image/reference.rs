@@ -19,6 +19,11 @@ pub fn parse(text: &str) -> Result<Reference, Error> {
     })
 }
 
+/// The [`name`] of what a pod writes, if that is valid.
+pub fn full_name(text: &str) -> Option<String> {
+    parse(text).ok().as_ref().map(name)
+}
+
 /// How the image is called in containerd's store. A digest names it alone, as upstream has it.
 pub fn name(reference: &Reference) -> String {
     let repository = repository(reference);

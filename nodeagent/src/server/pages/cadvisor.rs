@@ -1,10 +1,11 @@
-//! `/metrics/cadvisor`: containers and the networks of pods, under the names that dashboards look for.
+//! `/metrics/cadvisor`: the node, its pods and their containers, under the names and labels that dashboards look for.
 
 use super::family::{Family, Row, seconds};
-use super::sample::{Counted, Sample, Traffic};
-use crate::runtime::Count;
+use super::groups::{Group, Labels};
+use super::sample::{Sample, Traffic};
+use crate::runtime::{Count, disk_path};
 
-const OF_CONTAINERS: [Row<Counted, Option<f64>>; 10] = [
+const OF_CONTAINERS: [Row<Group, Option<f64>>; 10] = [
     ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed, in seconds.", |one| {
         Some(seconds(one.usage.cpu_nanoseconds))
     }),
@@ -19,7 +20,7 @@ const OF_CONTAINERS: [Row<Counted, Option<f64>>; 10] = [
     }),
     ("container_processes", "Number of processes and threads.", |one| Some(one.usage.pids as f64)),
     ("container_start_time_seconds", "Start time of the container since the Unix epoch.", |one| {
-        Some(one.started_at.as_second() as f64)
+        Some(one.started_at?.as_second() as f64)
     }),
     ("container_spec_cpu_shares", "CPU shares of the container.", |one| Some(one.given.cpu_shares? as f64)),
     ("container_spec_cpu_quota", "CFS quota of the container in microseconds.", |one| {
@@ -56,28 +57,33 @@ const OF_TRAFFIC: [Row<Traffic, u64>; 4] = [
     ("packets_dropped", "Packets that were dropped.", |traffic| traffic.dropped),
 ];
 
-pub fn of(sample: &Sample) -> String {
+pub fn of(sample: &Sample, groups: &[Group]) -> String {
     let mut text = String::new();
     for (name, help, read) in OF_CONTAINERS {
-        containers(&mut text, sample, (name, help), &read);
+        one_each(&mut text, sample, groups, (name, help), &read);
     }
     for (name, help, count) in COUNTS {
-        containers(&mut text, sample, (name, help), &|one| Some(one.counts.get(count)? as f64));
+        one_each(&mut text, sample, groups, (name, help), &|one| Some(one.counts.get(count)? as f64));
     }
     for (name, help, count) in OF_DISKS {
-        let of_disks = |one: &Counted| {
+        let of_disks = |one: &Group| {
             one.counts
                 .by_disk(count, &sample.disk)
                 .into_iter()
                 .map(|(disk, value)| (Some(disk), value as f64))
                 .collect()
         };
-        by_device(&mut text, sample, (name, help), &of_disks);
+        by_device(&mut text, sample, groups, (name, help), &of_disks);
     }
-    containers(&mut text, sample, ("container_last_seen", "Last time that the container was seen running."), &|_| {
-        Some(sample.at.as_second() as f64)
-    });
+    one_each(
+        &mut text,
+        sample,
+        groups,
+        ("container_last_seen", "Last time that the container was seen running."),
+        &|_| Some(sample.at.as_second() as f64),
+    );
     networks(&mut text, sample);
+    file_system(&mut text, sample);
     Family::begin(&mut text, "machine_cpu_cores", "Number of logical CPU cores.", None)
         .line(&[], sample.machine.cpus as f64);
     Family::begin(&mut text, "machine_memory_bytes", "Memory of the machine in bytes.", None)
@@ -85,56 +91,63 @@ pub fn of(sample: &Sample) -> String {
     text
 }
 
-fn containers(text: &mut String, sample: &Sample, family: (&str, &str), read: &dyn Fn(&Counted) -> Option<f64>) {
-    by_device(text, sample, family, &|one| read(one).map(|value| (None, value)).into_iter().collect());
+fn one_each(
+    text: &mut String,
+    sample: &Sample,
+    groups: &[Group],
+    family: (&str, &str),
+    read: &dyn Fn(&Group) -> Option<f64>,
+) {
+    by_device(text, sample, groups, family, &|one| read(one).map(|value| (None, value)).into_iter().collect());
 }
 
-/// The values of one container, each with its `device` if it has one.
+/// The values of one cgroup, each with its `device` if it has one.
 type Samples = Vec<(Option<String>, f64)>;
 
-fn by_device(text: &mut String, sample: &Sample, (name, help): (&str, &str), read: &dyn Fn(&Counted) -> Samples) {
+fn by_device(
+    text: &mut String,
+    sample: &Sample,
+    groups: &[Group],
+    (name, help): (&str, &str),
+    read: &dyn Fn(&Group) -> Samples,
+) {
     let mut family = Family::begin(text, name, help, Some(sample.at));
-    for running in &sample.pods {
-        for (container, samples) in running.containers.iter().map(|one| (&one.container, read(one))) {
-            let group = format!("{}/{}", running.sandbox.cgroup_parent, container.id);
-            let labels = [
-                ("container", container.name.as_str()),
-                ("id", &group),
-                ("image", &container.image),
-                ("name", &container.id),
-                ("namespace", &running.pod.namespace),
-                ("pod", &running.pod.name),
-            ];
-            for (device, value) in samples {
-                let mut labels = labels.to_vec();
-                labels.splice(1..1, device.as_deref().map(|device| ("device", device)));
-                family.line(&labels, value);
+    for group in groups {
+        for (device, value) in read(group) {
+            family.line(&group.labels.with(device.as_deref().map(|device| ("device", device))), value);
+        }
+    }
+}
+
+/// A network is the node's or a sandbox's, which has no container's name. Queries tell it from a mere cgroup by its having an image.
+fn networks(text: &mut String, sample: &Sample) {
+    let of_pods = sample.pods.iter().map(|running| (Labels::of_sandbox(running), &running.interfaces));
+    let owners: Vec<_> = [(Labels::of_cgroup("/"), &sample.node_interfaces)].into_iter().chain(of_pods).collect();
+    for (direction, is_sent) in [("receive", false), ("transmit", true)] {
+        for (what, help, read) in OF_TRAFFIC {
+            let name = format!("container_network_{direction}_{what}_total");
+            let mut family = Family::begin(text, &name, help, Some(sample.at));
+            for (labels, interfaces) in &owners {
+                for interface in *interfaces {
+                    let value = read(if is_sent { &interface.sent } else { &interface.received });
+                    family.line(&labels.with(Some(("interface", &interface.name))), value as f64);
+                }
             }
         }
     }
 }
 
-/// A network is the sandbox's, which has no container's name. Queries tell it from a mere cgroup by its having an image.
-fn networks(text: &mut String, sample: &Sample) {
-    for (direction, is_sent) in [("receive", false), ("transmit", true)] {
-        for (what, help, read) in OF_TRAFFIC {
-            let name = format!("container_network_{direction}_{what}_total");
-            let mut family = Family::begin(text, &name, help, Some(sample.at));
-            for running in &sample.pods {
-                let group = format!("{}/{}", running.sandbox.cgroup_parent, running.sandbox.id);
-                for interface in &running.interfaces {
-                    let labels = [
-                        ("container", ""),
-                        ("id", &group),
-                        ("image", "pause"),
-                        ("interface", &interface.name),
-                        ("name", &running.sandbox.id),
-                        ("namespace", &running.pod.namespace),
-                        ("pod", &running.pod.name),
-                    ];
-                    family.line(&labels, read(if is_sent { &interface.sent } else { &interface.received }) as f64);
-                }
-            }
-        }
+/// The one that holds the agent's directory.
+fn file_system(text: &mut String, sample: &Sample) {
+    let (node, device, disk) = (Labels::of_cgroup("/"), disk_path(&sample.disk), sample.readings.disk);
+    for (name, help, bytes) in [
+        ("container_fs_limit_bytes", "Size of a file system in bytes.", disk.whole),
+        (
+            "container_fs_usage_bytes",
+            "Bytes of a file system that are not available.",
+            disk.whole.saturating_sub(disk.free),
+        ),
+    ] {
+        Family::begin(text, name, help, Some(sample.at)).line(&node.with(Some(("device", &device))), bytes as f64);
     }
 }

@@ -7,6 +7,7 @@ mod cadvisor;
 mod disks;
 mod family;
 mod files;
+mod groups;
 mod permission;
 mod sample;
 mod summary;
@@ -94,7 +95,11 @@ impl Pages {
             "/metrics/slis" => (METRICS, context.process.health.indicators()),
             "/metrics/probes" => (METRICS, texts::probes(&context.probes)),
             "/metrics/resource" => (METRICS, texts::resource(&sample().await?)),
-            "/metrics/cadvisor" => (METRICS, cadvisor::of(&sample().await?)),
+            "/metrics/cadvisor" => {
+                let (context, sample, pods) = (context.clone(), sample().await?, self.directory.all());
+                let page = move || groups::read(&context, &sample, &pods).map(|groups| cadvisor::of(&sample, &groups));
+                (METRICS, tokio::task::spawn_blocking(page).await??)
+            }
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
                 (JSON, summary::of(&sample().await?, &rates, &disks).to_string())

@@ -55,6 +55,13 @@ fn monitored(world: &World) -> Result<()> {
             assert!(text.lines().any(is_told), "no {name} in {path}: {text}");
         }
     }
+    let text = kubectl.run(&format!("get --raw=/api/v1/nodes/{node}/proxy/metrics/cadvisor"))?;
+    for name in ["container_cpu_usage_seconds_total", "container_memory_working_set_bytes"] {
+        let of_cgroups = || text.lines().filter(|line| line.starts_with(&format!("{name}{{container=\"\",")));
+        for labels in [r#"id="/",image="""#, r#"image="",name="",namespace="monitored",pod="watched""#] {
+            assert_eq!(of_cgroups().filter(|line| line.contains(labels)).count(), 1, "{name} {labels}: {text}");
+        }
+    }
     kubectl.run("delete pod watched --wait=false").map(drop)
 }
 
