@@ -84,7 +84,7 @@ pub(super) async fn connect(
     first_of(async { network.connect(&addresses, port).await.map(Either::Left) }, tunnel).await
 }
 
-/// A refusal of the direct connection is the pod's own, and so is final.
+/// If the direct connection is refused, the pod itself has responded, and that is final.
 async fn first_of<Stream>(
     direct: impl Future<Output = io::Result<Stream>>,
     tunnel: impl Future<Output = io::Result<Stream>>,

@@ -9,6 +9,13 @@ use keelson_process::identity::TlsFiles;
 pub const COMPONENTS: [&str; 7] =
     ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge"];
 
+/// Where `ip netns` has its namespaces, whatever the root.
+pub const NAMESPACES: &str = "/run/netns";
+
+pub fn namespace_file(name: &str) -> PathBuf {
+    Path::new(NAMESPACES).join(name)
+}
+
 /// A component in a directory of binaries. `cargo install` puts them among everybody else's, under longer names.
 pub fn binary(binaries: &Path, component: &str) -> PathBuf {
     let is_shared = !binaries.join("raftstore").exists() && binaries.join("keelson-raftstore").exists();

@@ -11,7 +11,7 @@ pub mod servers;
 mod settings;
 
 pub use families::{OfFamily, PerFamily};
-pub use layout::{COMPONENTS, Layout, binary};
+pub use layout::{COMPONENTS, Layout, NAMESPACES, binary, namespace_file};
 pub use marks::{Mark, REMOVED};
 pub use names::{COMPONENT_NAMES, any_node_name, is_founders_name, node_name};
 pub use networking::{Networking, Part};

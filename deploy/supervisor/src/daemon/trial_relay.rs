@@ -8,8 +8,7 @@ use futures::StreamExt;
 use nix::sched::{CloneFlags, setns};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::cluster::Cluster;
-use crate::machine::network;
+use crate::cluster::{Cluster, namespace_file};
 
 const CONNECTIONS: usize = 256;
 const RETRY: Duration = Duration::from_secs(1);
@@ -34,7 +33,7 @@ pub async fn relay(cluster: &Cluster) {
 }
 
 async fn pass_on(cluster: &Cluster, mut caller: TcpStream, port: u16) -> io::Result<()> {
-    let namespace = std::fs::File::open(network::namespace_file(&cluster.trial_namespace()))?;
+    let namespace = std::fs::File::open(namespace_file(&cluster.trial_namespace()))?;
     // A socket stays in the namespace in which it was made. The thread is not needed afterwards.
     let made = std::thread::spawn(move || {
         setns(namespace, CloneFlags::CLONE_NEWNET)?;

@@ -3,7 +3,7 @@
 //! Every step checks before it acts, so it can be run again at any time.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use futures::TryStreamExt;
 use ipnet::IpNet;
@@ -16,16 +16,11 @@ use nix::sched::{CloneFlags, setns, unshare};
 use rtnetlink::{Handle, LinkBridge, LinkUnspec, LinkVeth, RouteMessageBuilder};
 
 use super::{firewall, forwarding, routes};
-use crate::cluster::{Cluster, Network, Part, PerFamily};
+use crate::cluster::{Cluster, NAMESPACES, Network, Part, PerFamily, namespace_file};
 use crate::files;
 
-const NAMESPACES: &str = "/run/netns";
 /// The way of a node that is the machine itself to nodes behind routers.
 const TUNNEL: &str = "keelson-vxlan";
-
-pub fn namespace_file(name: &str) -> PathBuf {
-    Path::new(NAMESPACES).join(name)
-}
 
 /// Makes what is missing.
 pub async fn ensure(cluster: &Cluster) -> Result<()> {

@@ -7,13 +7,12 @@ use std::path::Path;
 use keelson_cli::Result;
 
 use super::mounts;
-use crate::cluster::Layout;
+use crate::cluster::{Layout, namespace_file};
 use crate::files;
 
 /// By the name of the link that the agent makes to what it binds there.
 const DIRECTORIES: [(&str, &str); 2] = [("kubelet", "var/lib/kubelet"), ("cni", "etc/cni/net.d")];
 const SOCKETS: [&str; 2] = ["run/containerd/containerd.sock", "run/keelson/cri/cri.sock"];
-const NAMESPACES: &str = "/var/run/netns";
 
 /// No agent may run.
 pub fn release(layout: &Layout) -> Result<()> {
@@ -36,7 +35,7 @@ pub fn release(layout: &Layout) -> Result<()> {
             }
         }
         for name in files::names(&node.join("netns")) {
-            super::network::remove_namespace(&Path::new(NAMESPACES).join(format!("cni-{name}")))?;
+            super::network::remove_namespace(&namespace_file(&format!("cni-{name}")))?;
         }
     }
     Ok(())

@@ -5,8 +5,7 @@ use keelson_formats::family::Family;
 use super::flags::Flags;
 use super::process::api_address;
 use super::{Facts, ProcessSpec, Stage, metrics_ports};
-use crate::cluster::{Cluster, Layout, Network, Part, Ranges};
-use crate::machine::network;
+use crate::cluster::{Cluster, Layout, Network, Part, Ranges, namespace_file};
 
 pub fn store(cluster: &Cluster, layout: &Layout, index: u8) -> ProcessSpec {
     let name = &cluster.member_names()[usize::from(index)];
@@ -103,7 +102,7 @@ fn pod_network(cluster: &Cluster) -> Option<String> {
     let node = cluster.node_names().into_iter().next().filter(|_| !cluster.is_trial)?;
     Some(match cluster.network {
         Network::Host => "host".to_owned(),
-        Network::Namespaces => network::namespace_file(&cluster.namespace(&node)).display().to_string(),
+        Network::Namespaces => namespace_file(&cluster.namespace(&node)).display().to_string(),
     })
 }
 

@@ -17,9 +17,8 @@ use tokio::io::unix::AsyncFd;
 
 use super::record::start_time;
 use super::{Record, supervisor};
-use crate::cluster::{Cluster, Layout};
+use crate::cluster::{Cluster, Layout, namespace_file};
 use crate::files;
-use crate::machine::network;
 use crate::plan::ProcessSpec;
 
 pub struct Child {
@@ -33,7 +32,7 @@ impl Child {
         let (log, errors) = supervisor::open_log(layout, &spec.name)?;
         let namespace = match &spec.namespace {
             Some(name) => {
-                let path = network::namespace_file(name);
+                let path = namespace_file(name);
                 let file = std::fs::File::open(&path).map_err(|error| Error::file("open", &path, error))?;
                 Some((file, Cluster::node_of_namespace(name).to_owned()))
             }
