@@ -1,20 +1,24 @@
 //! Firewalls of others that forward nothing and let nobody in by themselves, such as Docker's and ufw's.
 //!
 //! What one table accepts another may still drop. Whoever needs packets forwarded or taken in on such a host has to be let
-//! through in the very chains that drop them, by rules of his own at their beginning. They go when somebody flushes those
-//! chains.
+//! through in the very chains that drop them, by rules of his own. They go when somebody flushes those chains.
+//!
+//! The rules for a whole network stand last, so that they replace only the policy and whatever else the chain denies stays denied.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::dump::RuleInfo;
 use crate::fields::{meta, th};
 use crate::socket;
 use crate::wire::{self, Attributes, SUBSYSTEM};
 use crate::{Batch, Error, Family, Hook, IpVersion, Rule, Table, Verdict, dump};
 
 const GET_CHAIN: u16 = SUBSYSTEM << 8 | 4;
+/// How the names of all clusters on a machine begin. They must not compete for the last position.
+const CLUSTERS: &str = "keelson";
 
 /// What is to get through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,16 +72,26 @@ fn gates() -> Result<Vec<Gate>, Error> {
 }
 
 /// Opens the passages in every chain that would drop their packets, by rules whose comments begin with `name`. Those that are
-/// there stay.
+/// there stay, or move behind the rules that others have added.
 pub fn let_through(name: &str, passages: &[Passage]) -> Result<(), Error> {
     let mut outcome = Ok(());
     for gate in gates()?.into_iter().filter(|gate| gate.drops) {
-        let present = dump::rules(&gate.table)?;
+        let mut present = dump::rules(&gate.table)?;
+        present.retain(|known| known.chain == gate.chain);
+        let is_foreign = |known: &RuleInfo| !known.comment.starts_with(name) && !known.comment.starts_with(CLUSTERS);
+        let last_foreign = present.iter().rposition(is_foreign);
         let mut batch = Batch::default();
         for (comment, rule) in passages.iter().flat_map(|passage| rules(&gate, passage)) {
             let comment = format!("{name}: {comment}");
-            if !present.iter().any(|known| known.chain == gate.chain && known.comment == comment) {
-                batch.insert_rule(&gate.table, &gate.chain, &rule.comment(&comment));
+            let (position, rule) = (present.iter().position(|known| known.comment == comment), rule.comment(&comment));
+            match position {
+                None if gate.hook == Hook::Input as u64 => batch.insert_rule(&gate.table, &gate.chain, &rule),
+                None => batch.add_rule(&gate.table, &gate.chain, &rule),
+                Some(own) if gate.hook == Hook::Forward as u64 && position < last_foreign => {
+                    batch.delete_rule(&gate.table, &gate.chain, present[own].handle);
+                    batch.add_rule(&gate.table, &gate.chain, &rule);
+                }
+                Some(_) => {}
             }
         }
         // A table may belong to a process that lets nobody else change it: the others are opened all the same.

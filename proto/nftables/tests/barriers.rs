@@ -28,12 +28,13 @@ fn pods_are_let_through_where_a_host_drops_and_again_after_a_flush() {
         run("nft add chain inet host open { type filter hook forward priority 1 ; policy accept ; }");
         let own = || run("iptables-nft -S FORWARD").lines().filter(|line| line.contains("10.244.0.0/16")).count();
 
-        for _ in 0..2 {
+        for denied in ["wan0", "wan1"] {
+            run(&format!("iptables-nft -A FORWARD -i {denied} -j DROP"));
             barriers::let_through("test", &[Passage::Network(pods)]).expect("let through");
             // iptables still understands its table.
             let rules = run("iptables-nft -S FORWARD");
             assert_eq!(own(), 2, "{rules}");
-            assert!(rules.lines().last().is_some_and(|line| line.contains("192.0.2.0/24")), "{rules}");
+            assert!(rules.lines().nth_back(2).is_some_and(|line| line.contains(denied)), "it comes first: {rules}");
             let host = run("nft list table inet host");
             assert_eq!(host.matches("10.244.0.0/16 accept").count(), 2, "{host}");
         }

@@ -20,6 +20,8 @@ pub struct Chain {
 
 #[derive(Debug)]
 struct Rule {
+    /// What names it in a command: its handle in nftables, and its number in iptables.
+    id: String,
     comment: String,
     /// None if it applies only to some packets, or decides nothing.
     verdict: Option<Verdict>,
@@ -57,6 +59,10 @@ impl Chain {
         None
     }
 
+    pub fn id_of(&self, position: usize) -> &str {
+        &self.rules[position].id
+    }
+
     /// Whether a rule with this comment stands before the `rejection`.
     pub fn has(&self, comment: &str, rejection: Option<usize>) -> bool {
         self.rules.iter().take(rejection.unwrap_or(usize::MAX)).any(|rule| rule.comment == comment)
@@ -76,7 +82,7 @@ fn word_after(words: &[&str], word: &str) -> String {
     words.windows(2).rfind(|pair| pair[0] == word).map(|pair| pair[1].to_owned()).unwrap_or_default()
 }
 
-/// From `nft --stateless list table`.
+/// From `nft --stateless --handle list table`.
 pub fn of_nft(listing: &str) -> Vec<Chain> {
     let (mut chains, mut open) = (Vec::new(), None);
     for line in listing.lines() {
@@ -88,7 +94,8 @@ pub fn of_nft(listing: &str) -> Vec<Chain> {
                 chain.policy_drops = rest.ends_with(&["policy", "drop;"]);
             }
             (words, Some(chain)) => {
-                chain.rules.push(Rule { comment: word_after(words, "comment"), verdict: nft_verdict(words) });
+                let [id, comment] = ["handle", "comment"].map(|word| word_after(words, word));
+                chain.rules.push(Rule { id, comment, verdict: nft_verdict(words) });
             }
             (_, None) => {}
         }
@@ -124,7 +131,8 @@ pub fn of_iptables(listing: &str) -> Vec<Chain> {
             ["-N", name] => chains.push(Chain { name: (*name).to_owned(), ..Chain::default() }),
             ["-A", name, rule @ ..] => {
                 if let Some(chain) = chains.iter_mut().find(|chain| chain.name == *name) {
-                    chain.rules.push(Rule { comment: word_after(rule, "--comment"), verdict: iptables_verdict(rule) });
+                    let (id, comment) = ((chain.rules.len() + 1).to_string(), word_after(rule, "--comment"));
+                    chain.rules.push(Rule { id, comment, verdict: iptables_verdict(rule) });
                 }
             }
             _ => {}

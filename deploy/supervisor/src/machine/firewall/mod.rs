@@ -209,6 +209,7 @@ mod tests {
                 run("ip address add 10.96.0.10/32 dev lo");
                 run("ip address add 10.244.0.5/32 dev lo");
                 run(&format!("{iptables} {closing}"));
+                run(&format!("{iptables} -A FORWARD -i wan0 -j DROP"));
                 run(&format!("{iptables} {}", closing.replace("INPUT", "FORWARD")));
                 let (before, cluster) =
                     (run(&format!("{iptables} -S")), Cluster::new(0, Network::Host, 1, 1, "/".into()));
@@ -226,6 +227,7 @@ mod tests {
                     assert_eq!(run(&format!("{iptables} -S")).matches("-j ACCEPT").count(), 4);
                 }
                 assert_eq!(problems(&cluster), [""; 0]);
+                assert!(run(&format!("{iptables} -S FORWARD 1")).contains("wan0"), "what was denied stays denied");
                 assert!(arrives("10.244.0.5", "10.96.0.10:53"));
                 assert!(!arrives("10.244.0.5", "10.96.0.10:54") && !arrives("10.96.0.10", "10.96.0.10:53"));
                 remove(&cluster).expect("removed");

@@ -1,7 +1,8 @@
-//! Lets pods through the firewalls that [`barriers`](keelson_nftables::barriers) leaves alone: chains of nftables whose policy
-//! accepts and whose last rule rejects, as on Oracle's images, and the legacy iptables, which nftables does not see.
+//! Lets pods through the firewalls that [`barriers`](keelson_nftables::barriers) leaves alone: chains of nftables whose
+//! last rule rejects, as on Oracle's images, and the legacy iptables, which nftables does not see.
 //!
-//! The rules have the same comments as those of `barriers`, so that it removes those in nftables too.
+//! The rules for forwarding stand just before that rejection, so whatever else the chain denies stays denied. Their comments begin as
+//! those of `barriers` do, which therefore removes them from nftables too.
 
 use keelson_cli::Result;
 use keelson_formats::family::Family;
@@ -57,7 +58,7 @@ fn accepts(name: &str, passages: &[Passage]) -> Vec<Accept> {
                 all.extend([("from", 's'), ("to", 'd')].map(|(way, end)| Accept {
                     hook: Hook::Forward,
                     family,
-                    comment: format!("{name}: {way} {network}"),
+                    comment: format!("{name}: pods, {way} {network}"),
                     nft: format!("{} {end}addr {network}", ip(family)),
                     iptables: format!("-{end} {network}"),
                 }));
@@ -105,14 +106,21 @@ pub fn closed_in_nftables(name: &str, passages: &[Passage]) -> Vec<Closed> {
     let (accepts, mut closed) = (accepts(name, passages), Vec::new());
     for (table, family) in foreign_tables().into_iter().filter(|(table, _)| table.name != "firewalld") {
         // It may have gone meanwhile.
-        let Ok(listing) = run(&["nft", "--stateless", "--terse", "list", "table", family, &table.name]) else {
+        let Ok(listing) = run(&["nft", "--stateless", "--terse", "--handle", "list", "table", family, &table.name])
+        else {
             continue;
         };
         let chains = chains::of_nft(&listing);
-        for chain in chains.iter().filter(|chain| chain.hook.is_some() && !chain.policy_drops) {
+        for chain in &chains {
             let name = format!("{family} {} {}", table.name, chain.name);
+            let position = match (chain.hook, chain.rejection(&chains)) {
+                (Some(Hook::Forward), Some(rejection)) => format!("position {} ", chain.id_of(rejection)),
+                (Some(Hook::Input), _) if !chain.policy_drops => String::new(),
+                _ => continue,
+            };
             let fits = |it: &&Accept| family == "inet" || (family == "ip") == (it.family == Family::V4);
-            let insert = |it: &Accept| format!("insert rule {name} {} accept comment \"{}\"", it.nft, it.comment);
+            let insert =
+                |it: &Accept| format!("insert rule {name} {position}{} accept comment \"{}\"", it.nft, it.comment);
             let rules: Vec<String> = missing(&accepts, chain, &chains).filter(fits).map(insert).collect();
             if !rules.is_empty() {
                 let commands = vec![vec!["nft".to_owned(), rules.join("; ")]];
@@ -154,11 +162,14 @@ pub fn closed_in_legacy(name: &str, passages: &[Passage], family: Family) -> Res
     let Some((binary, listing)) = legacy(family)? else { return Ok(Vec::new()) };
     let (chains, mut closed) = (chains::of_iptables(&listing), Vec::new());
     for chain in chains.iter().filter(|chain| chain.hook.is_some()) {
+        let position = match (chain.hook, chain.rejection(&chains)) {
+            (Some(Hook::Forward), Some(rejection)) => format!("-I {} {}", chain.name, chain.id_of(rejection)),
+            (Some(Hook::Forward), None) => format!("-A {}", chain.name),
+            _ => format!("-I {}", chain.name),
+        };
         let insert = |it: &Accept| {
-            let line = format!(
-                "{binary} {WAIT} -I {} {} -m comment --comment \"{}\" -j ACCEPT",
-                chain.name, it.iptables, it.comment
-            );
+            let line =
+                format!("{binary} {WAIT} {position} {} -m comment --comment \"{}\" -j ACCEPT", it.iptables, it.comment);
             chains::words(&line).into_iter().map(str::to_owned).collect()
         };
         let commands: Vec<_> = missing(&accepts, chain, &chains).map(insert).collect();
