@@ -3,6 +3,9 @@
 //! The agent's directories stay where they are, and are bound at these paths too. Links would not do: KubeVirt refuses them, and they
 //! would outlive the cluster. A path that anybody else uses is left alone, and the node then works without it.
 //!
+//! `/var/lib/kubelet` has only the directories that add-ons use, and not the one with the data of local volumes: `kubeadm reset` and
+//! the uninstallers of other distributions empty it.
+//!
 //! `keelson down` unmounts what the links in the runtime directory's `bound` name.
 
 use std::io;
@@ -10,13 +13,17 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use keelson_files::{PARENTS, Volatile};
+use keelson_files::{Durable, PARENTS, Volatile};
 use nix::mount::{MsFlags, mount};
 use nix::sys::signal::Signal;
 use tokio::process::{Child, Command};
 
 use super::kubelet_directory::{self, is_same};
 use crate::untrusted::if_found;
+
+const OF_THE_KUBELET: [&str; 6] = ["pods", "plugins", "plugins_registry", "device-plugins", "pod-resources", "seccomp"];
+/// In `/var/lib/kubelet`: a link to the agent's directory, which tells whose it is.
+const OWNER: &str = ".keelson";
 
 pub struct StandardPaths {
     /// `/`, or the directory below which the cluster has all its files.
@@ -25,43 +32,60 @@ pub struct StandardPaths {
 }
 
 impl StandardPaths {
-    /// Binds the agent's directory at `/var/lib/kubelet`, and the CNI configuration at `/etc/cni/net.d`. Returns whether the first is
+    /// Shows the agent's directories in `/var/lib/kubelet`, and the CNI configuration at `/etc/cni/net.d`. Returns whether the first is
     /// the agent's: if it is a kubelet's, so is the second, even while that is empty.
     pub fn bind_directories(&self, root_dir: &Path, cni_conf_dir: &Path) -> bool {
-        let bind = |source: &Path, name: &str, path: &str| {
+        let take = |source: &Path, path: &str, how: fn(&Self, &Path, &Path) -> io::Result<()>| {
             let target = self.root.join(path);
-            let (outcome, path) = (self.bind(source, name, &target), target.display());
+            let outcome = Durable.create_directory(source, PARENTS).and_then(|()| match is_same(source, &target) {
+                true => Ok(()),
+                false => how(self, source, &target),
+            });
             if let Err(error) = &outcome {
-                let own = source.display();
+                let (path, own) = (target.display(), source.display());
                 tracing::warn!(%path, %own, %error, "add-ons will not find the node's directory at its standard path");
             }
             outcome.is_ok()
         };
-        let is_bound = bind(root_dir, "kubelet", "var/lib/kubelet");
+        let is_bound = take(root_dir, "var/lib/kubelet", Self::bind_parts);
         if is_bound {
-            bind(cni_conf_dir, "cni", "etc/cni/net.d");
+            take(cni_conf_dir, "etc/cni/net.d", |paths, source, target| {
+                paths.claim(source, "cni", target).and_then(|()| bind(source, target))
+            });
         }
         is_bound
     }
 
-    fn bind(&self, source: &Path, name: &str, target: &Path) -> io::Result<()> {
-        keelson_files::Durable.create_directory(source, PARENTS)?;
-        if is_same(source, target) {
-            return Ok(());
+    /// The mount points lie on a tmpfs, so that a power cut leaves the path free. It is read-only, so that nothing is lost with it.
+    fn bind_parts(&self, source: &Path, target: &Path) -> io::Result<()> {
+        if !is_same(source, &target.join(OWNER)) {
+            self.claim(source, "kubelet", target)?;
+            mount(Some("keelson"), target, Some("tmpfs"), MsFlags::empty(), Some("mode=700,size=64k"))?;
+            std::os::unix::fs::symlink(std::path::absolute(source)?, target.join(OWNER))?;
         }
+        OF_THE_KUBELET.iter().try_for_each(|name| Volatile.create_directory(&target.join(name), PARENTS))?;
+        mount(None::<&str>, target, None::<&str>, MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, None::<&str>)?;
+        // Mounts must pass between the two names, or a volume that a driver mounts at one would be empty at the other.
+        kubelet_directory::share(source)?;
+        for (source, target) in OF_THE_KUBELET.map(|name| (source.join(name), target.join(name))) {
+            Durable.create_directory(&source, PARENTS)?;
+            if !is_same(&source, &target) {
+                bind(&source, &target)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes for `keelson down` that `target` is about to show `source`.
+    fn claim(&self, source: &Path, name: &str, target: &Path) -> io::Result<()> {
         if !is_free(target)? {
             return Err(io::Error::other("it is in use; if nothing needs it, remove it and restart the node agent"));
-        }
-        // Mounts must pass between the two names, or a volume that a driver mounts at one would be empty at the other.
-        if name == "kubelet" {
-            kubelet_directory::share(source)?;
         }
         let record = self.runtime_dir.join("bound").join(name);
         Volatile.create_directory(&self.runtime_dir.join("bound"), PARENTS)?;
         Volatile.remove(&record)?;
         std::os::unix::fs::symlink(std::path::absolute(source)?, record)?;
-        Volatile.create_directory(target, PARENTS)?;
-        Ok(mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?)
+        Volatile.create_directory(target, PARENTS)
     }
 
     /// The further names of the CRI socket: one that is the same on all machines, and containerd's.
@@ -73,6 +97,10 @@ impl StandardPaths {
         }
         names
     }
+}
+
+fn bind(source: &Path, target: &Path) -> io::Result<()> {
+    Ok(mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?)
 }
 
 /// It is not there, or is an empty directory such as a reboot leaves of the mount. An empty disk is there for somebody.
@@ -136,6 +164,15 @@ mod tests {
         );
         assert!(bound(&format!("{disk}; disk agent/pods/a"), &after));
         assert!(bound("mkdir -p var/lib/kubelet etc/cni/net.d", "[ -d var/lib/kubelet/pods -a -f etc/cni/net.d/own ]"));
+    }
+
+    #[test]
+    fn to_delete_the_kubelets_directory_leaves_the_volumes() {
+        let before = "mkdir agent/volumes; touch agent/volumes/data";
+        assert!(bound(
+            before,
+            "rm -rf var/lib/kubelet 2>/dev/null || :; [ -f agent/volumes/data -a -L var/lib/kubelet/.keelson ]"
+        ));
     }
 
     #[test]

@@ -10,19 +10,21 @@ use super::mounts;
 use crate::cluster::{Layout, namespace_file};
 use crate::files;
 
-/// By the name of the link that the agent makes to what it binds there.
-const DIRECTORIES: [(&str, &str); 2] = [("kubelet", "var/lib/kubelet"), ("cni", "etc/cni/net.d")];
+/// The name of the link that the agent makes to its own directory, the path, and what leads to that directory from there.
+const DIRECTORIES: [(&str, &str, &str); 2] =
+    [("kubelet", "var/lib/kubelet", ".keelson"), ("cni", "etc/cni/net.d", ".")];
 const SOCKETS: [&str; 2] = ["run/containerd/containerd.sock", "run/keelson/cri/cri.sock"];
 
 /// No agent may run.
 pub fn release(layout: &Layout) -> Result<()> {
     let root = layout.root();
     for node in files::entries(&layout.runtime()) {
-        for (name, path) in DIRECTORIES {
+        for (name, path, owner) in DIRECTORIES {
             let (record, path) = (node.join("bound").join(name), root.join(path));
-            if is_same(&record, &path) && mounts::real(&record) != mounts::real(&path) {
+            let is_ours = || is_same(&record, &path.join(owner));
+            if is_ours() && mounts::real(&record) != mounts::real(&path) {
                 // Only while it is ours: it may cover a mount of somebody else.
-                mounts::unmount(|table| table.within(&path).filter(|_| is_same(&record, &path)).collect())?;
+                mounts::unmount(|table| table.within(&path).filter(|_| is_ours()).collect())?;
                 files::remove_if_empty(&path, root);
             }
             if record.is_symlink() {
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
     use crate::testing::in_a_namespace;
 
-    const NODE: &str = "mkdir -p agent/volumes/disk net.d run/keelson/n/bound run/containerd var/lib/kubelet etc/cni/net.d
+    const NODE: &str = "mkdir -p agent/pods/disk net.d run/keelson/n/bound run/containerd var/lib/kubelet etc/cni/net.d
         ln -s $PWD/agent run/keelson/n/bound/kubelet; ln -s $PWD/net.d run/keelson/n/bound/cni; touch run/keelson/n/cri.sock";
 
     #[test]
@@ -59,12 +61,13 @@ mod tests {
         in_a_namespace(|layout, shell| {
             shell(NODE);
             shell(
-                "mount -t tmpfs none agent/volumes/disk; touch agent/volumes/disk/data net.d/own
-                mount --rbind agent var/lib/kubelet; mount --rbind net.d etc/cni/net.d
+                "mount -t tmpfs none agent/pods/disk; touch agent/pods/disk/data net.d/own
+                k=var/lib/kubelet; mount -t tmpfs none $k; ln -s $PWD/agent $k/.keelson; mkdir $k/pods
+                mount --rbind agent/pods $k/pods; mount --rbind net.d etc/cni/net.d
                 ln run/keelson/n/cri.sock run/containerd/containerd.sock",
             );
             release(layout).expect("released");
-            shell("[ -f agent/volumes/disk/data -a -f net.d/own ]");
+            shell("[ -f agent/pods/disk/data -a -f net.d/own ]");
             shell("[ ! -e var/lib/kubelet -a ! -e etc/cni -a ! -e run/containerd ]");
         });
     }
