@@ -1,7 +1,9 @@
 //! Properties of decoding and of the transcoder, over objects of every built-in kind made at random by schema.
 
 use keelson_objects::protobuf;
-use keelson_objects::schema::{FieldValidation, SchemaRef, Shape, builtin, decode, default, parse_json};
+use keelson_objects::schema::{
+    FieldValidation, SchemaRef, Shape, Source, as_served, builtin, decode, default, parse_json,
+};
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -69,6 +71,11 @@ fn any_object(seed: u64) -> (SchemaRef<'static>, Value) {
     (schema, value)
 }
 
+fn from_the_store(value: &Value, schema: SchemaRef<'_>) -> Value {
+    serde_json::from_slice(&as_served(value.to_string().as_bytes(), schema, Source::Store).expect("JSON"))
+        .expect("JSON")
+}
+
 fn api_version_and_kind(value: &Value) -> (&str, &str) {
     (value["apiVersion"].as_str().unwrap_or_default(), value["kind"].as_str().unwrap_or_default())
 }
@@ -97,7 +104,8 @@ proptest! {
         if protobuf::can_encode(api_version, kind) {
             let bytes = protobuf::encode(&value).map_err(|error| TestCaseError::fail(error.to_string()))?;
             let back = protobuf::decode(&bytes).map_err(|error| TestCaseError::fail(error.to_string()))?;
-            prop_assert_eq!(back, value);
+            // As in Go, it cannot tell an empty list from none.
+            prop_assert_eq!(from_the_store(&back, schema), from_the_store(&value, schema));
         }
     }
 
