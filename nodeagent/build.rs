@@ -3,11 +3,15 @@
 //! They are compiled by calling the compiler directly. As workspace members they would need a panic strategy and
 //! linker flags that Cargo sets for a whole profile only.
 
+#[path = "../deploy/lib/link.rs"]
+mod link;
+
 use std::env;
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
+    link::main();
     let variable = |name: &str| env::var(name).unwrap_or_else(|error| panic!("{name}: {error}"));
     let sources = Path::new(&variable("CARGO_MANIFEST_DIR")).join("pause");
     println!("cargo::rerun-if-changed={}", sources.display());

@@ -89,7 +89,8 @@ build_dist() {
 
 minimum_rust() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$here/Cargo.toml"; }
 
-# The newest version of the C library that the programs in a directory ask for.
+# The newest version of the C library that the programs in a directory ask for. Packed relocations came with 2.36.
 libc_version() {
-    readelf --wide --version-info "$1"/{apiserver,raftstore,nodeagent,keelson} | grep -o 'GLIBC_[0-9.]*' | sed 's/GLIBC_//' | sort -uV | tail -n 1
+    readelf --wide --version-info "$1"/{apiserver,raftstore,nodeagent,keelson} | sed 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/' |
+        grep -o 'GLIBC_[0-9.]*' | sed 's/GLIBC_//' | sort -uV | tail -n 1
 }
