@@ -39,6 +39,15 @@ use registry::Prepared;
 /// How often a starting process checks whether the API server is there yet.
 const KNOCK: Duration = Duration::from_millis(100);
 
+/// The process, here and not in `main.rs`: an async function is compiled in the crate that awaits it.
+#[doc(hidden)]
+pub fn process() -> std::process::ExitCode {
+    let options: Options = keelson_process::configuration::parse();
+    let mut telemetry = options.telemetry.clone();
+    telemetry.log_level = log_filter::with_groups(&telemetry.log_level);
+    keelson_process::main("controllers", &telemetry, |process| run(options, process))
+}
+
 /// Runs the controllers until the process is asked to end. Having lost the Lease, it stands for election again.
 pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let mut prepared = registry::prepare(&options)?;

@@ -21,6 +21,7 @@ mod options;
 mod outcome;
 mod plugin;
 pub mod preempt;
+mod process;
 pub mod profile;
 pub mod queue;
 mod released;
@@ -32,4 +33,6 @@ mod service;
 mod testing;
 
 pub use options::Options;
+#[doc(hidden)]
+pub use process::process;
 pub use run::{Error, run};

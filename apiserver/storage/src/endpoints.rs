@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use keelson_formats::host::without_brackets;
 use keelson_process::{FileStream, choice::Choice};
@@ -142,14 +143,24 @@ pub fn with_tls(endpoint: Endpoint, tls: ClientTlsConfig) -> Result<Endpoint, to
     endpoint.tls_config(tls.domain_name(name))
 }
 
-async fn connect(url: &str, target: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-    let Some(path) = url.strip_prefix(FILE_SCHEME) else { return target.connect().await };
+/// An async function is compiled in each crate that awaits it, and these bring HTTP/2 and TLS with them, 600 kB each time. Behind
+/// a box and a function that is not inlined, they are compiled here alone.
+pub(crate) type Connecting<'a> = BoxFuture<'a, Result<Channel, tonic::transport::Error>>;
+
+#[inline(never)]
+pub fn connect_by_tcp(target: &Endpoint) -> Connecting<'_> {
+    Box::pin(target.connect())
+}
+
+#[inline(never)]
+fn connect<'a>(url: &str, target: &'a Endpoint) -> Connecting<'a> {
+    let Some(path) = url.strip_prefix(FILE_SCHEME) else { return connect_by_tcp(target) };
     let path = PathBuf::from(path);
     let connector = service_fn(move |_| {
         let path = path.clone();
         async move { FileStream::connect(&path).await.map(TokioIo::new) }
     });
-    target.connect_with_connector(connector).await
+    Box::pin(target.connect_with_connector(connector))
 }
 
 fn client_tls(tls: &StoreTls) -> Result<ClientTlsConfig, ConfigurationError> {

@@ -45,6 +45,8 @@ use tokio::sync::{mpsc, oneshot};
 pub use encrypted::decryption_error;
 use encryption::Encryption;
 pub use encryption::undecryptable;
+#[doc(hidden)]
+pub use endpoints::connect_by_tcp;
 pub use endpoints::with_tls;
 pub use endpoints::{ConfigurationError, Connection, Endpoints, StoreTls};
 pub use error::Error;

@@ -5,9 +5,12 @@
 #![forbid(unsafe_code)]
 
 mod options;
+mod process;
 mod run;
 mod serve;
 mod sync;
 
 pub use options::Options;
+#[doc(hidden)]
+pub use process::process;
 pub use run::{Error, run};

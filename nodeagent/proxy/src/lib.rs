@@ -12,6 +12,7 @@ mod listeners;
 pub mod options;
 mod parts;
 mod policies;
+mod process;
 mod released;
 mod run;
 mod scraping;
@@ -19,7 +20,7 @@ mod services;
 #[cfg(test)]
 mod twins;
 
+#[doc(hidden)]
+pub use process::process;
 pub use released::{CommandLine, Options, run};
 pub use run::Error;
-#[doc(hidden)]
-pub use run::run as serve;

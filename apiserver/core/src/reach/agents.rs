@@ -45,8 +45,7 @@ pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusErr
         .initial_stream_window_size(STREAM_WINDOW)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    endpoint
-        .connect()
+    crate::storage::connect_by_tcp(&endpoint)
         .await
         .map_err(|error| StatusError::internal(format!("error dialing backend: {url}: {}", causes(&error))))
 }

@@ -54,7 +54,13 @@ impl Client {
 
     /// The URI is a [`Destination`](super::Destination)'s. No redirection is followed.
     pub async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, legacy::Error> {
-        self.0.request(request).await
+        self.start(request).await
+    }
+
+    /// Not inlined, or the whole client would be compiled again in each crate that awaits a response.
+    #[inline(never)]
+    fn start(&self, request: Request<Body>) -> legacy::ResponseFuture {
+        self.0.request(request)
     }
 }
 

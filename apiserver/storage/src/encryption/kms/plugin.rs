@@ -9,6 +9,8 @@ use prost::Message;
 use tokio::net::UnixStream;
 use tonic::transport::Endpoint;
 
+use crate::endpoints::Connecting;
+
 pub type Annotations = BTreeMap<String, Vec<u8>>;
 
 /// Of a response, whose parts have far lower limits.
@@ -90,12 +92,8 @@ impl Plugin {
     ) -> Result<Response, String> {
         let call = async {
             let connected = UnixStream::connect(&self.socket).await;
-            let mut stream = Some(connected.map_err(|error| format!("cannot connect to {:?}: {error}", self.socket))?);
-            let connector = tower::service_fn(move |_| {
-                std::future::ready(stream.take().map(TokioIo::new).ok_or("the connection was lost"))
-            });
-            let channel = Endpoint::from_static("http://localhost").connect_with_connector(connector).await;
-            let channel = channel.map_err(|error| error.to_string())?;
+            let stream = connected.map_err(|error| format!("cannot connect to {:?}: {error}", self.socket))?;
+            let channel = channel_over(stream).await.map_err(|error| error.to_string())?;
             let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
             client.ready().await.map_err(|error| error.to_string())?;
             let (path, codec) = (PathAndQuery::from_static(method), tonic_prost::ProstCodec::default());
@@ -107,4 +105,11 @@ impl Plugin {
         let timed_out = |_| Err(format!("{method} timed out after {:?}", self.timeout));
         tokio::time::timeout(self.timeout, call).await.unwrap_or_else(timed_out)
     }
+}
+
+#[inline(never)]
+fn channel_over(stream: UnixStream) -> Connecting<'static> {
+    let mut stream = Some(TokioIo::new(stream));
+    let connector = tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection was lost")));
+    Box::pin(async { Endpoint::from_static("http://localhost").connect_with_connector(connector).await })
 }
