@@ -11,8 +11,9 @@ pub use tikv_jemallocator::Jemalloc as Fast;
 
 /// Four heaps, each for a quarter of the threads. What is free for half a second goes back to the kernel, by a thread on
 /// the side: a process that has become quiet allocates nothing, and would keep it all.
-pub const BUSY: Configuration =
-    Configuration::new(c"narenas:4,background_thread:true,dirty_decay_ms:500,muzzy_decay_ms:0");
+pub const BUSY: Configuration = Configuration::new(
+    c"narenas:4,background_thread:true,max_background_threads:1,dirty_decay_ms:500,muzzy_decay_ms:0",
+);
 /// One heap, of which nothing is kept that is free.
 pub const QUIET: Configuration = Configuration::new(c"narenas:1,dirty_decay_ms:0,muzzy_decay_ms:0");
 

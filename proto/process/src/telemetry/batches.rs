@@ -1,47 +1,76 @@
-//! Exports spans in batches, soon after they end, and wakes nobody while there are none.
+//! Exports spans in batches, soon after they end. While there are none it wakes nobody and holds no memory.
 //!
-//! The SDK's processor has a fixed period. One that is short enough for `keelson trace` would be most of an idle process' wake-ups.
+//! The SDK's processor has a fixed period, and one that is short enough for `keelson trace` would be most of an idle process'
+//! wake-ups. Its queue is resident from the start, too: 800 kB in each process.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use opentelemetry::Context;
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::error::OTelSdkResult;
-use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Span, SpanData, SpanExporter, SpanProcessor};
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use opentelemetry_sdk::trace::{Span, SpanData, SpanExporter, SpanProcessor};
+use parking_lot::{Condvar, Mutex};
 
-/// Spans that wait for a file or a collector; more are dropped, and the exporter logs how many. The queue's memory
-/// (near 400 bytes a span) is resident from the start.
+/// Spans that wait for a file or a collector at most. More are dropped, and their number is logged.
 const QUEUE: usize = 2048;
+/// So many are exported without a delay, and in one request.
+const BATCH: usize = 512;
 /// A trace can be read this long after its last span ended.
 const DELAY: Duration = Duration::from_millis(200);
-/// The SDK's own period, which exports what a failed flush has left.
-const PERIOD: Duration = Duration::from_secs(30);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
+struct Queue {
+    spans: Vec<SpanData>,
+    dropped: u64,
+    /// Each is told when these spans are exported.
+    flushes: Vec<Sender<()>>,
+}
+
+#[derive(Clone, Debug, Default)]
 pub(super) struct Batches {
-    processor: Arc<BatchSpanProcessor>,
-    has_spans: SyncSender<()>,
+    queue: Arc<Mutex<Queue>>,
+    changed: Arc<Condvar>,
 }
 
 impl Batches {
-    pub(super) fn start(exporter: impl SpanExporter + 'static, resource: &Resource) -> Self {
-        let config = BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(PERIOD).build();
-        let mut processor = BatchSpanProcessor::builder(exporter).with_batch_config(config).build();
-        processor.set_resource(resource);
-        let processor = Arc::new(processor);
-        let (has_spans, signals) = sync_channel(1);
-        let flushed = processor.clone();
-        // It runs none of our code, and without it the SDK's period still exports every span.
+    pub(super) fn start(mut exporter: impl SpanExporter + 'static, resource: &Resource) -> Self {
+        exporter.set_resource(resource);
+        let batches = Self::default();
+        let exported = batches.clone();
+        // If it ends, the queue fills up to its limit and the process goes on without traces.
         std::thread::spawn(move || {
-            for () in signals {
-                std::thread::sleep(DELAY);
-                // The processor logs why an export fails.
-                let _ = flushed.force_flush();
+            let _no_spans_of_its_own = Context::enter_telemetry_suppressed_scope();
+            loop {
+                export(&exporter, exported.take_when_due());
             }
         });
-        Self { processor, has_spans }
+        batches
+    }
+
+    fn take_when_due(&self) -> Queue {
+        let mut queue = self.queue.lock();
+        self.changed.wait_while(&mut queue, |queue| queue.spans.is_empty() && queue.flushes.is_empty());
+        self.changed.wait_while_for(&mut queue, |queue| queue.spans.len() < BATCH && queue.flushes.is_empty(), DELAY);
+        std::mem::take(&mut *queue)
+    }
+}
+
+fn export(exporter: &impl SpanExporter, Queue { spans, dropped, flushes }: Queue) {
+    let mut spans = spans.into_iter();
+    while spans.len() > 0 {
+        if let Err(error) = futures::executor::block_on(exporter.export(spans.by_ref().take(BATCH).collect())) {
+            tracing::error!(%error, "cannot export spans");
+        }
+    }
+    if dropped > 0 {
+        tracing::warn!(dropped, "spans were dropped, since they end faster than they are exported");
+    }
+    for flush in flushes {
+        // It may have given up.
+        let _ = flush.send(());
     }
 }
 
@@ -49,16 +78,72 @@ impl SpanProcessor for Batches {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
-        self.processor.on_end(span);
-        // If the channel is full, a flush is still to come.
-        let _ = self.has_spans.try_send(());
+        let mut queue = self.queue.lock();
+        if queue.spans.len() >= QUEUE {
+            queue.dropped += 1;
+            return;
+        }
+        queue.spans.push(span);
+        if matches!(queue.spans.len(), 1 | BATCH) {
+            self.changed.notify_one();
+        }
     }
 
     fn force_flush(&self) -> OTelSdkResult {
-        self.processor.force_flush()
+        self.shutdown_with_timeout(FLUSH_TIMEOUT)
     }
 
+    /// Only flushes: the thread ends with the process.
     fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        self.processor.shutdown_with_timeout(timeout)
+        let (flush, flushed) = channel();
+        self.queue.lock().flushes.push(flush);
+        self.changed.notify_one();
+        flushed.recv_timeout(timeout).map_err(|_| OTelSdkError::Timeout(timeout))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry::trace::{Tracer, TracerProvider};
+    use opentelemetry_sdk::trace::SdkTracerProvider;
+
+    use super::*;
+
+    /// Tells the size of each batch.
+    #[derive(Debug)]
+    struct Sizes(Sender<usize>);
+
+    impl SpanExporter for Sizes {
+        async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+            self.0.send(batch.len()).map_err(|_| OTelSdkError::AlreadyShutdown)
+        }
+    }
+
+    fn end_spans(batches: &Batches, count: usize) -> SdkTracerProvider {
+        let provider = SdkTracerProvider::builder().with_span_processor(batches.clone()).build();
+        (0..count).for_each(|_| drop(provider.tracer("test").start("span")));
+        provider
+    }
+
+    #[test]
+    fn a_lone_span_is_exported_unasked_and_the_last_ones_at_the_end() {
+        let (sizes, exported) = channel();
+        let batches = Batches::start(Sizes(sizes), &Resource::builder_empty().build());
+        let _running = end_spans(&batches, 1);
+        assert_eq!(exported.recv(), Ok(1));
+        end_spans(&batches, 3).shutdown().expect("they are exported");
+        assert_eq!(exported.try_iter().sum::<usize>(), 3);
+        assert_eq!(batches.queue.lock().spans.capacity(), 0);
+    }
+
+    #[test]
+    fn a_full_queue_drops_spans_and_goes_out_in_batches() {
+        let (batches, (sizes, exported)) = (Batches::default(), channel());
+        let provider = end_spans(&batches, QUEUE + 7);
+        let queue = batches.take_when_due();
+        assert_eq!(queue.dropped, 7);
+        export(&Sizes(sizes), queue);
+        assert_eq!(Vec::from_iter(exported), [BATCH; QUEUE / BATCH]);
+        assert!(provider.shutdown_with_timeout(Duration::ZERO).is_err(), "nobody exports here");
     }
 }
