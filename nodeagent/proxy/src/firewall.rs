@@ -34,7 +34,7 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
             seen = Some(now);
         }
         tokio::select! {
-            () = tokio::time::sleep(PERIOD) => {}
+            () = keelson_process::next_poll(PERIOD) => {}
             () = context.process.shutdown.begun() => return Ok(()),
         }
     }

@@ -39,7 +39,7 @@ pub(crate) async fn run_for(context: Context, pods: &[IpNet]) -> Result<(), BoxE
             seen = now;
         }
         tokio::select! {
-            () = tokio::time::sleep(PERIOD) => {}
+            () = keelson_process::next_poll(PERIOD) => {}
             () = context.process.shutdown.begun() => return Ok(()),
         }
     }

@@ -11,7 +11,9 @@ use crate::Error;
 use crate::kubeconfig::Reader;
 use crate::transport::Transport;
 
-const POLL_EVERY: Duration = Duration::from_secs(1);
+const AMONG_SEVERAL: Duration = Duration::from_secs(1);
+/// With one server there is only the kubeconfig to follow.
+const ALONE: Duration = Duration::from_secs(2);
 
 /// Ends with the client.
 pub(crate) async fn run(transport: Weak<Transport>, kubeconfig: Option<PathBuf>, user_agent: String) {
@@ -19,18 +21,19 @@ pub(crate) async fn run(transport: Weak<Transport>, kubeconfig: Option<PathBuf>,
 }
 
 async fn follow(transport: &Weak<Transport>, kubeconfig: Option<&Path>, user_agent: &str) {
-    let mut reader = Reader::default();
+    let (mut reader, mut has_several) = (Reader::default(), true);
     loop {
-        keelson_process::next_poll(POLL_EVERY).await;
+        keelson_process::next_poll(if has_several { AMONG_SEVERAL } else { ALONE }).await;
         let Some(transport) = transport.upgrade() else { return };
-        if let Some(path) = kubeconfig {
-            let read = reader.read(path).map_err(|error| Error::Configuration(error.to_string()));
+        if let Some(read) = kubeconfig.and_then(|path| reader.read_if_changed(path)) {
+            let read = read.map_err(|error| Error::Configuration(error.to_string()));
             // A key may be new, and its certificate not yet.
             if let Err(error) = read.and_then(|read| transport.renew(read.into_options(user_agent))) {
                 tracing::debug!(%error, "going on with the kubeconfig as it was");
             }
         }
-        if transport.choice.all().len() > 1 {
+        has_several = transport.choice.all().len() > 1;
+        if has_several {
             transport.choice.look(&|server| Box::pin(responds(&transport, server))).await;
             transport.close_unused();
         }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use keelson_process::Stamps;
 use serde::Deserialize;
 
 use crate::ClientOptions;
@@ -85,28 +86,44 @@ pub struct Kubeconfig {
     pub key: Option<Vec<u8>>,
 }
 
-/// Reads a kubeconfig again and again, and parses it only when it has changed.
+impl File {
+    fn read(path: &Path) -> Result<File, KubeconfigError> {
+        keelson_formats::yaml::from_slice(&read_file(path)?, &Default::default())
+            .map_err(|error| KubeconfigError::Form { path: path.to_owned(), message: error.to_string() })
+    }
+
+    fn named_files(&self) -> impl Iterator<Item = &PathBuf> {
+        let authorities = self.clusters.iter().map(|named| &named.cluster.certificate_authority);
+        let pairs = self.users.iter().flat_map(|named| [&named.user.client_certificate, &named.user.client_key]);
+        authorities.chain(pairs).flatten()
+    }
+}
+
+/// Follows a kubeconfig and the files that it names.
 #[derive(Default)]
 pub(crate) struct Reader {
-    last: Option<(Vec<u8>, File)>,
+    named: Vec<PathBuf>,
+    stamps: Stamps,
 }
 
 impl Reader {
-    pub(crate) fn read(&mut self, path: &Path) -> Result<Kubeconfig, KubeconfigError> {
-        let text = read_file(path)?;
-        let file = match self.last.take() {
-            Some((known, file)) if known == text => file,
-            _ => keelson_formats::yaml::from_slice(&text, &Default::default())
-                .map_err(|error| KubeconfigError::Form { path: path.to_owned(), message: error.to_string() })?,
-        };
-        Kubeconfig::of(path, &self.last.insert((text, file)).1)
+    /// None if no file has changed since the last call, and that succeeded.
+    pub(crate) fn read_if_changed(&mut self, path: &Path) -> Option<Result<Kubeconfig, KubeconfigError>> {
+        if !self.stamps.may_have_changed(self.named.iter().map(PathBuf::as_path).chain([path])) {
+            return None;
+        }
+        let read = File::read(path).and_then(|file| {
+            self.named = file.named_files().map(|named| beside(path, named)).collect();
+            Kubeconfig::of(path, &file)
+        });
+        Some(read.inspect_err(|_| self.stamps.forget()))
     }
 }
 
 impl Kubeconfig {
     /// Reads the file and the files that it names, relative to its own location.
     pub fn read(path: impl AsRef<Path>) -> Result<Kubeconfig, KubeconfigError> {
-        Reader::default().read(path.as_ref())
+        Kubeconfig::of(path.as_ref(), &File::read(path.as_ref())?)
     }
 
     fn of(path: &Path, file: &File) -> Result<Kubeconfig, KubeconfigError> {
@@ -167,8 +184,11 @@ fn material(
         return STANDARD.decode(data.trim()).map(Some).map_err(encoding);
     }
     let Some(file) = file else { return Ok(None) };
-    let directory = kubeconfig.parent().unwrap_or(Path::new("."));
-    read_file(&directory.join(file)).map(Some)
+    read_file(&beside(kubeconfig, file)).map(Some)
+}
+
+fn beside(kubeconfig: &Path, file: &Path) -> PathBuf {
+    kubeconfig.parent().unwrap_or(Path::new(".")).join(file)
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, KubeconfigError> {
@@ -197,6 +217,16 @@ mod tests {
         assert_eq!(config.ca.as_deref(), Some(&b"ca"[..]));
         assert_eq!(config.certificate.as_deref(), Some(&b"cert"[..]));
         assert_eq!(config.key.as_deref(), Some(&b"key"[..]));
+
+        let mut reader = Reader::default();
+        let mut last_of_five_polls = || {
+            let read = [(); 5].map(|()| reader.read_if_changed(&path));
+            assert!(read[4].is_none(), "files that stay as they are are not read again");
+            read.into_iter().flatten().last().and_then(|read| read.unwrap().ca)
+        };
+        assert_eq!(last_of_five_polls().as_deref(), Some(&b"ca"[..]));
+        std::fs::write(directory.path().join("ca.crt"), "another").unwrap();
+        assert_eq!(last_of_five_polls().as_deref(), Some(&b"another"[..]));
     }
 
     #[test]

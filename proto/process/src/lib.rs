@@ -21,6 +21,7 @@ mod process;
 pub mod scraping;
 mod shutdown;
 mod socket_store;
+mod stamps;
 pub mod supervision;
 mod task;
 pub mod telemetry;
@@ -36,7 +37,7 @@ pub use socket_store::SocketStore;
 pub use task::{spawn, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
 #[doc(hidden)]
-pub use {backoff::Backoff, dial::dial, token_bucket::TokenBucket};
+pub use {backoff::Backoff, dial::dial, stamps::Stamps, token_bucket::TokenBucket};
 
 /// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

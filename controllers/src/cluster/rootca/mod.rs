@@ -57,7 +57,7 @@ async fn start(context: Arc<Context>, workers: usize, path: PathBuf, ca: String)
     context.spawn_vital(ENTRY.name, follow::namespaces_of(published, namespaces.clone(), queue.clone()));
     context.spawn_vital(ENTRY.name, async move {
         loop {
-            tokio::time::sleep(POLL).await;
+            keelson_process::next_poll(POLL).await;
             let now = keelson_formats::text::read(&path).unwrap_or_default();
             if !now.is_empty() && now != *read.borrow() {
                 read.send_replace(now);

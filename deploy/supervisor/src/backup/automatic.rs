@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keelson_cli::{Error, Result, in_time};
-use keelson_process::Backoff;
+use keelson_process::{Backoff, next_poll};
 
 use super::present::Present;
 use super::report::{self, Kind, Report};
@@ -86,7 +86,7 @@ async fn keep_kind(layout: &Layout, node: &str, kind: Kind) {
             }
         }
         let Some((started, work)) = &mut running else {
-            tokio::time::sleep(POLL).await;
+            next_poll(POLL).await;
             continue;
         };
         if let Ok(outcome) = tokio::time::timeout(POLL, work).await {

@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use keelson_cli::{Error, Result, say};
+use keelson_process::{Stamps, next_poll};
 use rand::seq::SliceRandom;
 
 use super::report::{self, Report};
 use super::{authorities, listener};
-use crate::cluster::{Cluster, Layout, Network, servers};
+use crate::cluster::{Cluster, Followed, Layout, Network, servers};
 use crate::pki::{self, Certificate, Pair, Pairs, SigningRequest, kubeconfig};
 use crate::{files, incarnation, keys, machine};
 
 /// Short, and by the monotonic clock, so that a step in the change of the CA or a jump of the wall clock is seen soon.
 const ROUND: Duration = Duration::from_secs(3);
+/// Of a server that is alone. It falls together with the supervisor's other polls.
+const LONE_ROUND: Duration = Duration::from_secs(2);
 /// After so many rounds all is said again: a Node may have been made anew, a log set aside.
 const ROUNDS: u32 = 100;
 const CA_WARNING: SignedDuration = SignedDuration::from_hours(24 * 365);
@@ -52,16 +55,42 @@ pub async fn keep(layout: &Layout, cluster: &Cluster) {
 }
 
 async fn rounds(layout: &Layout) {
+    let (mut followed, mut inputs) = (Followed::default(), Inputs::default());
     loop {
         let (mut reported, mut logged) = (None, None);
         for _ in 0..ROUNDS {
-            tokio::time::sleep(ROUND).await;
+            // Without other servers, nobody changes the CA but a command here, which writes the files too.
+            if followed.current(layout).is_some_and(Cluster::is_alone) {
+                next_poll(LONE_ROUND).await;
+                if !inputs.may_have_changed(layout, Timestamp::now()) && logged.is_none() {
+                    continue;
+                }
+            } else {
+                tokio::time::sleep(ROUND).await;
+            }
             let error = round(layout, &mut reported).await.err().map(|error| error.to_string());
             if error.is_some() && error != logged {
                 tracing::warn!(error, "cannot keep the certificates and keys up to date");
             }
             logged = error;
         }
+    }
+}
+
+/// What a round of the only server depends on: its files and the clock.
+#[derive(Default)]
+struct Inputs {
+    files: Stamps,
+    minute: i64,
+}
+
+impl Inputs {
+    fn may_have_changed(&mut self, layout: &Layout, now: Timestamp) -> bool {
+        // Whoever writes or removes a file by Keelson's rules changes its directory. An edit in place waits for the next minute.
+        let paths = [layout.cluster_file(), layout.pki(), layout.pki_file("ca", "crt"), layout.kubeconfig("admin")];
+        let minute = now.as_second().div_euclid(60);
+        let is_another_minute = std::mem::replace(&mut self.minute, minute) != minute;
+        self.files.may_have_changed(paths) || is_another_minute
     }
 }
 
@@ -140,4 +169,23 @@ async fn ask(layout: &Layout, cluster: &Cluster, socket: SocketAddr, anyway: boo
     let certificate = listener::ask(layout, cluster, socket, Some(pem)).await?.certificate;
     let certificate = certificate.filter(|pem| Certificate::all(pem).first().is_some_and(is_good)).ok_or_else(odd)?;
     Pairs::lock(layout)?.write(node, &Pair { certificate, key })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lone_server_has_a_round_only_after_a_change_of_its_files_or_of_the_minute() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let (layout, mut inputs) = (Layout::new(root.path()), Inputs::default());
+        let mut rounds = |second| {
+            let now = Timestamp::from_second(second).expect("a time");
+            (0..10).filter(|_| inputs.may_have_changed(&layout, now)).count()
+        };
+        assert_eq!([600, 659, 660, 0].map(&mut rounds), [2, 0, 1, 1]);
+        files::write(&layout.pki_file("admin", "crt"), b"", 0o644)?;
+        assert_eq!(rounds(0), 2);
+        Ok(())
+    }
 }

@@ -1,6 +1,7 @@
 //! What a machine knows of its cluster: the settings, and the paths, ports and addresses that follow from them.
 
 mod families;
+mod followed;
 mod layout;
 mod marks;
 mod names;
@@ -11,6 +12,7 @@ pub mod servers;
 mod settings;
 
 pub use families::{OfFamily, PerFamily};
+pub(crate) use followed::Followed;
 pub use layout::{COMPONENTS, Layout, NAMESPACES, binary, namespace_file};
 pub use marks::{Mark, REMOVED};
 pub use names::{COMPONENT_NAMES, any_node_name, is_founders_name, node_name};

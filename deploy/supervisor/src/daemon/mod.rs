@@ -11,8 +11,9 @@ mod stopping;
 mod surveillance;
 mod trial_relay;
 
+use futures::future::LocalBoxFuture;
 use keelson_cli::{Error, Result};
-use keelson_process::{supervised, supervision};
+use keelson_process::{next_poll, supervised, supervision};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -34,7 +35,14 @@ pub use stopping::{SHORT_GRACE, end_containers, stop, stop_agents};
 const OPEN_FILES: u64 = 1 << 20;
 
 /// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
-pub async fn run(layout: Layout) -> Result<()> {
+///
+/// It is boxed so that it is compiled and optimized here, and not in the crate that awaits it.
+#[inline(never)]
+pub fn run(layout: Layout) -> LocalBoxFuture<'static, Result<()>> {
+    Box::pin(supervise(layout))
+}
+
+async fn supervise(layout: Layout) -> Result<()> {
     let facts = machine::facts();
     let Some(_lock) = supervisor::lock(&layout)? else {
         return Err(Error::new("a supervisor runs for this cluster already"));
@@ -124,7 +132,7 @@ fn limit_open_files() {
 async fn chores(layout: Layout) {
     let own_log = || async {
         loop {
-            tokio::time::sleep(restarts::LOG_CHECK).await;
+            next_poll(restarts::LOG_CHECK).await;
             restarts::bound_log(&layout, NAME);
         }
     };

@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 use std::time::Duration;
 
 use keelson_cli::{Error, Result};
-use keelson_process::{Backoff, SocketStore, supervised};
+use keelson_process::{Backoff, SocketStore, next_poll, supervised};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const STEADY: Duration = Duration::from_secs(30);
 /// When a gateway's restart takes longer, its ports are closed, so that clients go elsewhere.
 const PORTS_KEPT: Duration = Duration::from_secs(1);
-const BINARY_CHECK: Duration = Duration::from_secs(3);
+const BINARY_CHECK: Duration = Duration::from_secs(4);
 const LOG_LIMIT: u64 = 16 << 20;
 pub const LOG_CHECK: Duration = Duration::from_secs(20);
 
@@ -32,7 +32,7 @@ async fn replaced(layout: &Layout, spec: &ProcessSpec) {
     }
     let mut seen = None;
     loop {
-        tokio::time::sleep(BINARY_CHECK).await;
+        next_poll(BINARY_CHECK).await;
         // The same file twice in a row is not being written any more.
         let now = files::stamp(&spec.binary);
         if now.is_some() && now == seen && Record::read(layout, &spec.name).is_some_and(|record| record.binary != now) {

@@ -9,6 +9,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_cli::{Error, Result};
 use keelson_client::Client;
 use keelson_process::identity::incarnation::ANNOTATION;
+use keelson_process::next_poll;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::second_family;
@@ -105,7 +106,10 @@ fn may_lack_a_family(cluster: &Cluster, node: Option<&Node>) -> bool {
 
 async fn follow_address(layout: &Layout, cluster: &Cluster) {
     loop {
-        sleep(PERIOD).await;
+        next_poll(PERIOD).await;
+        if keeps_its_only_address(cluster) && duplicate::refuse(layout).is_ok() {
+            continue;
+        }
         stop_if_duplicate(layout, cluster, None).await;
         let (own, before) = (layout.clone(), cluster.clone());
         let choose = move || {
@@ -120,6 +124,12 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
             up(layout, cluster, &[]).await;
         }
     }
+}
+
+/// The usual case, in which there is nothing to choose and nobody to look for at an earlier address.
+fn keeps_its_only_address(cluster: &Cluster) -> bool {
+    let is_kept = cluster.address.is_some_and(|address| !address.is_loopback() && machine::is_here(address));
+    is_kept && cluster.ranges.pods.second.is_none()
 }
 
 async fn stop_if_duplicate(layout: &Layout, cluster: &Cluster, node: Option<&Node>) {

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{Result, in_time};
 use keelson_client::ListOptions;
+use keelson_process::next_poll;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
@@ -33,7 +34,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn keep(layout: &Layout, cluster: &Cluster) {
     let asking = async {
         while cluster.is_server() {
-            sleep(ASK_EVERY).await;
+            next_poll(ASK_EVERY).await;
             inquire(layout, cluster).await;
         }
         // A server's listener for certificates responds to exchanges too.

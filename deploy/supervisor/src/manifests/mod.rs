@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use keelson_cli::{Error, Result};
-use keelson_process::Backoff;
+use keelson_process::{Backoff, next_poll};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ pub async fn keep(layout: &Layout) {
     let (mut seen, mut due, mut was_whole) = (Vec::new(), Instant::now(), false);
     let mut backoff = Backoff::new(POLL * 2, RESYNC);
     loop {
-        tokio::time::sleep(POLL).await;
+        next_poll(POLL).await;
         let stamps: Vec<_> = documents::paths(layout).into_iter().map(|file| (files::stamp(&file), file)).collect();
         // A file that has just changed may be half written.
         if stamps != seen {

@@ -54,6 +54,8 @@ disabled_plugins = [
 
 [plugins."io.containerd.gc.v1.scheduler"]
   startup_delay = "1s"
+  # Checks for garbage every second. By default the period is 49 times a collection's duration: some 30 ms on an empty node.
+  pause_threshold = 0.0
 "#,
         root = quoted(&root(layout, node)),
         run = quoted(&runtime.join("containerd")),

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use keelson_cli::{Error, Result};
+use keelson_process::next_poll;
 
 use super::{aside, databases, loaded_images, repair};
-use crate::cluster::{Cluster, Layout};
+use crate::cluster::{Cluster, Followed, Layout};
 use crate::plan::{self, containerd};
 use crate::processes::{self, Record};
 use crate::{files, machine};
@@ -24,11 +25,12 @@ type Identity = Option<(u64, u64)>;
 pub async fn keep(layout: &Layout) {
     // By node: the databases at the last comparison that found containerd to have them open.
     let mut compared: HashMap<String, Vec<Identity>> = HashMap::new();
+    let mut followed = Followed::default();
     loop {
-        tokio::time::sleep(PERIOD).await;
-        let Ok(cluster) = Cluster::demand(layout) else { continue };
+        next_poll(PERIOD).await;
+        let Some(cluster) = followed.current(layout) else { continue };
         for node in cluster.node_names() {
-            if let Err(error) = check(layout, &cluster, &node, compared.entry(node.clone()).or_default()).await {
+            if let Err(error) = check(layout, cluster, &node, compared.entry(node.clone()).or_default()).await {
                 tracing::warn!(node, %error, "cannot see to containerd's files");
             }
         }

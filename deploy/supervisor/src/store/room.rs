@@ -5,16 +5,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use keelson_cli::{Result, in_time};
+use keelson_process::next_poll;
 use keelson_wire::etcdserverpb::alarm_request::AlarmAction;
 use keelson_wire::etcdserverpb::maintenance_client::MaintenanceClient;
 use keelson_wire::etcdserverpb::{AlarmRequest, AlarmType};
 
 use super::Access;
-use crate::cluster::{Cluster, Layout};
+use crate::cluster::{Followed, Layout};
 
 /// Twice what the store keeps in reserve.
 pub const ENOUGH: u64 = 128 << 20;
-const PERIOD: Duration = Duration::from_secs(5);
+const PERIOD: Duration = Duration::from_secs(2);
+/// While the disk has room, the store is asked at every so many polls.
+const SELDOM: u64 = 10;
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn is_short(directory: &Path) -> bool {
     nix::sys::statvfs::statvfs(directory)
@@ -23,16 +27,26 @@ fn is_short(directory: &Path) -> bool {
 
 /// The supervisor's part; never returns.
 pub async fn keep(layout: &Layout) {
+    let (mut followed, mut since_short) = (Followed::default(), 0);
     loop {
-        tokio::time::sleep(PERIOD).await;
-        let Ok(cluster) = Cluster::demand(layout) else { continue };
-        for (index, member) in (0..).zip(cluster.member_names()).filter(|(_, member)| !is_short(&layout.store(member)))
-        {
-            if let Err(error) = lift(layout, &cluster.client_url(index)).await {
+        next_poll(PERIOD).await;
+        let Some(cluster) = followed.current(layout) else { continue };
+        since_short += 1;
+        for (index, member) in (0..).zip(cluster.member_names()) {
+            if is_short(&layout.store(&member)) {
+                since_short = 0;
+            } else if is_time_to_ask(since_short)
+                && let Err(error) = lift(layout, &cluster.client_url(index)).await
+            {
                 tracing::debug!(member, %error, "its alarms are not known");
             }
         }
     }
+}
+
+/// An alarm is likely in the first polls after a start or a short disk. Later it takes a disk that was full only between two polls.
+fn is_time_to_ask(polls_since_short: u64) -> bool {
+    polls_since_short <= SELDOM || polls_since_short.is_multiple_of(SELDOM)
 }
 
 /// The member's own alarm. A store that is over its quota refuses to grow all the same, and raises it again.
@@ -43,7 +57,7 @@ async fn lift(layout: &Layout, url: &str) -> Result<()> {
     if status.errors.iter().any(|alarm| alarm.contains("NOSPACE") && alarm.contains(&member_id.to_string())) {
         let request =
             AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm: AlarmType::Nospace.into() };
-        in_time("lift the alarm", PERIOD, MaintenanceClient::new(access.connect(url).await?).alarm(request)).await?;
+        in_time("lift the alarm", TIMEOUT, MaintenanceClient::new(access.connect(url).await?).alarm(request)).await?;
         tracing::info!(url, "lifted the store's alarm: the disk has room");
     }
     Ok(())
