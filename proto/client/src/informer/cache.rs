@@ -126,9 +126,19 @@ impl Cache {
         self.state.read().contents.objects.get(key).cloned()
     }
 
+    pub(super) fn has_any_in(&self, namespace: &str) -> bool {
+        let objects = &self.state.read().contents.objects;
+        let first = || objects.get_next(&ObjectKey::new(namespace, ""));
+        !objects.is_empty() && first().is_some_and(|(key, _)| *key.namespace == *namespace)
+    }
+
     pub(super) fn subscribe(&self) -> Arc<Mailbox> {
+        self.attach(Mailbox::new())
+    }
+
+    pub(super) fn attach(&self, mailbox: Mailbox) -> Arc<Mailbox> {
         let mut state = self.state.write();
-        let mailbox = Arc::new(Mailbox::new());
+        let mailbox = Arc::new(mailbox);
         for (key, object) in state.contents.objects.iter() {
             mailbox.applied(key, None, object);
         }
@@ -278,6 +288,7 @@ mod tests {
         assert_eq!(names(&cache.snapshot(), "n2"), ["a"]);
         assert_eq!(before.namespace("ns").count(), 2);
         assert_eq!(before.namespace("other").count(), 0);
+        assert_eq!(["n", "ns", "other"].map(|namespace| cache.has_any_in(namespace)), [false, true, false]);
     }
 
     #[test]
@@ -294,6 +305,23 @@ mod tests {
         cache.apply(vec![Change::Deleted(pod("a", "", "8"))]);
         let events: Vec<String> = subscription.take_ready().iter().map(describe).collect();
         assert_eq!(events, ["deleted ns/a"]);
+    }
+
+    #[test]
+    fn a_subscriber_hears_only_of_what_concerns_it_or_did() {
+        let cache = cache();
+        cache.apply(vec![Change::Applied(pod("a", "n1", "1")), Change::Applied(pod("b", "n2", "2"))]);
+        let on_first = Mailbox::filtered(Box::new(|pod| index::node_name(typed(pod)) == ["n1"]));
+        let mut subscription = Subscription::new(cache.attach(on_first));
+        let mut after = |change| {
+            cache.apply(vec![change]);
+            subscription.take_ready().iter().map(describe).collect::<Vec<_>>()
+        };
+        assert_eq!(after(Change::Applied(pod("b", "n3", "3"))), ["applied ns/a ->1"]);
+        assert_eq!(after(Change::Applied(pod("b", "n1", "4"))), ["applied ns/b 3->4"]);
+        assert_eq!(after(Change::Applied(pod("a", "n2", "5"))), ["applied ns/a 1->5"]);
+        assert!(after(Change::Deleted(pod("a", "n2", "6"))).is_empty());
+        assert_eq!(after(Change::Deleted(pod("b", "n1", "7"))), ["deleted ns/b"]);
     }
 
     #[test]

@@ -198,4 +198,18 @@ impl<K: Cached> Informer<K> {
     pub fn subscribe(&self) -> Subscription<K> {
         Subscription::new(self.cache.subscribe())
     }
+
+    /// The same without the changes of an object that is of no concern either before or after them. Those are not queued, and wake
+    /// nobody. `concerns` runs while this cache is locked, so it may read only caches whose own subscribers do not read this one so.
+    #[doc(hidden)]
+    pub fn subscribe_to(&self, concerns: impl Fn(&K) -> bool + Send + Sync + 'static) -> Subscription<K> {
+        let mailbox = subscription::Mailbox::filtered(Box::new(move |object| concerns(typed(object))));
+        Subscription::new(self.cache.attach(mailbox))
+    }
+
+    /// Whether the namespace has any object.
+    #[doc(hidden)]
+    pub fn has_any_in(&self, namespace: &str) -> bool {
+        self.cache.has_any_in(namespace)
+    }
 }

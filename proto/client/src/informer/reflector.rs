@@ -1,6 +1,7 @@
 //! The task that keeps a cache equal to the server's state: one watch, resumed after every break.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,20 +150,23 @@ impl Reflector {
             Err(error) => return Ending::Failed(error),
         };
         let mut initial = send_initial_events.then(Initial::default);
+        // These stay from batch to batch: to register them anew costs more than to read a small object.
+        let (mut silence, mut stopped) = (pin!(tokio::time::sleep(SILENCE)), pin!(self.shutdown.begun()));
         loop {
             // A watch that was opened for a bookmark is left to bring it.
             let may_reopen = initial.is_none() && (timeout.is_none() || *progressed);
             let batch = tokio::select! {
-                batch = tokio::time::timeout(SILENCE, stream.batch()) => batch,
+                batch = stream.batch() => batch,
+                () = &mut silence => return Ending::Silent,
                 () = self.progress.bookmark_wanted.notified(), if may_reopen => return Ending::BookmarkWanted,
-                () = self.shutdown.begun() => return Ending::Stopped,
+                () = &mut stopped => return Ending::Stopped,
             };
             let batch = match batch {
-                Err(_) => return Ending::Silent,
-                Ok(Ok(None)) => return Ending::Closed,
-                Ok(Err(error)) => return Ending::Failed(error),
-                Ok(Ok(Some(batch))) => batch,
+                Ok(None) => return Ending::Closed,
+                Err(error) => return Ending::Failed(error),
+                Ok(Some(batch)) => batch,
             };
+            silence.as_mut().reset(tokio::time::Instant::now() + SILENCE);
             *progressed = true;
             if let Some(ending) = self.take(batch, position, &mut initial) {
                 return ending;

@@ -60,7 +60,11 @@ struct Queue {
     closed: bool,
 }
 
+type Filter = Box<dyn Fn(&Held) -> bool + Send + Sync>;
+
 pub(super) struct Mailbox {
+    /// Without one, every object is of concern.
+    filter: Option<Filter>,
     queue: Mutex<Queue>,
     notify: Notify,
 }
@@ -80,15 +84,27 @@ impl Mailbox {
 
     pub(super) fn new() -> Mailbox {
         let queue = Queue { order: VecDeque::new(), pending: HashMap::new(), resync: false, closed: false };
-        Mailbox { queue: Mutex::new(queue), notify: Notify::new() }
+        Mailbox { filter: None, queue: Mutex::new(queue), notify: Notify::new() }
+    }
+
+    pub(super) fn filtered(filter: Filter) -> Mailbox {
+        Mailbox { filter: Some(filter), ..Mailbox::new() }
+    }
+
+    fn is_concerned(&self, old: Option<&Held>, new: &Held) -> bool {
+        self.filter.as_ref().is_none_or(|concerns| concerns(new) || old.is_some_and(concerns))
     }
 
     pub(super) fn applied(&self, key: &ObjectKey, old: Option<&Held>, new: &Held) {
-        self.queue.lock().put(key, old, Some(new), new);
+        if self.is_concerned(old, new) {
+            self.queue.lock().put(key, old, Some(new), new);
+        }
     }
 
     pub(super) fn deleted(&self, key: &ObjectKey, old: &Held, last: &Held) {
-        self.queue.lock().put(key, Some(old), None, last);
+        if self.is_concerned(Some(old), last) {
+            self.queue.lock().put(key, Some(old), None, last);
+        }
     }
 }
 
