@@ -79,6 +79,11 @@ impl Context {
         self.followed(self.informers.get(None, K::options()))
     }
 
+    /// The same for a controller whose workers need not wait until it shows what they have written.
+    pub fn informer_without_waiting<K: Shared>(&self) -> Informer<K> {
+        self.informers.get(None, K::options())
+    }
+
     /// An informer of the caller's own, for a part of a kind that nobody else reads. It is known by the source location of the call,
     /// and so outlives the controller.
     #[track_caller]

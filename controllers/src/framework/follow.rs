@@ -1,8 +1,8 @@
 //! Event handlers that several controllers share.
 
-use keelson_client::informer::{Event, Informer};
+use keelson_client::informer::{Event, Informer, Subscription};
 use keelson_client::workqueue::WorkQueue;
-use keelson_client::{Cached, ObjectKey};
+use keelson_client::{Cached, Object, ObjectKey};
 
 /// Queues every object of a cache.
 pub fn all<K: Cached>(informer: &Informer<K>, queue: &WorkQueue<ObjectKey>) {
@@ -17,7 +17,27 @@ pub async fn changes<K: Cached, T: Cached>(
     queue: &WorkQueue<ObjectKey>,
     changed: impl Fn(Option<&K>, &K),
 ) {
-    let mut changes = informer.subscribe();
+    changes_of(informer.subscribe(), targets, queue, changed).await;
+}
+
+/// The same for the objects that can concern only targets in their own namespace. In other namespaces they wake nobody.
+pub async fn changes_beside<K: Object, T: Cached>(
+    informer: &Informer<K>,
+    targets: &Informer<T>,
+    queue: &WorkQueue<ObjectKey>,
+    changed: impl Fn(Option<&K>, &K),
+) {
+    let known = targets.clone();
+    let is_beside = move |object: &K| known.has_any_in(object.metadata().namespace.as_deref().unwrap_or_default());
+    changes_of(informer.subscribe_to(is_beside), targets, queue, changed).await;
+}
+
+async fn changes_of<K: Cached, T: Cached>(
+    mut changes: Subscription<K>,
+    targets: &Informer<T>,
+    queue: &WorkQueue<ObjectKey>,
+    changed: impl Fn(Option<&K>, &K),
+) {
     while let Some(event) = changes.next().await {
         match event {
             Event::Applied { old, new } => changed(old.as_deref(), &new),
@@ -27,14 +47,16 @@ pub async fn changes<K: Cached, T: Cached>(
     }
 }
 
-/// Calls `seen` with each object that was added or has changed, and with all when changes may have been missed.
-pub async fn present<K: Cached>(informer: &Informer<K>, seen: impl Fn(&K)) {
-    let mut changes = informer.subscribe();
+/// Calls `seen` with each object of concern that was added or has changed, and with all of them when changes may have been missed.
+pub async fn present<K: Cached>(informer: &Informer<K>, concerns: fn(&K) -> bool, seen: impl Fn(&K)) {
+    let mut changes = informer.subscribe_to(concerns);
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { new, .. } => seen(&new),
-            Event::Deleted(_) => {}
-            Event::Resync => informer.store().values().for_each(|object| seen(object)),
+            Event::Applied { new, .. } if concerns(&new) => seen(&new),
+            Event::Applied { .. } | Event::Deleted(_) => {}
+            Event::Resync => {
+                informer.store().values().filter(|object| concerns(object)).for_each(|object| seen(object))
+            }
         }
     }
 }

@@ -55,12 +55,7 @@ fn claims(pod: &Pod) -> Vec<PersistentVolumeClaim> {
 }
 
 async fn follow_pods(pods: Informer<Pod>, queue: WorkQueue<ObjectKey>) {
-    let add = |pod: &Pod| {
-        if !claims(pod).is_empty() {
-            queue.add(pod.key());
-        }
-    };
-    follow::present(&pods, add).await;
+    follow::present(&pods, |pod| !claims(pod).is_empty(), |pod| queue.add(pod.key())).await;
 }
 
 /// A claim that went while its pod is there is made anew.

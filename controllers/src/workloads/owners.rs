@@ -58,7 +58,8 @@ pub async fn follow_pods<O: Workload>(
     queue: WorkQueue<ObjectKey>,
     expectations: Arc<Expectations>,
 ) {
-    let mut changes = pods.subscribe();
+    let known = owners.clone();
+    let mut changes = pods.subscribe_to(move |pod| may_concern::<O>(pod, |namespace| known.has_any_in(namespace)));
     let follower = Follower { owners, queue, expectations };
     while let Some(event) = changes.next().await {
         match event {
@@ -66,6 +67,14 @@ pub async fn follow_pods<O: Workload>(
             Event::Deleted(pod) => follower.deleted(&pod),
             Event::Resync => follow::all(&follower.owners, &follower.queue),
         }
+    }
+}
+
+/// Whether an owner of this kind controls the pod, or might adopt it.
+fn may_concern<O: Workload>(pod: &Pod, has_owners: impl FnOnce(&str) -> bool) -> bool {
+    match meta::controller_of(&pod.metadata) {
+        Some(controller) => controller.kind == O::KIND,
+        None => has_owners(meta::namespace(&pod.metadata)),
     }
 }
 
@@ -129,5 +138,33 @@ impl<O: Workload> Follower<O> {
                 self.queue.add(owner.key());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::apps::v1::{DaemonSet, ReplicaSet, StatefulSet};
+    use k8s_openapi::api::batch::v1::Job;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_wakes_only_the_controllers_that_have_it_or_might_adopt_it() {
+        let woken = |owners: serde_json::Value, has_owners: bool| {
+            let pod: Pod = serde_json::from_value(json!({"metadata": {"ownerReferences": owners}})).expect("a pod");
+            let has_owners = |_: &str| has_owners;
+            [
+                may_concern::<ReplicaSet>(&pod, has_owners),
+                may_concern::<StatefulSet>(&pod, has_owners),
+                may_concern::<DaemonSet>(&pod, has_owners),
+                may_concern::<Job>(&pod, has_owners),
+            ]
+        };
+        let of_job = json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "u", "controller": true}]);
+        assert_eq!(woken(of_job.clone(), true), [false, false, false, true]);
+        assert_eq!(woken(of_job, false), [false, false, false, true], "its Job may not be in the cache yet");
+        assert_eq!(woken(json!([]), false), [false; 4]);
+        assert_eq!(woken(json!([]), true), [true; 4]);
     }
 }

@@ -18,7 +18,7 @@ use super::CONTROLLER;
 use super::absent::Absences;
 use super::decide::{self, Decision, Owner, Policy};
 use super::graph::{Graph, Work};
-use super::identity::{FOREGROUND, ORPHAN, Observed, Record};
+use super::identity::{FOREGROUND, ORPHAN, Observed, Record, Source};
 use crate::framework::dynamic::ResourceType;
 use crate::framework::{Context, Error, Reconciler};
 
@@ -103,14 +103,14 @@ impl Collector {
     }
 
     /// Takes in the complete state of a kind.
-    pub fn observe_all(&self, kind: &Arc<ResourceType>, informer: &Informer<Record>) {
+    pub fn observe_all<K: Source>(&self, kind: &Arc<ResourceType>, informer: &Informer<K>) {
         let store = informer.store();
         let mut known = self.known.lock();
         let mut work = Vec::new();
-        for record in store.values() {
-            work.extend(known.graph.observe(Observed { kind: kind.clone(), record: record.clone() }));
+        for object in store.values() {
+            work.extend(known.graph.observe(Observed { kind: kind.clone(), record: object.record() }));
         }
-        let present = store.values().map(|record| record.uid.clone()).collect();
+        let present = store.values().map(|object| object.uid().into()).collect();
         work.extend(known.graph.retain(kind, &present));
         drop(known);
         self.add(work);
@@ -184,7 +184,7 @@ impl Collector {
         }
         let namespace = if kind.namespaced { dependent.namespace() } else { "" };
         let live = self.api(&kind, namespace).find(&reference.name).await?;
-        let owner = live.map(|live| Record::from(live.metadata)).filter(|live| *live.uid == *reference.uid);
+        let owner = live.map(|live| Record::from(&live.metadata)).filter(|live| *live.uid == *reference.uid);
         Ok(Some(match owner {
             Some(owner) => decide::evaluate_owner(&owner),
             None => {
@@ -319,7 +319,7 @@ mod tests {
             verbs: Vec::new(),
         };
         let metadata = ObjectMeta { namespace: Some("here".into()), name: Some("child".into()), ..Default::default() };
-        let dependent = Observed { kind: Arc::new(kind), record: Arc::new(metadata.into()) };
+        let dependent = Observed { kind: Arc::new(kind), record: Arc::new((&metadata).into()) };
         let gone: OwnerReference = object(json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "u"}));
         let mut known = Known::default();
         known.absent.remember(&gone, "here");

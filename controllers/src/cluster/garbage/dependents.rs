@@ -33,7 +33,7 @@ async fn of_kind(client: &Client, kind: Arc<ResourceType>, owner: &Observed) -> 
                 return Ok(found);
             }
         };
-        let records = page.items.into_iter().map(|object| Record::from(object.metadata));
+        let records = page.items.into_iter().map(|object| Record::from(&object.metadata));
         let dependents = records.filter(|record| record.reference_to(&owner.uid).is_some());
         found.extend(dependents.map(|record| Observed { kind: kind.clone(), record: Arc::new(record) }));
         if page.continue_token.is_empty() {

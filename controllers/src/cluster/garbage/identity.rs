@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use keelson_client::{Cached, ObjectKey};
+use keelson_client::{Cached, ObjectKey, key_of};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::framework::dynamic::ResourceType;
+use crate::objects::Pod;
 
 /// Owners with this finalizer leave only after their dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
@@ -60,17 +61,33 @@ impl From<WireObject> for Record {
     }
 }
 
-impl From<ObjectMeta> for Record {
-    fn from(metadata: ObjectMeta) -> Self {
-        let shared = |text: Option<String>| text.unwrap_or_default().into();
+impl From<&ObjectMeta> for Record {
+    fn from(metadata: &ObjectMeta) -> Self {
         Self {
-            key: ObjectKey { namespace: shared(metadata.namespace), name: shared(metadata.name) },
-            uid: shared(metadata.uid),
-            resource_version: metadata.resource_version.unwrap_or_default().into(),
-            owners: metadata.owner_references.unwrap_or_default().into(),
-            finalizers: metadata.finalizers.unwrap_or_default().into(),
+            key: key_of(metadata),
+            uid: metadata.uid.as_deref().unwrap_or_default().into(),
+            resource_version: metadata.resource_version.as_deref().unwrap_or_default().into(),
+            owners: metadata.owner_references.as_deref().unwrap_or_default().into(),
+            finalizers: metadata.finalizers.as_deref().unwrap_or_default().into(),
             leaving: metadata.deletion_timestamp.is_some(),
         }
+    }
+}
+
+/// What a cache that feeds the graph holds.
+pub trait Source: Cached {
+    fn record(self: &Arc<Self>) -> Arc<Record>;
+}
+
+impl Source for Record {
+    fn record(self: &Arc<Self>) -> Arc<Record> {
+        self.clone()
+    }
+}
+
+impl Source for Pod {
+    fn record(self: &Arc<Self>) -> Arc<Record> {
+        Arc::new(Record::from(&self.metadata))
     }
 }
 
@@ -172,7 +189,7 @@ mod tests {
         for object in [full, bare] {
             let metadata: ObjectMeta = serde_json::from_value(object["metadata"].clone()).expect("metadata");
             let record: Record = serde_json::from_value(object).expect("a record");
-            assert_eq!(record, Record::from(metadata));
+            assert_eq!(record, Record::from(&metadata));
         }
     }
 }

@@ -1,4 +1,6 @@
 //! One metadata watch for each kind that is served, feeding the graph.
+//!
+//! Pods change most, so they come from the cache that the other controllers have, and are not sent and parsed a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,10 +14,11 @@ use tokio::time::Instant;
 
 use super::CONTROLLER;
 use super::collect::Collector;
-use super::identity::{Observed, Record};
+use super::identity::{Observed, Record, Source};
 use crate::framework::Context;
 use crate::framework::dynamic::{self, ResourceType, Survey};
 use crate::framework::handlers::Handlers;
+use crate::objects::Pod;
 
 /// How often the served kinds are read anew without a sign that they have changed.
 const REDISCOVERY: Duration = Duration::from_secs(30);
@@ -41,7 +44,9 @@ pub struct Monitors {
     shutdown: Shutdown,
     collector: Arc<Collector>,
     redefined: Arc<Notify>,
-    followed: BTreeMap<Arc<ResourceType>, (Informer<Record>, Shutdown)>,
+    pods: Informer<Pod>,
+    /// Pods have no informer here.
+    followed: BTreeMap<Arc<ResourceType>, (Option<Informer<Record>>, Shutdown)>,
 }
 
 impl Monitors {
@@ -51,6 +56,7 @@ impl Monitors {
             handlers: context.handlers.clone(),
             shutdown: context.shutdown.clone(),
             collector,
+            pods: context.informer_without_waiting(),
             followed: BTreeMap::new(),
             redefined: Arc::default(),
         }
@@ -116,21 +122,37 @@ impl Monitors {
     async fn await_all(&self) {
         let deadline = Instant::now() + TIMEOUT;
         for (kind, (informer, _)) in &self.followed {
-            match tokio::time::timeout_at(deadline, informer.synced()).await {
-                // The subscription shows the complete state in its own time; the graph must have it now.
-                Ok(_) => self.collector.observe_all(kind, informer),
-                Err(_) => tracing::warn!(kind = kind.qualified_name(), "a kind cannot be listed, going on without it"),
+            match informer {
+                Some(informer) => self.await_one(kind, informer, deadline).await,
+                None => self.await_one(kind, &self.pods, deadline).await,
             }
+        }
+    }
+
+    async fn await_one<K: Source>(&self, kind: &Arc<ResourceType>, informer: &Informer<K>, deadline: Instant) {
+        match tokio::time::timeout_at(deadline, informer.synced()).await {
+            // The subscription shows the complete state in its own time; the graph must have it now.
+            Ok(_) => self.collector.observe_all(kind, informer),
+            Err(_) => tracing::warn!(kind = kind.qualified_name(), "a kind cannot be listed, going on without it"),
         }
     }
 
     fn follow(&mut self, kind: Arc<ResourceType>) {
         let shutdown = self.shutdown.child();
-        let api = self.client.resource(&kind.to_client(), "");
-        let informer = Informer::<Record>::start_on(api, InformerOptions::default(), &shutdown);
-        let handler = handle_events(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
-        self.handlers.spawn(&shutdown, CONTROLLER, handler);
+        let informer = (kind.qualified_name() != "pods").then(|| {
+            let api = self.client.resource(&kind.to_client(), "");
+            Informer::<Record>::start_on(api, InformerOptions::default(), &shutdown)
+        });
+        match &informer {
+            Some(informer) => self.feed_graph(informer, &kind, &shutdown),
+            None => self.feed_graph(&self.pods, &kind, &shutdown),
+        }
         self.followed.insert(kind, (informer, shutdown));
+    }
+
+    fn feed_graph<K: Source>(&self, informer: &Informer<K>, kind: &Arc<ResourceType>, shutdown: &Shutdown) {
+        let handler = handle_events(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
+        self.handlers.spawn(shutdown, CONTROLLER, handler);
     }
 }
 
@@ -139,8 +161,8 @@ fn is_followed(kind: &ResourceType) -> bool {
     needed.iter().all(|verb| kind.supports(verb)) && !IGNORED.contains(&kind.qualified_name().as_str())
 }
 
-async fn handle_events(
-    informer: Informer<Record>,
+async fn handle_events<K: Source>(
+    informer: Informer<K>,
     kind: Arc<ResourceType>,
     collector: Arc<Collector>,
     redefined: Arc<Notify>,
@@ -153,8 +175,8 @@ async fn handle_events(
         }
         for event in events {
             match event {
-                Event::Applied { new, .. } => collector.observe(Observed { kind: kind.clone(), record: new }),
-                Event::Deleted(object) => collector.forget(&object.uid),
+                Event::Applied { new, .. } => collector.observe(Observed { kind: kind.clone(), record: new.record() }),
+                Event::Deleted(object) => collector.forget(object.uid()),
                 Event::Resync => collector.observe_all(&kind, &informer),
             }
         }

@@ -108,7 +108,7 @@ pub async fn follow_pods(pods: Informer<Pod>, queue: WorkQueue<ObjectKey>, evict
         let spec = pod.spec.as_ref();
         (pods::node_name(pod).to_owned(), spec.and_then(|spec| spec.tolerations.clone()))
     };
-    let mut changes = pods.subscribe();
+    let mut changes = pods.subscribe_to(|pod| !pods::node_name(pod).is_empty());
     while let Some(event) = changes.next().await {
         match event {
             Event::Applied { old: Some(old), new } if what_counts(&old) == what_counts(&new) => {}

@@ -23,7 +23,7 @@ pub async fn follow_pods(pods: Informer<Pod>, services: Informer<Service>, queue
             }
         }
     };
-    follow::changes(&pods, &services, &queue, changed).await;
+    follow::changes_beside(&pods, &services, &queue, changed).await;
 }
 
 /// All of a pod that its endpoint shows and that can change while it lives.

@@ -15,7 +15,8 @@ use crate::objects::storage::{CLAIM, claims_of_pod};
 use crate::objects::{Pod, meta, pods};
 
 pub async fn follow(known: Arc<Attachments>, queue: WorkQueue<Item>) {
-    let (mut pods, mut nodes, mut claims) = (known.pods.subscribe(), known.nodes.subscribe(), known.claims.subscribe());
+    let mut pods = known.pods.subscribe_to(|pod| !claims_of_pod(pod).is_empty());
+    let (mut nodes, mut claims) = (known.nodes.subscribe(), known.claims.subscribe());
     let (mut volumes, mut drivers) = (known.volumes.subscribe(), known.drivers.subscribe());
     let mut attachments = known.attachments.subscribe();
     let handler = EventHandler { known, queue };

@@ -65,12 +65,7 @@ async fn follow_own<K: Cached>(
     item: fn(keelson_client::ObjectKey) -> Item,
     queue: WorkQueue<Item>,
 ) {
-    let add = |object: &K| {
-        if concerns(object) {
-            queue.add(item(object.key()));
-        }
-    };
-    follow::present(&informer, add).await;
+    follow::present(&informer, concerns, |object| queue.add(item(object.key()))).await;
 }
 
 struct Provisioner {

@@ -31,7 +31,7 @@ async fn start(context: Arc<Context>) {
 
 /// A claim may go when a pod does, or when one ends.
 async fn follow_pods(pods: Informer<Pod>, claims: Informer<PersistentVolumeClaim>, queue: WorkQueue<ObjectKey>) {
-    let mut changes = pods.subscribe();
+    let mut changes = pods.subscribe_to(|pod| !claims_of_pod(pod).is_empty());
     while let Some(event) = changes.next().await {
         let pod = match event {
             Event::Deleted(pod) => pod,

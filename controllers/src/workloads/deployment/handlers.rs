@@ -48,7 +48,8 @@ pub async fn follow_pods(
     deployments: Informer<Deployment>,
     queue: WorkQueue<ObjectKey>,
 ) {
-    let mut changes = pods.subscribe();
+    let mut changes =
+        pods.subscribe_to(|pod| meta::controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet"));
     while let Some(event) = changes.next().await {
         let pod = match event {
             Event::Deleted(pod) => pod,

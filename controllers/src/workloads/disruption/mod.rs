@@ -69,5 +69,5 @@ async fn follow_pods(
         let former = old.iter().flat_map(|old| all.namespace(namespace).filter(|budget| covers(budget, old)));
         covering.into_iter().chain(former).for_each(|budget| queue.add(budget.key()));
     };
-    follow::changes(&pods, &budgets, &queue, changed).await;
+    follow::changes_beside(&pods, &budgets, &queue, changed).await;
 }

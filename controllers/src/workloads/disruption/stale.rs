@@ -61,7 +61,7 @@ impl Reconciler for Stale {
 
 /// Queues every pod that begins to say that it will be disrupted.
 pub async fn follow_pods(pods: Informer<Pod>, queue: WorkQueue<ObjectKey>) {
-    let mut changes = pods.subscribe();
+    let mut changes = pods.subscribe_to(|pod| pods::condition(pod, CONDITION).is_some());
     while let Some(event) = changes.next().await {
         match event {
             Event::Applied { old, new } => {

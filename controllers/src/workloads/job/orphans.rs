@@ -39,15 +39,12 @@ pub async fn follow_jobs(jobs: Informer<Job>, pods: Informer<Pod>, queue: WorkQu
 
 pub async fn follow_pods(pods: Informer<Pod>, jobs: Informer<Job>, queue: WorkQueue<ObjectKey>) {
     let offer = |pod: &Pod| {
-        if !pod::is_tracked(pod) {
-            return;
-        }
         let is_there = |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| counts(&job, uid));
         if !job_of(pod).is_some_and(is_there) {
             queue.add(pod.key());
         }
     };
-    follow::present(&pods, offer).await;
+    follow::present(&pods, pod::is_tracked, offer).await;
 }
 
 pub struct Orphans {

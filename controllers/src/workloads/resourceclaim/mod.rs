@@ -60,7 +60,7 @@ async fn follow_pods(
                 .for_each(|name| claim_queue.add(ObjectKey::new(meta::namespace(&pod.metadata), name)));
         }
     };
-    let mut changes = pods.subscribe();
+    let mut changes = pods.subscribe_to(|pod| !pod.claim_entries().is_empty());
     while let Some(event) = changes.next().await {
         match event {
             Event::Applied { old, new } => {

@@ -39,7 +39,7 @@ fn object(uid: &str, owners: &[&str]) -> Observed {
         owner_references: Some(owners.iter().map(|owner| reference(owner, true)).collect()),
         ..Default::default()
     };
-    Observed { kind: kind("Thing"), record: Arc::new(metadata.into()) }
+    Observed { kind: kind("Thing"), record: Arc::new((&metadata).into()) }
 }
 
 fn leaving(mut object: Observed, finalizer: &str) -> Observed {
@@ -142,7 +142,7 @@ fn owners_in_the_graph_are_known_only_under_their_own_name() {
     renamed.name = "b".into();
     assert_eq!(known_owner(&graph, &me, &renamed), None);
     let metadata = ObjectMeta { namespace: Some("other".into()), name: Some("me".into()), ..Default::default() };
-    let elsewhere = Observed { kind: kind("Thing"), record: Arc::new(metadata.into()) };
+    let elsewhere = Observed { kind: kind("Thing"), record: Arc::new((&metadata).into()) };
     assert_eq!(known_owner(&graph, &elsewhere, &reference("a", true)), None);
     assert_eq!(known_owner(&graph, &me, &reference("missing", true)), None);
 }
@@ -163,7 +163,7 @@ fn elsewhere(mut object: Observed, namespace: &str) -> Observed {
         owner_references: Some(object.owners.to_vec()),
         ..Default::default()
     };
-    object.record = Arc::new(metadata.into());
+    object.record = Arc::new((&metadata).into());
     object
 }
 
