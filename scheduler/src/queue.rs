@@ -57,7 +57,44 @@ pub struct Queue {
     pods: HashMap<ObjectKey, Waiting>,
     active: BTreeSet<ActiveKey>,
     backoff: BTreeSet<(Instant, ObjectKey)>,
+    stages: Stages,
     next_number: u64,
+}
+
+/// Follows each change of a stage. The scheduler asks after every message, and must not walk over a long queue for it.
+#[derive(Default)]
+struct Stages {
+    depth: Depth,
+    unschedulable: BTreeSet<ObjectKey>,
+}
+
+impl Stages {
+    fn count_of(&mut self, stage: Stage) -> &mut usize {
+        match stage {
+            Stage::Active | Stage::Trying => &mut self.depth.active,
+            Stage::Backoff { .. } => &mut self.depth.backoff,
+            Stage::Unschedulable { .. } => &mut self.depth.unschedulable,
+            Stage::Gated => &mut self.depth.gated,
+        }
+    }
+
+    fn enter(&mut self, waiting: &Waiting) {
+        *self.count_of(waiting.stage) += 1;
+        if matches!(waiting.stage, Stage::Unschedulable { .. }) {
+            self.unschedulable.insert(waiting.pod.key.clone());
+        }
+    }
+
+    fn leave(&mut self, waiting: &Waiting) {
+        *self.count_of(waiting.stage) -= 1;
+        self.unschedulable.remove(&waiting.pod.key);
+    }
+
+    fn shift(&mut self, waiting: &mut Waiting, stage: Stage) {
+        self.leave(waiting);
+        waiting.stage = stage;
+        self.enter(waiting);
+    }
 }
 
 /// How many pods wait where.
@@ -109,6 +146,7 @@ impl Queue {
                 self.next_number += 1;
                 let waiting =
                     Waiting { pod, stage: Stage::Gated, number, attempts: 0, began: None, failed: BTreeSet::new() };
+                self.stages.enter(&waiting);
                 self.pods.insert(key.clone(), waiting);
                 if !gated {
                     self.activate(&key, "UnschedulablePodAdd");
@@ -120,6 +158,7 @@ impl Queue {
     /// The pod waits no longer: it is gone, bound, or assumed somewhere.
     pub fn remove(&mut self, key: &ObjectKey) {
         let Some(waiting) = self.pods.remove(key) else { return };
+        self.stages.leave(&waiting);
         match waiting.stage {
             Stage::Active => {
                 self.active.remove(&active_key(&waiting));
@@ -147,7 +186,7 @@ impl Queue {
             None => self.early()?,
         };
         let waiting = self.pods.get_mut(&key)?;
-        waiting.stage = Stage::Trying;
+        self.stages.shift(waiting, Stage::Trying);
         waiting.attempts += 1;
         waiting.began = Some(Began { first: waiting.began.map_or(now, |began| began.first), last: now });
         Some((waiting.pod.clone(), waiting.attempts))
@@ -168,7 +207,7 @@ impl Queue {
     /// The attempt found no node; these plugins rejected it.
     pub fn unschedulable(&mut self, key: &ObjectKey, failed: BTreeSet<Plugin>, now: Instant) {
         if let Some(waiting) = self.pods.get_mut(key) {
-            waiting.stage = Stage::Unschedulable { since: now };
+            self.stages.shift(waiting, Stage::Unschedulable { since: now });
             waiting.failed = failed;
             queued("ScheduleAttemptFailure", "unschedulable");
         }
@@ -184,7 +223,7 @@ impl Queue {
             }
             waiting.attempts = waiting.attempts.max(attempts);
             let until = now + BACKOFF.after(waiting.attempts);
-            waiting.stage = Stage::Backoff { until, after_error: true };
+            self.stages.shift(waiting, Stage::Backoff { until, after_error: true });
             queued("ScheduleAttemptFailure", "backoff");
             self.backoff.insert((until, key));
         }
@@ -192,13 +231,8 @@ impl Queue {
 
     /// Releases the unschedulable pods that something may help: `helps(pod, plugins that rejected it)`.
     pub fn release(&mut self, now: Instant, helps: impl Fn(&PodInfo, &BTreeSet<Plugin>) -> bool) {
-        let keys: Vec<ObjectKey> = self
-            .pods
-            .iter()
-            .filter(|(_, waiting)| matches!(waiting.stage, Stage::Unschedulable { .. }))
-            .filter(|(_, waiting)| helps(&waiting.pod, &waiting.failed))
-            .map(|(key, _)| key.clone())
-            .collect();
+        let is_helped = |key: &&ObjectKey| self.pods.get(*key).is_some_and(|one| helps(&one.pod, &one.failed));
+        let keys: Vec<ObjectKey> = self.stages.unschedulable.iter().filter(is_helped).cloned().collect();
         for key in keys {
             self.wake(&key, now, "ClusterEvent");
         }
@@ -236,16 +270,7 @@ impl Queue {
     }
 
     pub fn depth(&self) -> Depth {
-        let mut depth = Depth::default();
-        for waiting in self.pods.values() {
-            match waiting.stage {
-                Stage::Active | Stage::Trying => depth.active += 1,
-                Stage::Backoff { .. } => depth.backoff += 1,
-                Stage::Unschedulable { .. } => depth.unschedulable += 1,
-                Stage::Gated => depth.gated += 1,
-            }
-        }
-        depth
+        self.stages.depth
     }
 
     /// From unschedulable to active, by way of the back-off that its last attempt began.
@@ -258,14 +283,15 @@ impl Queue {
         }
         queued(event, "backoff");
         // Every change wakes a pod that an extender refused, and the extender is not to be asked at that rate.
-        waiting.stage = Stage::Backoff { until, after_error: waiting.failed.contains(&Plugin::Extender) };
+        let after_error = waiting.failed.contains(&Plugin::Extender);
+        self.stages.shift(waiting, Stage::Backoff { until, after_error });
         self.backoff.insert((until, key.clone()));
     }
 
     fn activate(&mut self, key: &ObjectKey, event: &str) {
         if let Some(waiting) = self.pods.get_mut(key) {
             queued(event, "active");
-            waiting.stage = Stage::Active;
+            self.stages.shift(waiting, Stage::Active);
             self.active.insert(active_key(waiting));
         }
     }
@@ -287,90 +313,4 @@ fn decides_otherwise(old: &PodInfo, new: &PodInfo) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::pod;
-    use serde_json::json;
-
-    fn names(queue: &mut Queue, now: Instant) -> Vec<String> {
-        std::iter::from_fn(|| queue.pop(now)).map(|(pod, _)| pod.key.name.to_string()).collect()
-    }
-
-    #[test]
-    fn priority_comes_before_age() {
-        let mut queue = Queue::default();
-        let now = Instant::now();
-        queue.set(pod("old", json!({})));
-        queue.set(pod("young", json!({})));
-        queue.set(pod("urgent", json!({"priority": 10})));
-        assert_eq!(names(&mut queue, now), ["urgent", "old", "young"]);
-    }
-
-    #[test]
-    fn an_unschedulable_pod_waits_for_help() {
-        let mut queue = Queue::default();
-        let now = Instant::now();
-        queue.set(pod("a", json!({})));
-        let (a, attempts) = queue.pop(now).unwrap();
-        assert_eq!(attempts, 1);
-        queue.unschedulable(&a.key, BTreeSet::from([Plugin::NodeResourcesFit]), now);
-        queue.release(now, |_, failed| failed.contains(&Plugin::NodePorts));
-        assert!(queue.pop(now).is_none(), "what does not help does not wake");
-        queue.set(pod("a", json!({})));
-        assert!(queue.pop(now).is_none(), "a change that decides nothing does not wake");
-        queue.set(pod("b", json!({})));
-        queue.release(now, |_, failed| failed.contains(&Plugin::NodeResourcesFit));
-        assert_eq!(names(&mut queue, now), ["b", "a"], "the back-off counts while others are to be tried");
-    }
-
-    #[test]
-    fn the_back_off_doubles_with_each_attempt_up_to_its_limit() {
-        let mut queue = Queue::default();
-        let mut now = Instant::now();
-        queue.set(pod("a", json!({})));
-        for seconds in [1, 2, 4, 8, 10, 10] {
-            let (a, _) = queue.pop(now).unwrap();
-            queue.unschedulable(&a.key, BTreeSet::from([Plugin::InterPodAffinity]), now);
-            queue.release(now, |_, _| true);
-            assert_eq!(queue.depth().backoff, 1);
-            assert_eq!(queue.next_due(), Some(now + Duration::from_secs(seconds)));
-            now += Duration::from_secs(seconds);
-        }
-    }
-
-    #[test]
-    fn an_error_is_waited_out() {
-        let mut queue = Queue::default();
-        let now = Instant::now();
-        queue.set(pod("a", json!({})));
-        let (a, attempts) = queue.pop(now).unwrap();
-        queue.failed(a, attempts, now);
-        assert!(queue.pop(now).is_none());
-        assert!(queue.pop(now + BACKOFF.first).is_some());
-        assert_eq!(BACKOFF.after(100), Duration::from_secs(10));
-    }
-
-    #[test]
-    fn after_five_minutes_it_is_tried_whatever_happened() {
-        let mut queue = Queue::default();
-        let now = Instant::now();
-        queue.set(pod("a", json!({})));
-        let (a, _) = queue.pop(now).unwrap();
-        queue.unschedulable(&a.key, BTreeSet::new(), now);
-        queue.flush(now + Duration::from_secs(299));
-        assert!(queue.pop(now + Duration::from_secs(299)).is_none());
-        queue.flush(now + FLUSH_AFTER);
-        assert!(queue.pop(now + FLUSH_AFTER).is_some());
-    }
-
-    #[test]
-    fn gates_hold_until_the_last_is_gone() {
-        let mut queue = Queue::default();
-        let now = Instant::now();
-        queue.set(pod("a", json!({"schedulingGates": [{"name": "x"}]})));
-        assert!(queue.pop(now).is_none());
-        assert_eq!(queue.depth().gated, 1);
-        queue.set(pod("a", json!({})));
-        assert!(queue.pop(now).is_some());
-    }
-}
+mod tests;

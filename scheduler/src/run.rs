@@ -42,7 +42,9 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     serve_health(&options, &process).await?;
     let synced = process.health.check("informer-sync");
     let shutdown = process.shutdown.clone();
-    let of_pods = InformerOptions::default().transform(Pod::share_labels);
+    // As upstream: a pod that has ended takes no room, so its further changes are of no use here.
+    let unfinished = "status.phase!=Succeeded,status.phase!=Failed";
+    let of_pods = InformerOptions::default().fields(unfinished).transform(Pod::share_labels);
     let caches = Caches {
         pods: Informer::start_on(client.resource(&Pod::resource(), ""), of_pods, &shutdown),
         nodes: Informer::start(&client, InformerOptions::default(), &shutdown),
@@ -116,6 +118,10 @@ async fn schedule(
     shutdown: &Shutdown,
 ) {
     let profiles = profiles(options);
+    let pods = caches.pods.subscribe_to({
+        let profiles = profiles.clone();
+        move |pod| pod.concerns(&profiles)
+    });
     let extenders: Arc<[Extender]> = options.configuration.extenders.clone().into();
     let recorder = |name: &Arc<str>| (name.clone(), EventRecorder::new(client, name, "", shutdown));
     let outcomes = Outcomes::new(client.clone(), profiles.names().map(recorder).collect(), counts.clone());
@@ -143,7 +149,7 @@ async fn schedule(
     tokio::spawn(feed(caches.devices.classes.subscribe(), inbox.clone(), shutdown.clone(), Message::DeviceClasses));
     tokio::spawn(feed(caches.devices.slices.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceSlices));
     tokio::spawn(feed(caches.devices.claims.subscribe(), inbox.clone(), shutdown.clone(), Message::ResourceClaims));
-    tokio::spawn(feed(caches.pods.subscribe(), inbox.clone(), shutdown.clone(), Message::Pods));
+    tokio::spawn(feed(pods, inbox.clone(), shutdown.clone(), Message::Pods));
     supervised!("scheduler-turns", give_turns(&inbox, &turns.now, &mut next_turn, &mut heard, shutdown)).await;
 }
 

@@ -19,6 +19,7 @@ use serde::de::IgnoredAny;
 use super::Resources;
 use super::labels::{self, Labels};
 use super::resources::pod_requests;
+use crate::profile::{DEFAULT_NAME, Profiles};
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "ReadPod")]
@@ -199,6 +200,12 @@ impl Pod {
         self.metadata.labels.as_ref().or(self.shared_labels.as_deref()).unwrap_or(&NONE)
     }
 
+    /// A pod that waits for another scheduler does not, until it has its node.
+    pub(crate) fn concerns(&self, profiles: &Profiles) -> bool {
+        self.spec.node_name.as_ref().is_some_and(|name| !name.is_empty())
+            || profiles.get(self.spec.scheduler_name.as_deref().unwrap_or(DEFAULT_NAME)).is_some()
+    }
+
     /// It takes nothing of its node any more.
     pub fn is_finished(&self) -> bool {
         matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
@@ -278,5 +285,13 @@ mod tests {
         .expect("a pod");
         pod.slim();
         assert_eq!(pod.requests()[0].milli_cpu, 2000);
+    }
+
+    #[test]
+    fn a_pod_of_another_scheduler_is_of_no_concern_until_it_is_bound() {
+        let profiles = Profiles::new([crate::profile::Profile::named(DEFAULT_NAME)]);
+        let specs = [json!({}), json!({"schedulerName": "other"}), json!({"schedulerName": "other", "nodeName": "n"})];
+        let concerned = specs.map(|spec| crate::testing::pod("a", spec).pod.concerns(&profiles));
+        assert_eq!(concerned, [true, false, true]);
     }
 }
