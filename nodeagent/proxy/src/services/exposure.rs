@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, Service};
 use keelson_client::events::EventRecorder;
-use keelson_client::{ObjectKey, reference};
+use keelson_client::informer::{Event, Informer};
+use keelson_client::{Cached as _, ObjectKey, reference};
 use keelson_process::BoxError;
 use tokio::time::Instant;
 
@@ -45,6 +46,23 @@ impl Exposure {
     pub fn reserve(&mut self, reserved: Reserved) {
         self.has_changed |= self.guard.reserved != reserved;
         self.guard.reserved = reserved;
+    }
+
+    /// Takes in what has become of the nodes that `events` name.
+    pub fn follow_nodes(&mut self, nodes: &Informer<Node>, events: &[Event<Node>]) {
+        let mut names = Vec::new();
+        for event in events {
+            match event {
+                Event::Applied { new: node, .. } | Event::Deleted(node) => names.push(node.key().name),
+                Event::Resync => {
+                    names.extend(self.guard.nodes.names().cloned());
+                    names.extend(nodes.store().iter().map(|(key, _)| key.name.clone()));
+                }
+            }
+        }
+        for name in names {
+            self.has_changed |= self.guard.nodes.set(&name, nodes.get("", &name).as_deref());
+        }
     }
 
     /// As the node's status lists them.

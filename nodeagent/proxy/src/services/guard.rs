@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use keelson_client::address_pools::{self, Pools};
 
 use super::frontend::{Frontend, Protocol};
 use super::host_ports::HostPort;
+use super::nodes::Nodes;
 use super::planner::Plan;
 use crate::listeners::Listeners;
 
@@ -28,29 +28,13 @@ pub struct Reserved {
     /// This node's addresses in its status.
     pub own: BTreeSet<IpAddr>,
     pub host_ports: BTreeSet<HostPort>,
-    /// The addresses of the other nodes and of the API servers.
+    /// The addresses of the API servers.
     machines: BTreeSet<IpAddr>,
-    /// TCP ports of agents and API servers, which stay theirs while they do not run.
+    /// TCP ports of API servers, which stay theirs while they do not run.
     endpoints: BTreeSet<SocketAddr>,
 }
 
 impl Reserved {
-    pub fn add_node(&mut self, node: &Node, is_own: bool) {
-        let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
-        for range in pods.filter_map(|range| range.parse::<IpNet>().ok()) {
-            if !self.ranges.iter().any(|known| known.contains(&range)) {
-                self.ranges.insert(range);
-            }
-        }
-        let Some(status) = &node.status else { return };
-        let agent = status.daemon_endpoints.as_ref().and_then(|endpoints| endpoints.kubelet_endpoint.as_ref());
-        let port = agent.and_then(|agent| u16::try_from(agent.port).ok());
-        for address in status.addresses.iter().flatten().filter_map(|one| one.address.parse::<IpAddr>().ok()) {
-            if is_own { &mut self.own } else { &mut self.machines }.insert(address);
-            self.endpoints.extend(port.map(|port| SocketAddr::new(address, port)));
-        }
-    }
-
     /// A slice of the Service `kubernetes`.
     pub fn add_api_servers(&mut self, slice: &EndpointSlice) {
         let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
@@ -65,6 +49,7 @@ impl Reserved {
 #[derive(Debug, Default)]
 pub struct Guard {
     pub reserved: Reserved,
+    pub nodes: Nodes,
     /// The addresses of this machine's interfaces.
     pub local: BTreeSet<IpAddr>,
     pub listeners: Listeners,
@@ -99,20 +84,21 @@ impl Guard {
         if !super::endpoints::may_serve(address) {
             return Verdict::Refuse("it is a loopback, link-local, multicast or unspecified address");
         }
-        if reserved.ranges.iter().any(|range| range.contains(address)) {
+        if reserved.ranges.iter().any(|range| range.contains(address)) || self.nodes.has_pods_at(*address) {
             return Verdict::Refuse("the address lies in the range of the cluster's Services or pods");
         }
-        if frontend.protocol == Protocol::Tcp && reserved.endpoints.contains(&frontend.socket()) {
+        let socket = frontend.socket();
+        if frontend.protocol == Protocol::Tcp
+            && (reserved.endpoints.contains(&socket) || self.nodes.has_agent_at(socket))
+        {
             return Verdict::Refuse("the cluster itself uses this port; choose another");
         }
-        if reserved.pools.contains(None, *address)
-            && !reserved.own.contains(address)
-            && !reserved.machines.contains(address)
-        {
+        let is_of_machine = reserved.machines.contains(address) || self.nodes.has_address(*address);
+        if reserved.pools.contains(None, *address) && !reserved.own.contains(address) && !is_of_machine {
             return Verdict::Serve;
         }
         if !self.local.contains(address) && !reserved.own.contains(address) {
-            return if reserved.machines.contains(address) { Verdict::LeaveToOwner } else { Verdict::Serve };
+            return if is_of_machine { Verdict::LeaveToOwner } else { Verdict::Serve };
         }
         if reserved.host_ports.iter().any(|own| own.covers(frontend) && own.namespace != namespace) {
             return Verdict::Refuse("a pod of another namespace has this hostPort; choose another port");
@@ -150,11 +136,12 @@ mod tests {
             .reserved
             .ranges
             .extend(["10.96.0.0/16", "10.244.0.0/16"].map(|range| range.parse::<IpNet>().expect("one")));
-        for (address, is_own) in [("192.0.2.2", true), ("192.0.2.3", false)] {
+        guard.reserved.own.insert([192, 0, 2, 2].into());
+        for address in ["192.0.2.2", "192.0.2.3"] {
             let node = json!({ "spec": { "podCIDRs": ["10.250.0.0/24"] }, "status": {
                 "addresses": [{ "type": "InternalIP", "address": address }],
                 "daemonEndpoints": { "kubeletEndpoint": { "Port": 10250 } } } });
-            guard.reserved.add_node(&serde_json::from_value(node).expect("a node"), is_own);
+            guard.nodes.set(&address.into(), Some(&serde_json::from_value(node).expect("a node")));
         }
         let api = json!({ "addressType": "IPv4", "endpoints": [{ "addresses": ["192.0.2.1"] }], "ports": [{ "port": 6443 }] });
         guard.reserved.add_api_servers(&serde_json::from_value(api).expect("a slice"));

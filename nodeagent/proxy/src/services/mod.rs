@@ -13,6 +13,7 @@ mod guard;
 mod health_checks;
 mod host_ports;
 mod metrics;
+mod nodes;
 mod planner;
 mod proxy;
 mod same_bridge;

@@ -1,6 +1,7 @@
 //! Follows the caches and keeps the kernel, and the responses to load balancers, as they want it.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,9 +27,9 @@ use super::guard::Reserved;
 use super::health_checks::HealthChecks;
 use super::host_ports::{self, Pod};
 use super::metrics::Latencies;
-use super::planner;
 use super::tables::{Tables, Work, were_changed};
 use super::virtual_ips::{self, VirtualIps};
+use super::{nodes, planner};
 use crate::context::{API, Context, SERVICE, service_of};
 
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
@@ -101,7 +102,7 @@ struct Proxy {
     port: u32,
     claims: Claims,
     exposure: Exposure,
-    /// Nodes, ranges, host ports or API servers have changed.
+    /// Own addresses, ranges, host ports or API servers have changed.
     is_reserved_outdated: bool,
     health_checks: HealthChecks,
     node: planner::Node,
@@ -245,10 +246,8 @@ impl Proxy {
         if events.is_empty() {
             return;
         }
-        self.is_reserved_outdated |= events.iter().any(|event| match event {
-            Event::Applied { old: Some(old), new } => old.spec != new.spec || old.status != new.status,
-            _ => true,
-        });
+        self.exposure.follow_nodes(&self.nodes, &events);
+        self.is_reserved_outdated |= self.own_addresses() != *self.exposure.own_addresses();
         let node = self.nodes.get("", &self.node.locality.node);
         self.virtual_ips.set_node(node.as_deref());
         let labels = node.as_ref().and_then(|node| node.metadata.labels.as_ref());
@@ -295,6 +294,10 @@ impl Proxy {
         ranges.filter_map(|range| range.parse().ok()).collect()
     }
 
+    fn own_addresses(&self) -> BTreeSet<IpAddr> {
+        self.nodes.get("", &self.context.node).iter().flat_map(|node| nodes::addresses(node)).collect()
+    }
+
     fn reserved(&self) -> Reserved {
         let mut reserved = Reserved::default();
         reserved.pools = self.pools.clone();
@@ -302,9 +305,7 @@ impl Proxy {
         reserved.ranges.extend(&self.context.options.cluster_cidr);
         reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
         reserved.host_ports.extend(self.pods.store().values().flat_map(|pod| pod.host_ports.iter().cloned()));
-        for node in self.nodes.store().values() {
-            reserved.add_node(node, node.metadata.name.as_ref() == Some(&self.context.node));
-        }
+        reserved.own = self.own_addresses();
         for slice in self.context.endpoint_slices.by_index(SERVICE, API) {
             reserved.add_api_servers(&slice);
         }
