@@ -10,6 +10,7 @@ pub mod info;
 pub mod lease;
 pub mod object;
 pub mod routes;
+mod wanted_routes;
 pub mod watch;
 
 pub use crate::machine::{pressure, readings as machine, thresholds};

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use keelson_client::informer::Informer;
+use keelson_client::Cached as _;
+use keelson_client::informer::{Event, Informer};
 use keelson_process::BoxError;
 use tokio::sync::Notify;
 
 pub use super::cni_config::Network;
 use super::cni_config::{self, Outcome};
-use super::routes::{self, Kernel, Notices, Uplink};
+use super::routes::{self, Kernel, Notices, Origin, Uplink, Ways};
+use super::wanted_routes::WantedRoutes;
 use crate::context::Context;
 
 #[doc(hidden)]
@@ -44,24 +46,36 @@ pub(crate) async fn run_for(
         uplinks: Vec::new(),
         pods: pods.to_vec(),
         uid: None,
+        origin: Origin::new(None, &[], &[]),
+        first_subnet: None,
+        wanted: WantedRoutes::default(),
         context: context.clone(),
         nodes: nodes.clone(),
         network,
         changed,
     };
     let mut changes = nodes.subscribe();
-    let mut disturbed = true;
+    let (mut disturbed, mut events) = (true, Vec::new());
     loop {
         // Before the first full state, routes of an earlier agent are left alone.
-        let outcome = if nodes.has_synced() { follower.sync(disturbed).await } else { Ok(()) };
+        let has_synced = nodes.has_synced();
+        let outcome = match (has_synced, disturbed) {
+            (false, _) => Ok(()),
+            (true, true) => follower.sync(true).await,
+            (true, false) => follower.follow(&events).await,
+        };
+        events = Vec::new();
         let retry = outcome.is_err();
-        disturbed = retry || !nodes.has_synced();
+        disturbed = retry || !has_synced;
         if let Err(error) = outcome {
             tracing::warn!(%error, "pods of other nodes may not be reachable");
         }
         tokio::select! {
-            batch = changes.batch() => if batch.is_none() { return Ok(()) },
-            synced = nodes.synced(), if !nodes.has_synced() => if !synced { return Ok(()) },
+            batch = changes.batch() => match batch {
+                Some(batch) => events = batch,
+                None => return Ok(()),
+            },
+            synced = nodes.synced(), if !has_synced => if !synced { return Ok(()) },
             heard = notices.disturbed_on(&follower.uplinks) => {
                 tokio::time::sleep(SETTLE).await;
                 if !heard {
@@ -87,10 +101,45 @@ struct Follower {
     uplinks: Vec<Uplink>,
     /// Of the node's object.
     uid: Option<String>,
+    origin: Origin,
+    first_subnet: Option<IpNet>,
+    wanted: WantedRoutes,
 }
 
 impl Follower {
-    /// `disturbed`: somebody has changed links, addresses or routes.
+    /// A change of another node concerns only the routes to that one, unless it is the first to need the tunnel or the last.
+    async fn follow(&mut self, events: &[Event<Node>]) -> Result<(), routes::Error> {
+        let (had_tunnel, mut routes) = (self.wanted.has_tunnel(), Vec::new());
+        for event in events {
+            let key = match event {
+                Event::Applied { new: node, .. } | Event::Deleted(node) => node.key(),
+                Event::Resync => return self.sync(false).await,
+            };
+            if *key.name == *self.context.node.name {
+                return self.sync(false).await;
+            }
+            let node = self.nodes.get_key(&key).filter(|_| !self.network.bridge.is_empty());
+            let ways = node.map(|node| self.ways_to(&node)).unwrap_or_default();
+            routes.extend(self.wanted.set(&key.name, &ways));
+            if self.wanted.has_tunnel() != had_tunnel {
+                return self.sync(false).await;
+            }
+        }
+        self.kernel.change(routes).await
+    }
+
+    /// A second family waits until the node has been told its range: the proxy, which enforces policies, is told with it.
+    fn is_in_use(&self, subnet: &IpNet) -> bool {
+        self.first_subnet.iter().chain(&self.pods).any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4())
+    }
+
+    fn ways_to(&self, node: &Node) -> Ways {
+        let mut ways = self.origin.ways_to(node);
+        ways.retain(|subnet, _| self.is_in_use(subnet));
+        ways
+    }
+
+    /// Computes everything anew. `disturbed`: somebody has changed links, addresses or routes.
     async fn sync(&mut self, disturbed: bool) -> Result<(), routes::Error> {
         let facts = &self.context.node;
         if disturbed {
@@ -108,21 +157,20 @@ impl Follower {
             self.uid = uid;
             self.changed.notify_one();
         }
+        self.origin = Origin::new(own.as_deref(), &facts.ips, &self.uplinks);
         let mut subnets = own.map(|node| routes::subnets(&node)).unwrap_or_default();
-        // A second family waits until the node has been told its range: the proxy, which enforces policies, is told with it.
-        let first = subnets.first().copied();
-        let is_in_use =
-            |subnet: &IpNet| first.iter().chain(&self.pods).any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4());
-        subnets.retain(is_in_use);
+        self.first_subnet = subnets.first().copied();
+        subnets.retain(|subnet| self.is_in_use(subnet));
         self.context.runtime.set_pod_cidrs(&subnets);
         if self.network.bridge.is_empty() {
             // Another plugin makes the routes. Those of an earlier agent go.
-            return self.kernel.apply_for(&routes::Ways::new(), None, &[]).await;
+            return self.kernel.apply_for(&Ways::new(), None, &[]).await;
         }
-        let store = self.nodes.store();
-        let others = store.values().map(|node| -> &Node { node });
-        let mut wanted = routes::ways_by(&facts.name, &facts.ips, &self.uplinks, others);
-        wanted.retain(|subnet, _| is_in_use(subnet));
+        self.wanted = WantedRoutes::default();
+        for (key, node) in self.nodes.store().iter().filter(|(key, _)| *key.name != *facts.name) {
+            self.wanted.set(&key.name, &self.ways_to(node));
+        }
+        let wanted = self.wanted.all();
         if !subnets.is_empty() {
             self.configure(&subnets, routes::pod_mtu_by(&self.uplinks, &wanted));
         }

@@ -25,13 +25,15 @@ pub struct Kernel {
     current: Ways,
     /// The subnets from which the tunnel has its addresses.
     own: Vec<IpNet>,
+    /// The index of the tunnel's device, while there is one.
+    tunnel: Option<u32>,
 }
 
 impl Kernel {
     pub fn start() -> Result<Kernel, Error> {
         let (connection, handle, _) = rtnetlink::new_connection()?;
         tokio::spawn(connection);
-        Ok(Kernel { handle, current: Ways::new(), own: Vec::new() })
+        Ok(Kernel { handle, current: Ways::new(), own: Vec::new(), tunnel: None })
     }
 
     /// Reads the routes that are there: those of an earlier agent, or what somebody has left of ours.
@@ -94,7 +96,7 @@ impl Kernel {
     /// subnet of this node's pods in each family, and `uplink` the node's first address.
     pub async fn apply_for(&mut self, wanted: &Ways, uplink: Option<&Uplink>, own: &[IpNet]) -> Result<(), Error> {
         let has_tunnel = wanted.values().any(|way| matches!(way, Way::Tunnel(_)));
-        let device = match uplink {
+        self.tunnel = match uplink {
             Some(uplink) if has_tunnel => Some(tunnel::ensure(&self.handle, uplink, own).await?),
             _ => None,
         };
@@ -103,36 +105,39 @@ impl Kernel {
             self.read().await?;
             self.own = own.to_vec();
         }
-        let mut first_error = None;
-        let gone: Vec<(IpNet, Way)> =
-            self.current.iter().filter(|(subnet, _)| !wanted.contains_key(subnet)).map(|(s, w)| (*s, *w)).collect();
-        for (subnet, way) in gone {
-            match self.handle.route().del(destination(subnet)).execute().await {
-                Err(source) if !is_missing(&source) => {
-                    first_error.get_or_insert(failed(describe("remove the route to", subnet, way))(source));
-                }
-                _ => {
-                    self.current.remove(&subnet);
-                }
-            }
-        }
-        for (subnet, way) in wanted {
-            if self.current.get(subnet) == Some(way) {
-                continue;
-            }
-            match self.handle.route().add(message(*subnet, *way, device)).replace().execute().await {
-                Ok(()) => {
-                    self.current.insert(*subnet, *way);
-                }
-                Err(source) => {
-                    first_error.get_or_insert(failed(describe("set the route to", *subnet, *way))(source));
-                }
-            }
-        }
+        let gone = self.current.keys().filter(|subnet| !wanted.contains_key(subnet)).map(|subnet| (*subnet, None));
+        let changed = self.change(gone.chain(wanted.iter().map(|(subnet, way)| (*subnet, Some(*way)))).collect()).await;
         if !has_tunnel {
             tunnel::remove(&self.handle).await?;
         }
-        first_error.map_or(Ok(()), Err)
+        changed
+    }
+
+    /// Sets these routes, and removes those without a way. The tunnel stays as [`Kernel::apply_for`] has left it.
+    pub(crate) async fn change(&mut self, routes: Vec<(IpNet, Option<Way>)>) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        for (subnet, way) in routes {
+            outcome = outcome.and(self.change_one(subnet, way).await);
+        }
+        outcome
+    }
+
+    async fn change_one(&mut self, subnet: IpNet, wanted: Option<Way>) -> Result<(), Error> {
+        match (self.current.get(&subnet).copied(), wanted) {
+            (present, Some(way)) if present != wanted => {
+                let set = self.handle.route().add(message(subnet, way, self.tunnel)).replace().execute().await;
+                set.map_err(failed(describe("set the route to", subnet, way)))?;
+                self.current.insert(subnet, way);
+            }
+            (Some(way), None) => match self.handle.route().del(destination(subnet)).execute().await {
+                Err(source) if !is_missing(&source) => {
+                    return Err(failed(describe("remove the route to", subnet, way))(source));
+                }
+                _ => drop(self.current.remove(&subnet)),
+            },
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -69,30 +69,42 @@ pub fn ways_by<'a>(
     uplinks: &[Uplink],
     nodes: impl Iterator<Item = &'a Node>,
 ) -> Ways {
-    let mut routes = Ways::new();
     let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name.as_deref() == Some(own_name));
-    let wants_own_tunnel = own.into_iter().any(wants_tunnels);
-    for node in others {
+    let origin = Origin::new(own.first().copied(), own_ips, uplinks);
+    others.into_iter().flat_map(|node| origin.ways_to(node)).collect()
+}
+
+/// What the ways to other nodes depend on at this end.
+pub(super) struct Origin {
+    ips: Vec<IpAddr>,
+    uplinks: Vec<Uplink>,
+    wants_tunnels: bool,
+}
+
+impl Origin {
+    pub fn new(own: Option<&Node>, ips: &[IpAddr], uplinks: &[Uplink]) -> Origin {
+        Origin { ips: ips.to_vec(), uplinks: uplinks.to_vec(), wants_tunnels: own.is_some_and(wants_tunnels) }
+    }
+
+    pub fn ways_to(&self, node: &Node) -> Ways {
         let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
         let internal: Vec<IpAddr> = addresses
             .filter(|address| address.type_ == "InternalIP")
             .filter_map(|address| address.address.parse().ok())
             .collect();
         // A node at our own address is this machine under another name: there is no way to route to it.
-        if internal.iter().any(|ip| own_ips.contains(ip)) {
-            continue;
+        if internal.iter().any(|ip| self.ips.contains(ip)) {
+            return Ways::new();
         }
         let of_family = |like: IpNet| internal.iter().copied().find(|ip| ip.is_ipv4() == like.addr().is_ipv4());
         let is_near = |ip: &IpAddr| {
-            let shares_a_link = uplinks.iter().any(|uplink| uplink.network.contains(ip));
-            uplinks.is_empty() || (shares_a_link && !wants_own_tunnel && !wants_tunnels(node))
+            let shares_a_link = self.uplinks.iter().any(|uplink| uplink.network.contains(ip));
+            self.uplinks.is_empty() || (shares_a_link && !self.wants_tunnels && !wants_tunnels(node))
         };
-        let tunnel = uplinks.first().and_then(|uplink| of_family(uplink.network)).map(Way::Tunnel);
-        for subnet in subnets(node) {
-            routes.extend(of_family(subnet).filter(is_near).map(Way::Link).or(tunnel).map(|way| (subnet, way)));
-        }
+        let tunnel = self.uplinks.first().and_then(|uplink| of_family(uplink.network)).map(Way::Tunnel);
+        let way = |subnet| Some((subnet, of_family(subnet).filter(is_near).map(Way::Link).or(tunnel)?));
+        subnets(node).into_iter().filter_map(way).collect()
     }
-    routes
 }
 
 fn wants_tunnels(node: &Node) -> bool {
