@@ -11,6 +11,7 @@ use containerd_client::services::v1::{
     CloseIoRequest, DeleteProcessRequest, ExecProcessRequest, GetContainerRequest, KillRequest, ResizePtyRequest,
     StartRequest, WaitRequest,
 };
+use futures::future::OptionFuture;
 use oci_spec::runtime::{Process, Spec};
 use parking_lot::Mutex;
 use prost_types::Any;
@@ -21,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::Code;
 
 use super::containerd::{failed, missing_is_fine};
+use super::stdin::Unread;
 use super::{Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, random_id};
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
@@ -256,11 +258,11 @@ impl Runtime {
         let read = |path: Option<PathBuf>| path.map(|path| open_reader(&path)).transpose();
         let (stdout, stderr) = (read(stdout)?, read(stderr)?);
         self.inner.containerd.tasks().exec(request).await.map_err(exec_failure)?;
-        // Opened for both: the shim opens its reading end on start, in its own time.
-        let stdin = stdin.map(|path| open_writer(&path)).transpose()?;
+        let stdin = stdin.map(Unread::open).transpose()?;
         let mut start = tonic::Request::new(StartRequest { container_id: spec.container_id.clone(), exec_id });
         start.set_timeout(START_TIMEOUT);
         self.inner.containerd.tasks().start(start).await.map_err(exec_failure)?;
+        let stdin = OptionFuture::from(stdin.map(|stdin| stdin.until_read(START_TIMEOUT))).await.transpose()?;
         Ok((guard, Pipes { stdin, stdout, stderr }))
     }
 
@@ -290,7 +292,9 @@ impl Runtime {
         let stdin = match with_stdin {
             true => {
                 let path = logs::directory(&self.inner.options, container_id).join("stdin");
-                let pipe = open_writer(&path)?;
+                // The shim began to open its end before it started the container, and may have closed it again.
+                let pipe = pipe::OpenOptions::new().read_write(true).open_sender(&path);
+                let pipe = pipe.map_err(Error::io("opening", &path))?;
                 let close = row.record.stdin_once.then(|| resizer.clone());
                 Some(Box::new(Stdin { pipe, close }) as Box<dyn AsyncWrite + Send + Unpin>)
             }
@@ -344,10 +348,6 @@ fn exec_failure(status: tonic::Status) -> Error {
 
 fn open_reader(path: &Path) -> Result<pipe::Receiver, Error> {
     pipe::OpenOptions::new().open_receiver(path).map_err(Error::io("opening", path))
-}
-
-fn open_writer(path: &Path) -> Result<pipe::Sender, Error> {
-    pipe::OpenOptions::new().read_write(true).open_sender(path).map_err(Error::io("opening", path))
 }
 
 async fn forward(mut pipe: pipe::Receiver, sender: mpsc::Sender<Output>, kind: fn(bytes::Bytes) -> Output) {

@@ -38,6 +38,7 @@ mod sandbox;
 mod snapshot;
 mod space;
 mod state;
+mod stdin;
 mod stop;
 mod subnet;
 mod table;
