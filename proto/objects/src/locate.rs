@@ -51,15 +51,15 @@ pub fn end(json: &[u8], start: usize) -> Option<usize> {
     }
 }
 
-fn closing_quote(json: &[u8], mut at: usize) -> Option<usize> {
-    while at < json.len() {
-        match json[at] {
-            b'"' => return Some(at),
-            b'\\' => at += 2,
-            _ => at += 1,
+/// `at` is behind the opening quote.
+pub(crate) fn closing_quote(json: &[u8], mut at: usize) -> Option<usize> {
+    loop {
+        at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
+        if json[at] == b'"' {
+            return Some(at);
         }
+        at += 2;
     }
-    None
 }
 
 pub(crate) fn after_space(json: &[u8], mut at: usize) -> usize {

@@ -1,6 +1,6 @@
 //! Times as objects carry them: RFC 3339 in UTC, to the second (`metav1.Time`) or the microsecond (`MicroTime`).
 
-use jiff::Timestamp;
+use jiff::{Timestamp, fmt::temporal::DateTimePrinter};
 
 pub fn now() -> Timestamp {
     Timestamp::now()
@@ -8,12 +8,12 @@ pub fn now() -> Timestamp {
 
 /// `2026-01-02T03:04:05Z`, the fraction cut off.
 pub fn seconds(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+    const { DateTimePrinter::new().precision(Some(0)) }.timestamp_to_string(&time)
 }
 
 /// `2026-01-02T03:04:05.000006Z`, always six digits.
 pub fn micro(time: Timestamp) -> String {
-    time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
+    const { DateTimePrinter::new().precision(Some(6)) }.timestamp_to_string(&time)
 }
 
 /// The present time to the second, as creationTimestamp has it.

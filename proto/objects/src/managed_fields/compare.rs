@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::field_set::{FieldSet, Node};
 use super::schema_node::{Form, SchemaNode};
 use super::{Malformed, PathElement, list};
-use crate::value::equal;
+use crate::value::{equal, member};
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Changes {
@@ -68,12 +68,10 @@ fn members(
     set: &mut Node,
     removed: &mut Node,
 ) -> Result<(), Malformed> {
-    let none = Map::new();
-    let old_members = old.and_then(Value::as_object).unwrap_or(&none);
-    let new_members = new.and_then(Value::as_object).unwrap_or(&none);
-    let gone = old_members.keys().filter(|name| !new_members.contains_key(*name));
-    for name in new_members.keys().chain(gone) {
-        let (mut before, mut after) = (old_members.get(name), new_members.get(name));
+    let [old_members, new_members] = [old, new].map(|side| side.and_then(Value::as_object).into_iter().flatten());
+    let present = new_members.map(|(name, after)| (name, old.and_then(|old| member(old, name)), Some(after)));
+    let gone = old_members.filter(|(name, _)| new.and_then(|new| member(new, name)).is_none());
+    for (name, mut before, mut after) in present.chain(gone.map(|(name, before)| (name, Some(before), None))) {
         if before.zip(after).is_some_and(|(before, after)| equal(before, after)) {
             continue;
         }

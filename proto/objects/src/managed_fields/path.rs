@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use serde::Serializer;
 use serde_json::{Map, Value};
 
 /// The order is that in which a set of fields is written.
@@ -26,11 +27,12 @@ impl PathElement {
     /// As it stands in `fieldsV1`.
     pub fn encode(&self) -> String {
         match self {
-            PathElement::Field(name) => ["f:", name].concat(),
+            PathElement::Field(name) => String::with_capacity(2 + name.len()) + "f:" + name,
             PathElement::Key(fields) => {
-                let fields: Map<String, Value> =
-                    fields.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect();
-                format!("k:{}", Value::Object(fields))
+                let mut text = b"k:".to_vec();
+                let fields = fields.iter().map(|(name, value)| (name, &value.0));
+                serde_json::Serializer::new(&mut text).collect_map(fields).expect("JSON values always serialize");
+                String::from_utf8(text).expect("JSON is UTF-8")
             }
             PathElement::Value(value) => format!("v:{}", value.0),
             PathElement::Index(index) => format!("i:{index}"),

@@ -7,6 +7,9 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
+/// Among so many, a name is found sooner by its length than by a binary search, which compares text at each step.
+const FEW_PROPERTIES: usize = 64;
+
 /// An interned name: its position in the text pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Name {
@@ -217,7 +220,7 @@ pub struct Definitions {
 
 impl Definitions {
     pub(crate) fn text(&self, name: Name) -> &str {
-        &self.pool[name.start as usize..name.start as usize + usize::from(name.length)]
+        &self.pool[name.range()]
     }
 
     pub(crate) fn node(&self, id: NodeId) -> &Node {
@@ -238,12 +241,17 @@ impl Definitions {
 
     /// Index of the field behind a JSON property.
     pub(crate) fn find_property(&self, id: TypeId, name: &str) -> Option<u32> {
-        Some(self.properties_of(id)[self.position_of(id, name)?].field)
+        Some(self.properties_of(id)[self.position_of(id, name.as_bytes())?].field)
     }
 
     /// Index of a JSON property among those of its type.
-    pub(crate) fn position_of(&self, id: TypeId, name: &str) -> Option<usize> {
-        self.properties_of(id).binary_search_by(|property| self.text(property.name).cmp(name)).ok()
+    pub(crate) fn position_of(&self, id: TypeId, name: &[u8]) -> Option<usize> {
+        let properties = self.properties_of(id);
+        let text = |property: &Property| &self.pool.as_bytes()[property.name.range()];
+        if properties.len() > FEW_PROPERTIES {
+            return properties.binary_search_by(|property| text(property).cmp(name)).ok();
+        }
+        properties.iter().position(|property| usize::from(property.name.length) == name.len() && text(property) == name)
     }
 
     pub(crate) fn field(&self, index: u32) -> &Field {
@@ -261,6 +269,10 @@ impl Name {
             start: u32::try_from(start).expect("a pool of names stays below 4 GiB"),
             length: u16::try_from(length).expect("a name is shorter than 64 KiB, checked when it is added"),
         }
+    }
+
+    fn range(self) -> std::ops::Range<usize> {
+        self.start as usize..self.start as usize + usize::from(self.length)
     }
 
     pub(crate) fn is_empty(self) -> bool {

@@ -3,7 +3,7 @@
 //! A field that Go always writes is there, one that it leaves out when empty is not, and bytes are in canonical base64. Every write
 //! passes through here, so it copies text in one pass and builds no tree. Values and unknown fields stay as they are.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::model::{Definitions, Field, NodeId, Shape, TypeId};
 use super::{SchemaRef, canonical_bytes, is_canonical_base64, normalize};
@@ -68,7 +68,10 @@ impl<'a> Writer<'a> {
     }
 
     fn copy(&mut self, at: usize) -> Option<usize> {
-        let end = locate::end(self.json, at).filter(|end| *end > at)?;
+        let end = match self.json.get(at)? {
+            b'"' => locate::closing_quote(self.json, at + 1)? + 1,
+            _ => locate::end(self.json, at).filter(|end| *end > at)?,
+        };
         self.out.extend_from_slice(self.json[at..end].trim_ascii_end());
         Some(end)
     }
@@ -115,7 +118,10 @@ impl<'a> Writer<'a> {
         for (position, property) in properties.iter().enumerate() {
             let field = definitions.field(property.field);
             if written & (1 << position) == 0 && normalize::is_always_written(definitions, field) {
-                self.name(first, definitions.text(property.name));
+                self.comma(first);
+                for piece in ["\"", definitions.text(property.name), "\":"] {
+                    self.out.extend_from_slice(piece.as_bytes());
+                }
                 serde_json::to_writer(&mut self.out, &normalize::unset(definitions, field)).ok()?;
             }
         }
@@ -123,24 +129,20 @@ impl<'a> Writer<'a> {
     }
 
     fn is_unset(&self, field: &Field, text: &[u8]) -> bool {
-        let is_empty = matches!(text, b"[]" | b"{}");
-        if !is_empty && !matches!(text, b"\"\"" | b"false" | b"0") {
-            return false;
-        }
+        let value = match text {
+            b"[]" => Value::Array(Vec::new()),
+            b"{}" => Value::Object(Map::new()),
+            b"\"\"" => Value::String(String::new()),
+            b"false" => Value::Bool(false),
+            b"0" => Value::from(0),
+            _ => return false,
+        };
         let is_collection = matches!(self.definitions.node(field.node).shape, Shape::List | Shape::Map);
-        (is_empty && is_collection && self.source == Some(Source::Store))
-            || serde_json::from_slice(text)
-                .is_ok_and(|value: Value| normalize::is_omitted(self.definitions, field, &value))
+        (is_collection && matches!(text, b"[]" | b"{}") && self.source == Some(Source::Store))
+            || normalize::is_omitted(self.definitions, field, &value)
     }
 
-    /// Begins a member of the object whose content begins at `first` in the output. `name` is as it is written.
-    fn name(&mut self, first: usize, name: &str) {
-        self.comma(first);
-        for piece in ["\"", name, "\":"] {
-            self.out.extend_from_slice(piece.as_bytes());
-        }
-    }
-
+    /// Begins a part of the object or list whose content begins at `first` in the output.
     fn comma(&mut self, first: usize) {
         if self.out.len() > first {
             self.out.push(b',');
@@ -148,7 +150,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes an object or a list without its closing bracket. `write` gets each value's name and position.
-    fn parts(&mut self, at: usize, mut write: impl FnMut(&mut Self, &'a str, usize) -> Option<Part>) -> Option<usize> {
+    fn parts(&mut self, at: usize, mut write: impl FnMut(&mut Self, &'a [u8], usize) -> Option<Part>) -> Option<usize> {
         let json = self.json;
         let is_object = json[at] == b'{';
         let closing = if is_object { b'}' } else { b']' };
@@ -157,15 +159,15 @@ impl<'a> Writer<'a> {
         let (first, mut at) = (self.out.len(), after_space(json, at + 1));
         let mut is_more = *json.get(at)? != closing;
         while is_more {
-            let (before, mut name) = (self.out.len(), "");
+            let (before, mut name) = (self.out.len(), &[][..]);
+            self.comma(first);
             if is_object {
-                let end = locate::end(json, at)?;
-                name = str::from_utf8(json[at..end].strip_prefix(b"\"")?.strip_suffix(b"\"")?).ok()?;
+                let end = locate::closing_quote(json, at + 1).filter(|_| json[at] == b'"')? + 1;
+                name = &json[at + 1..end - 1];
+                self.out.extend_from_slice(&json[at..end]);
+                self.out.push(b':');
                 let colon = Some(after_space(json, end)).filter(|colon| json.get(*colon) == Some(&b':'))?;
                 at = after_space(json, colon + 1);
-                self.name(first, name);
-            } else {
-                self.comma(first);
             }
             let end = match write(self, name, at)? {
                 Part::Kept(end) => end,
