@@ -138,7 +138,7 @@ fn join(key: &mut String, values: &[&str]) {
     key.clear();
     for value in values {
         // With a separator in a value, two keys could come out as the same labels, which spoils the whole page.
-        key.push_str(if value.contains(SEPARATOR) { OVERFLOW } else { value });
+        key.push_str(if value.as_bytes().iter().any(|byte| char::from(*byte) == SEPARATOR) { OVERFLOW } else { value });
         key.push(SEPARATOR);
     }
 }

@@ -105,7 +105,6 @@ impl SpanFile {
             attributes: span
                 .attributes
                 .iter()
-                .filter(|attribute| !is_of_the_code(attribute.key.as_str()))
                 .map(|attribute| (attribute.key.to_string(), attribute.value.to_string()))
                 .collect(),
             error: match &span.status {
@@ -114,11 +113,6 @@ impl SpanFile {
             },
         }
     }
-}
-
-/// Attributes that the tracing bridge adds about the code, and that say nothing about the cluster.
-fn is_of_the_code(key: &str) -> bool {
-    key.starts_with("code.") || key.starts_with("thread.") || key == "busy_ns" || key == "idle_ns" || key == "target"
 }
 
 fn open(path: &Path) -> std::io::Result<Open> {

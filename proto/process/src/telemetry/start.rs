@@ -63,7 +63,9 @@ pub fn start(process: &'static str, options: &Options) -> Result<Telemetry, Erro
         // Without the hint every word that libraries say at a lower level would be looked at, by all filters: sled has 36 of
         // them for a lone write.
         let ours = filter_fn(|metadata| metadata.target() == TRACE).with_max_level_hint(SPANS);
-        tracing_opentelemetry::layer().with_tracer(tracer).with_filter(ours)
+        // Attributes about the code say nothing about the cluster.
+        let plain = tracing_opentelemetry::layer().with_location(false).with_threads(false).with_target(false);
+        plain.with_tracked_inactivity(false).with_tracer(tracer).with_filter(ours)
     });
     tracing_subscriber::registry().with(logs).with(traces).try_init()?;
     Ok(Telemetry { provider })
