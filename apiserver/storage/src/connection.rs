@@ -21,7 +21,7 @@ use keelson_process::Backoff;
 use keelson_process::FileStream;
 use keelson_wire::{
     line::{Messages, PREFACE},
-    store::{Call, PipelineRequest, PipelineResponse, answer, store_client::StoreClient},
+    store::{Call, PipelineRequest, PipelineResponse, answer, call, store_client::StoreClient},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -40,6 +40,8 @@ use super::{
 
 /// Calls in one message.
 const BATCH: usize = 128;
+/// How long a write may wait for others while its thread is busy making them.
+const GATHERING: Duration = Duration::from_millis(2);
 /// Calls under way on one stream, and unary calls at once.
 const IN_FLIGHT: usize = 4096;
 /// A store that says nothing for so long while calls wait has stopped. Sooner, a slow response that is still wanted would be cut off.
@@ -173,6 +175,7 @@ async fn pipelined<Failed: Display>(
     let mut batch = Vec::with_capacity(BATCH);
     // What was sent has gone, and there is a room for more: what is drained can be sent without waiting.
     let mut is_clear = false;
+    let mut was_alone = true;
     let mut heard = Instant::now();
     let mut silence = pin!(tokio::time::sleep(SILENCE));
     loop {
@@ -195,6 +198,10 @@ async fn pipelined<Failed: Display>(
                 if taken == 0 {
                     return End::Finished;
                 }
+                if !was_alone {
+                    gather(calls, &mut batch, room).await;
+                }
+                was_alone = batch.len() == 1 && waiting.is_empty();
                 // What is sent now would be cut off in a moment, and its outcome be in doubt.
                 if !is_current() {
                     for pending in batch.drain(..) {
@@ -226,6 +233,18 @@ async fn pipelined<Failed: Display>(
                 silence.as_mut().reset(heard + SILENCE);
             }
         }
+    }
+}
+
+/// Adds the calls that the thread's other tasks make before they all wait. A message of writes costs the store a round of Raft and a
+/// sync, and every watcher a wake-up, however few it carries. A read is not held up.
+async fn gather(calls: &mut mpsc::Receiver<Pending>, batch: &mut Vec<Pending>, room: usize) {
+    let (until, mut seen) = (Instant::now() + GATHERING, 0);
+    let is_write = |pending: &Pending| matches!(pending.request, call::Request::Txn(_));
+    while (seen + 1..room).contains(&batch.len()) && batch[seen..].iter().all(is_write) && Instant::now() < until {
+        seen = batch.len();
+        tokio::task::yield_now().await;
+        batch.extend(std::iter::from_fn(|| calls.try_recv().ok()).take(room - seen));
     }
 }
 
@@ -289,7 +308,7 @@ async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> E
 #[cfg(test)]
 mod tests {
     use futures::future::join_all;
-    use keelson_wire::store::{Answer, ReadIndexRequest, ReadIndexResponse, call};
+    use keelson_wire::store::{Answer, ReadIndexRequest, ReadIndexResponse};
 
     use super::*;
 
@@ -329,6 +348,30 @@ mod tests {
             }
         });
         assert!(outcome.await.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_that_follow_each_other_go_together_up_to_a_read() {
+        let pending = |is_write| {
+            let request = if is_write {
+                call::Request::Txn(Default::default())
+            } else {
+                call::Request::ReadIndex(Default::default())
+            };
+            Pending { request, traceparent: String::new(), reply: oneshot::channel().0 }
+        };
+        for (following, room, expected) in [("", 9, 1), ("wwww", 9, 5), ("wwww", 3, 3), ("wrww", 9, 3)] {
+            let (sender, mut queue) = mpsc::channel(9);
+            let mut batch = vec![pending(true)];
+            let making = async {
+                for letter in following.chars() {
+                    sender.try_send(pending(letter == 'w')).expect("room");
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::join!(biased; gather(&mut queue, &mut batch, room), making);
+            assert_eq!(batch.len(), expected, "{following}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
