@@ -1,18 +1,30 @@
 //! Trace context: writes of traced kinds are spans, and what they write carries the span on.
 //!
-//! Other requests are not sampled; a trace is about one object's way through the cluster.
+//! Other requests are not sampled; a trace is about one object's way through the cluster. In a flood only some writes begin a
+//! trace, since more would push each other out of the span files before anybody reads them.
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use keelson_objects::{status::StatusError, value::equal};
+use keelson_process::TokenBucket;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::Span;
 
 use super::Request;
 use crate::registry::Verb;
 
+/// Traces that begin at once, and then one in each interval. A write that continues a trace is not counted.
+const BURST: u32 = 2000;
+const INTERVAL: Duration = Duration::from_millis(10);
+
 /// The span of a request that is part of an object's story.
 pub(super) fn span(request: &Request) -> Option<Span> {
     let writes = matches!(request.verb, Verb::Create | Verb::Update | Verb::Patch | Verb::Delete);
-    if !request.kind.traced || !writes {
+    static BEGUN: LazyLock<Mutex<TokenBucket<Instant>>> = LazyLock::new(Mutex::default);
+    let is_sampled = || request.traceparent.is_some() || BEGUN.lock().take(BURST, INTERVAL, Instant::now());
+    if !request.kind.traced || !writes || !is_sampled() {
         return None;
     }
     let span = keelson_process::traced!(
