@@ -70,12 +70,11 @@ fn one_of(list: &[String], text: &str) -> bool {
 }
 
 fn names(rule: &str, resource: &str, subresource: &str) -> bool {
-    match rule.split_once('/') {
+    if rule == "*" || subresource.is_empty() {
         // A resource has a slash in it where it stands for the audience of a token.
-        _ if rule == "*" || (rule == resource && subresource.is_empty()) => true,
-        None => false,
-        Some((of, below)) => !subresource.is_empty() && below == subresource && (of == "*" || of == resource),
+        return rule == "*" || rule == resource;
     }
+    rule.split_once('/').is_some_and(|(of, below)| below == subresource && (of == "*" || of == resource))
 }
 
 /// A path may end in `*`, which stands for all that follows.

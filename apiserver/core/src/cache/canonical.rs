@@ -11,8 +11,12 @@ fn schema_of(kind: &Kind) -> Option<SchemaRef<'static>> {
     schema::builtin().kind(&kind.group, &kind.version, &kind.kind).filter(|_| kind.form.is_none())
 }
 
-pub(super) fn to_store(kind: &Kind, json: Bytes) -> Bytes {
-    schema_of(kind).and_then(|schema| schema::as_stored(&json, schema)).map_or(json, Bytes::from)
+/// An object as it is served, and as it is stored. Mostly one pass makes both, since they differ only where a field is `null`.
+pub(super) fn to_store(kind: &Kind, json: Bytes) -> (Bytes, Bytes) {
+    let Some(served) = from_store(kind, &json).map(Bytes::from) else { return (json.clone(), json) };
+    let has_null = memchr::memmem::find(&served, b":null").is_some();
+    let stored = schema_of(kind).filter(|_| has_null).and_then(|schema| schema::as_stored(&json, schema));
+    (served.clone(), stored.map_or(served, Bytes::from))
 }
 
 /// None for an object of a custom kind, and for text that is no JSON.

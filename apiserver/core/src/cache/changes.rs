@@ -24,7 +24,11 @@ impl Changes {
         let present = || (kind_cache.clone(), Snapshot::clone(&kind_cache.current()), Vec::new());
         let (_, snapshot, events) = self.of_kinds.entry(kind_cache.kind.index).or_insert_with(present);
         snapshot.revision = revision;
-        let entry = match stored.map(|stored| snapshot.read(&kind_cache.kind, key, stored, revision)) {
+        let read = |stored| {
+            let known = kind_cache.handovers.take(&kind_cache.kind, key, stored, revision);
+            known.or_else(|| snapshot.read(&kind_cache.kind, key, stored, revision))
+        };
+        let entry = match stored.map(read) {
             Some(None) => return self.interrupted.push(kind_cache.kind.index),
             entry => entry.flatten().map(Arc::new),
         };

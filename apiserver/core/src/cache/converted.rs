@@ -99,8 +99,10 @@ pub(super) async fn items(
 
 /// An object that is to be written: as its writer gets it back, and as it is stored.
 pub async fn written(kind: &Kind, object: &Value, traceparent: Option<&str>) -> Result<(Bytes, Bytes), StatusError> {
-    let json = super::canonical::to_store(kind, super::encode::encode_traced(object, traceparent));
-    let Some(form) = kind.form.as_ref().filter(|form| !form.is_stored()) else { return Ok((json.clone(), json)) };
+    let json = super::encode::encode_traced(object, traceparent);
+    let Some(form) = kind.form.as_ref().filter(|form| !form.is_stored()) else {
+        return Ok(super::canonical::to_store(kind, json));
+    };
     let Some(converter) = kind.converter() else { return Ok((json.clone(), form.stored(&kind.opening, json))) };
     let stored = converter.convert_one(object.clone(), &form.stored_as).await?;
     // And back, since the writer is to see what readers will.

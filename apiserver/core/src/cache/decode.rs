@@ -122,20 +122,23 @@ fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<E
         return decode_json(kind, key, &opened(kind, serde_json::from_slice(stored)?), revision);
     }
     let canonical = canonical::from_store(kind, stored);
-    let stored = canonical.as_deref().unwrap_or(stored);
-    let brace = inside_metadata(stored).ok_or(Malformed::NoObject)?;
-    let (json, version_at) = splice(stored, brace, revision);
+    let labels = metadata.labels.iter().flat_map(|(key, value)| [key, value]).collect();
+    assemble(kind, key, canonical.as_deref().unwrap_or(stored), revision, labels, fields)
+}
+
+/// `served` has upstream's keys, begins as its kind does, and has no resourceVersion.
+pub(super) fn assemble(
+    kind: &Kind,
+    key: &str,
+    served: &[u8],
+    revision: i64,
+    labels: Texts,
+    fields: Texts,
+) -> Result<Entry, Malformed> {
+    let brace = inside_metadata(served).ok_or(Malformed::NoObject)?;
+    let (json, version_at) = splice(served, brace, revision);
     let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
-    Ok(Entry {
-        key: key.into(),
-        revision,
-        json: json.into(),
-        version_at,
-        trace,
-        labels: metadata.labels.iter().flat_map(|(key, value)| [key, value]).collect(),
-        fields,
-        foreign: None,
-    })
+    Ok(Entry { key: key.into(), revision, json: json.into(), version_at, trace, labels, fields, foreign: None })
 }
 
 /// Puts `"resourceVersion":"<revision>"` behind the brace that opens metadata.

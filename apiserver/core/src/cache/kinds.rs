@@ -10,6 +10,8 @@ use crate::registry::Kind;
 pub(super) struct Kinds {
     /// Ordered by the kinds' numbers.
     all: Vec<Arc<KindCache>>,
+    /// Those numbers, side by side: through `all`, each step of a search would miss the CPU's cache twice.
+    numbers: Vec<usize>,
     /// From the beginning of a key to indexes in `all`.
     by_prefix: HashMap<String, Vec<usize>>,
 }
@@ -21,7 +23,7 @@ impl Kinds {
         for (index, kind_cache) in all.iter().enumerate() {
             by_prefix.entry(kind_cache.kind.storage_prefix.to_string()).or_default().push(index);
         }
-        Kinds { all, by_prefix }
+        Kinds { numbers: all.iter().map(|kind_cache| kind_cache.kind.index).collect(), all, by_prefix }
     }
 
     pub fn all(&self) -> &[Arc<KindCache>] {
@@ -29,8 +31,7 @@ impl Kinds {
     }
 
     pub fn of(&self, kind: &Kind) -> Option<&Arc<KindCache>> {
-        let index = self.all.binary_search_by_key(&kind.index, |kind_cache| kind_cache.kind.index).ok()?;
-        Some(&self.all[index])
+        Some(&self.all[self.numbers.binary_search(&kind.index).ok()?])
     }
 
     /// Where an object belongs, as indexes of [`all`](Self::all), and its key below their prefix.

@@ -1,6 +1,6 @@
 //! A few short texts, packed: apart, each would take more for its pointer and its allocation than for its letters.
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Texts {
     all: Box<str>,
     ends: Box<[u32]>,

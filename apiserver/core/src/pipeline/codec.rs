@@ -300,10 +300,20 @@ pub(super) fn default_shown(kind: &Kind, subresource: &str, object: &mut Value) 
     }
 }
 
-/// Gives the object of a response the keys that upstream writes. One from the cache has them already.
+/// Gives the object of a response the keys that upstream writes. One from the cache or from a commit has them already.
 pub(super) fn spell(request: &Request, json: &mut Bytes) {
     let kind = &request.kind;
-    if request.verb == Verb::Get && request.subresource.is_empty() && kind.translation.is_none() {
+    let is_plain = matches!(&*request.subresource, "" | "status") && kind.translation.is_none();
+    let is_spelled = match request.verb {
+        Verb::Get => true,
+        Verb::Create => kind.answered_by.is_none() && !request.options.dry_run,
+        // An object that goes with its last finalizer is not committed.
+        Verb::Update | Verb::Patch => {
+            !request.options.dry_run && memchr::memmem::find(json, b"\"deletionTimestamp\"").is_none()
+        }
+        _ => false,
+    };
+    if is_plain && is_spelled {
         return;
     }
     let source = if kind.answered_by.is_some() { Source::Memory } else { Source::Store };

@@ -109,6 +109,9 @@ impl Pipeline {
             Some(time) if value.is_some() => self.store.lease(time).await?,
             _ => 0,
         };
+        let texts = shown.as_ref().zip(stored.as_ref());
+        let relative_key = || kind.relative_key(namespace, name);
+        let handover = value.zip(texts).map(|(value, texts)| self.cache.hand_over(kind, relative_key(), value, texts));
         let mut write = Write { key, expected, value: stored, guard, companions, lease };
         let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
         let is_renewal = author.is_none()
@@ -124,6 +127,7 @@ impl Pipeline {
         for _ in 0..GUARD_ATTEMPTS {
             match self.transact(request, &write, author.as_ref(), class).await? {
                 Outcome::Committed { revision, is_certain } => {
+                    handover.into_iter().for_each(cache::Handover::committed);
                     if is_certain && write.companions.is_empty() {
                         own_write.committed(kind, namespace, name, write.value.as_ref(), revision);
                     }
@@ -167,7 +171,7 @@ impl Pipeline {
                 Class::Ordinary => self.store.commit_by(write, author).await,
             }
         };
-        if matches!(class, Class::Renewal) || !request.kind.traced {
+        if matches!(class, Class::Renewal) || !request.kind.traced || tracing::Span::current().is_none() {
             return Ok(committed.await?);
         }
         let span =

@@ -251,14 +251,14 @@ impl Kind {
 
     /// The key below [`Kind::storage_prefix`].
     pub fn relative_key(&self, namespace: &str, name: &str) -> String {
-        if self.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }
+        if self.namespaced() { [namespace, "/", name].concat() } else { name.to_owned() }
     }
 
     pub fn storage_key(&self, namespace: &str, name: &str) -> String {
         if self.namespaced() {
-            format!("{}{namespace}/{name}", self.storage_prefix)
+            [&self.storage_prefix, namespace, "/", name].concat()
         } else {
-            format!("{}{name}", self.storage_prefix)
+            [&self.storage_prefix, name].concat()
         }
     }
 }

@@ -13,8 +13,6 @@ pub enum IncludeObject {
     Object,
 }
 
-type ByName<T> = HashMap<String, T>;
-
 /// All kinds of a moment. They never change; [`Registry`](super::Registry) has the present ones.
 pub struct Kinds {
     /// Tells this moment from all others.
@@ -22,17 +20,16 @@ pub struct Kinds {
     /// What other servers serve, also in the place of kinds of this one.
     pub extensions: Vec<Arc<Extension>>,
     all: Vec<Arc<Kind>>,
-    /// By group, version and resource.
-    by_resource: ByName<ByName<ByName<usize>>>,
+    /// Indexes in `all`, in its order. Few groups and versions have a resource of the same name.
+    by_resource: HashMap<String, Vec<usize>>,
 }
 
 impl Kinds {
     /// Where two kinds have the same path in the API, the first one is served.
     pub fn new(number: u64, all: Vec<Arc<Kind>>, extensions: Vec<Arc<Extension>>) -> Kinds {
-        let mut by_resource: ByName<ByName<ByName<usize>>> = HashMap::new();
+        let mut by_resource: HashMap<String, Vec<usize>> = HashMap::new();
         for (index, kind) in all.iter().enumerate() {
-            let of_group = by_resource.entry(kind.group.to_string()).or_default();
-            of_group.entry(kind.version.to_string()).or_default().entry(kind.resource.to_string()).or_insert(index);
+            by_resource.entry(kind.resource.to_string()).or_default().push(index);
         }
         Kinds { number, extensions, all, by_resource }
     }
@@ -51,14 +48,16 @@ impl Kinds {
 
     /// The kind served at group/version/resource.
     pub fn find(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Kind>> {
-        let index = *self.by_resource.get(group)?.get(version)?.get(resource)?;
-        Some(&self.all[index])
+        self.named(resource).find(|kind| kind.group == group && kind.version == version)
     }
 
     /// The kind of a resource in whichever version comes first.
     pub fn find_resource(&self, group: &str, resource: &str) -> Option<&Arc<Kind>> {
-        let first = self.by_resource.get(group)?.values().filter_map(|of_version| of_version.get(resource)).min()?;
-        Some(&self.all[*first])
+        self.named(resource).find(|kind| kind.group == group)
+    }
+
+    fn named<'a>(&'a self, resource: &str) -> impl Iterator<Item = &'a Arc<Kind>> + use<'a> {
+        self.by_resource.get(resource).into_iter().flatten().map(|index| &self.all[*index])
     }
 
     /// The kind by its own name.
