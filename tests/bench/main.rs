@@ -5,6 +5,7 @@
 //! Makes a cluster of one node and one store member in a directory of its own, measures, and purges it. Every figure is
 //! measured in the run that prints it; `--only upstream` adds rows for upstream's API server on the same machine.
 
+mod authority;
 mod bare;
 mod connection;
 mod crowd;
@@ -40,11 +41,18 @@ struct Options {
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
     /// (`history`, likewise: what it costs a write and the disk, and its queries)
+    /// (`workloads`, likewise: Deployments and a Job, beside upstream's control plane, kubelet and kube-proxy from the PATH)
     #[arg(long)]
     only: Vec<String>,
     /// Nodes that the groups `placing`, `full`, `heartbeats` and `explain` play; each of these runs only if named, and alone
     #[arg(long, default_value_t = 5000)]
     nodes: usize,
+    /// Replicas of the large Deployment of `workloads`; its Job has ten times as many pods
+    #[arg(long, default_value_t = 100)]
+    pods: usize,
+    /// How `workloads` runs each cluster in a sandbox of its own
+    #[arg(long, hide = true)]
+    side: Option<rows::workloads::Side>,
     /// Use the cluster below this directory instead of a new one
     #[arg(long)]
     root: Option<PathBuf>,
@@ -53,10 +61,14 @@ struct Options {
 fn main() -> Result<()> {
     let options = Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if options.only == ["sharing"] || options.only == ["history"] {
+    if let Some(side) = options.side {
+        return runtime.block_on(rows::workloads::measure_side(side, options.pods));
+    }
+    if options.only == ["sharing"] || options.only == ["history"] || options.only == ["workloads"] {
         let mut table = table::Table::default();
         match options.only[0].as_str() {
             "history" => runtime.block_on(rows::history::measure(options.secs, &mut table))?,
+            "workloads" => rows::workloads::measure(options.pods, &mut table)?,
             _ => runtime.block_on(rows::sharing::measure(options.secs, &mut table))?,
         }
         println!("\n{}", table.render());

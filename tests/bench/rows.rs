@@ -14,6 +14,7 @@ pub mod sharing;
 mod start;
 mod upgrade;
 mod upstream;
+pub mod workloads;
 mod writes;
 
 use keelson_tests::harness::{Cluster, Registry, Result, busybox};

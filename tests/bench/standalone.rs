@@ -3,18 +3,17 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use keelson_process::identity::TlsFiles;
 use keelson_tests::harness::{Background, Result, program};
-use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use tempfile::TempDir;
 
+use crate::authority::Authority;
 use crate::connection::Server;
 
 /// Ends the processes and removes their files when it is dropped.
 pub struct Standalone {
     processes: Vec<Background>,
     directory: TempDir,
-    authority: Issuer<'static, KeyPair>,
+    authority: Authority,
     port: u16,
 }
 
@@ -22,15 +21,13 @@ impl Standalone {
     /// `prepare` may write files into the directory, and returns further flags of the API server.
     pub async fn start(prepare: impl FnOnce(&Path) -> Result<Vec<String>>) -> Result<Standalone> {
         let directory = tempfile::Builder::new().prefix("keelson-bench-").tempdir_in("/tmp")?;
-        let (key, mut ca) = (KeyPair::generate()?, CertificateParams::new(Vec::new())?);
-        ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-        std::fs::write(directory.path().join("ca.crt"), ca.self_signed(&key)?.pem())?;
+        let authority = Authority::create(directory.path())?;
         let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0"));
         let [port, peer_port] = free.map(|listener| listener?.local_addr().map(|address| address.port()));
         let (port, peers) = (port?, format!("http://127.0.0.1:{}", peer_port?));
-        let mut server = Standalone { processes: Vec::new(), directory, authority: Issuer::new(ca, key), port };
+        let mut server = Standalone { processes: Vec::new(), directory, authority, port };
 
-        let (files, root) = (server.issue("localhost", "")?, server.directory.path().display().to_string());
+        let (files, root) = (server.authority.issue("localhost", "")?, server.directory.path().display().to_string());
         let store = format!(
             "--name=one --data-dir={root}/store --listen-client-urls=unix://{root}/store.sock --listen-peer-urls={peers}
              --initial-advertise-peer-urls={peers} --initial-cluster=one={peers}"
@@ -53,19 +50,6 @@ impl Standalone {
 
     /// `group` may be empty.
     pub fn as_user(&self, name: &str, group: &str) -> Result<Server> {
-        Server::with_identity(&self.issue(name, group)?, self.port)
-    }
-
-    fn issue(&self, name: &str, group: &str) -> Result<TlsFiles> {
-        let (key, mut parameters) = (KeyPair::generate()?, CertificateParams::new(vec!["localhost".to_owned()])?);
-        parameters.distinguished_name.push(DnType::CommonName, name);
-        if !group.is_empty() {
-            parameters.distinguished_name.push(DnType::OrganizationName, group);
-        }
-        let file = |name: &str| self.directory.path().join(name);
-        let files = TlsFiles::new(file("ca.crt"), file(&format!("{name}.crt")), file(&format!("{name}.key")));
-        std::fs::write(&files.certificate, parameters.signed_by(&key, &self.authority)?.pem())?;
-        std::fs::write(&files.key, key.serialize_pem())?;
-        Ok(files)
+        Server::with_identity(&self.authority.issue(name, group)?, self.port)
     }
 }

@@ -1,0 +1,82 @@
+//! What people wait for, on a node of ours and on one of upstream's, with the same containerd and runc.
+//!
+//! The clusters run one after the other, each as the only one of a `tests/sandbox`. So each has the machine to itself, and all that
+//! it does to the network and to cgroups ends with it.
+
+mod cpu;
+mod steps;
+mod upstream;
+
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use keelson_tests::harness::{Cluster, MINDS_NO_FULL_DISK, Network, Result, Shape, peer};
+
+use crate::connection::Server;
+use crate::table::Table;
+use steps::{Figure, IMAGE};
+
+/// A rollout has a quarter more pods than replicas, and those that are still ending.
+const MAX_PODS: usize = 250;
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub enum Side {
+    Keelson,
+    Upstream,
+}
+
+pub fn measure(pods: usize, table: &mut Table) -> Result<()> {
+    let upstream = in_a_sandbox("upstream", pods)?;
+    for (ours, theirs) in in_a_sandbox("keelson", pods)?.iter().zip(upstream) {
+        let ratio = theirs.seconds / ours.seconds;
+        table.add(&ours.what, format!("{:.2} s, upstream {:.2} s, ratio {ratio:.1}", ours.seconds, theirs.seconds));
+        table.add(format!("{}: CPU time", ours.what), ours.cpu.to_string());
+        table.add(format!("{}: upstream's CPU time", ours.what), theirs.cpu.to_string());
+    }
+    Ok(())
+}
+
+fn in_a_sandbox(side: &str, pods: usize) -> Result<Vec<Figure>> {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/sandbox"));
+    command.arg(std::env::current_exe()?).args(["--side", side, "--pods", &pods.to_string()]);
+    let mut child = command.stdout(Stdio::piped()).spawn()?;
+    let mut figures = Vec::new();
+    for line in BufReader::new(child.stdout.take().ok_or("standard output was piped")?).lines() {
+        let figure: Figure = serde_json::from_str(&line?)?;
+        println!("{side}: {}: {:.2} s", figure.what, figure.seconds);
+        figures.push(figure);
+    }
+    if child.wait()?.success() { Ok(figures) } else { Err(format!("the run on {side} has failed").into()) }
+}
+
+/// Prints each figure as a line of JSON.
+pub async fn measure_side(side: Side, pods: usize) -> Result<()> {
+    let directory = std::env::temp_dir();
+    if !directory.join(".sandbox").exists() {
+        return Err("--side changes mounts and the network, so it runs only in tests/sandbox".into());
+    }
+    let image = directory.join("image.tar");
+    std::fs::write(&image, peer()?.as_docker_saves_it(IMAGE)?)?;
+    let root = directory.join("cluster");
+    std::fs::create_dir(&root)?;
+    match side {
+        Side::Keelson => on_keelson(&root, &image, pods).await,
+        Side::Upstream => {
+            let node = upstream::Node::start(&root, &image).await?;
+            steps::run(&node.server, pods).await.map_err(|error| format!("{error}\n{}", node.log_tails()).into())
+        }
+    }
+}
+
+async fn on_keelson(root: &Path, image: &Path, pods: usize) -> Result<()> {
+    let mut cluster = Cluster::at(root)?;
+    let mut flags = MINDS_NO_FULL_DISK.map(str::to_owned).to_vec();
+    flags.push(format!("nodeagent=--max-pods={MAX_PODS}"));
+    cluster.up(Shape { nodes: 1, members: 1, network: Network::Host }, &flags)?;
+    cluster.keelson("images", &["load".to_owned(), image.display().to_string()])?;
+    // It ends with the sandbox, which is quicker than to remove the Job's pods one by one.
+    cluster.keep();
+    let server = Server::new(&cluster.configuration(), super::api_port(&cluster)?)?;
+    steps::run(&server, pods).await.map_err(|error| format!("{error}\n{}", cluster.log_tails()).into())
+}
