@@ -146,6 +146,8 @@ impl Role for PodActor {
             let known = self.pod.status.as_ref().and_then(|status| status.start_time.clone());
             known.map_or_else(Timestamp::now, |time| time.0)
         });
+        // Now, so that it goes to the disk with the start time and needs no synced write of its own.
+        self.memory.durable.resources.get_or_insert_with(|| allocation::whole(&self.pod));
         self.reconcile();
         Ok(())
     }
@@ -190,7 +192,6 @@ impl PodActor {
             self.report_anew();
         }
         self.heed_others_status();
-        self.memory.durable.resources.get_or_insert_with(|| allocation::whole(&before));
         self.memory.is_resized |= cgroups::of_pod(&before) != cgroups::of_pod(&self.pod);
         for name in spec::changed_images(&before, &self.pod) {
             // Neither what was pulled nor how often that failed says anything of another image.
