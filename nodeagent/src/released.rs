@@ -164,7 +164,7 @@ impl Kernel {
 
 impl Notices {
     pub async fn disturbed(&mut self, uplink: Option<&Uplink>) -> bool {
-        self.disturbed_on(uplink.map(std::slice::from_ref).unwrap_or_default()).await
+        self.disturbed_on(uplink.map(std::slice::from_ref).unwrap_or_default(), |_| true).await
     }
 }
 

@@ -76,7 +76,7 @@ pub(crate) async fn run_for(
                 None => return Ok(()),
             },
             synced = nodes.synced(), if !has_synced => if !synced { return Ok(()) },
-            heard = notices.disturbed_on(&follower.uplinks) => {
+            heard = notices.disturbed_on(&follower.uplinks, |subnet| follower.kernel.has_route_to(subnet)) => {
                 tokio::time::sleep(SETTLE).await;
                 if !heard {
                     notices = Notices::open()?;

@@ -122,6 +122,10 @@ impl Kernel {
         outcome
     }
 
+    pub(crate) fn has_route_to(&self, subnet: &IpNet) -> bool {
+        self.current.contains_key(subnet)
+    }
+
     async fn change_one(&mut self, subnet: IpNet, wanted: Option<Way>) -> Result<(), Error> {
         match (self.current.get(&subnet).copied(), wanted) {
             (present, Some(way)) if present != wanted => {
@@ -163,7 +167,7 @@ fn destination(subnet: IpNet) -> RouteMessage {
     }
 }
 
-fn message(subnet: IpNet, way: Way, device: Option<u32>) -> RouteMessage {
+pub(super) fn message(subnet: IpNet, way: Way, device: Option<u32>) -> RouteMessage {
     let mut message = destination(subnet);
     message.header.scope = if matches!(way, Way::Link(_)) { RouteScope::Universe } else { RouteScope::Link };
     match way {
@@ -196,7 +200,7 @@ fn message(subnet: IpNet, way: Way, device: Option<u32>) -> RouteMessage {
 }
 
 /// A route of the kernel's table, if it is one of ours.
-fn ours(route: &RouteMessage) -> Option<(IpNet, Way)> {
+pub(super) fn ours(route: &RouteMessage) -> Option<(IpNet, Way)> {
     if route.header.protocol != PROTOCOL {
         return None;
     }

@@ -2,6 +2,7 @@
 
 use futures::StreamExt as _;
 use futures::channel::mpsc::UnboundedReceiver;
+use ipnet::IpNet;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::AddressHeaderFlags;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
@@ -9,7 +10,7 @@ use rtnetlink::MulticastGroup;
 use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
 use rtnetlink::sys::SocketAddr;
 
-use super::kernel::PROTOCOL;
+use super::kernel::{PROTOCOL, ours};
 use super::{Uplink, tunnel};
 
 const GROUPS: [MulticastGroup; 5] = [
@@ -33,11 +34,11 @@ impl Notices {
     }
 
     /// Returns when the ways to other nodes may no longer be as they were made; false when nothing more will be heard. It can be
-    /// given up and called again.
-    pub(crate) async fn disturbed_on(&mut self, uplinks: &[Uplink]) -> bool {
+    /// given up and called again. The removal of a route to a subnet that `is_routed` denies is the agent's own doing.
+    pub(crate) async fn disturbed_on(&mut self, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
         while let Some((message, _)) = self.messages.next().await {
             match message.payload {
-                NetlinkPayload::InnerMessage(change) if !matters(&change, uplinks) => {}
+                NetlinkPayload::InnerMessage(change) if !matters(&change, uplinks, &is_routed) => {}
                 // Also where some were lost: who knows what they said.
                 _ => return true,
             }
@@ -46,10 +47,12 @@ impl Notices {
     }
 }
 
-fn matters(change: &RouteNetlinkMessage, uplinks: &[Uplink]) -> bool {
+fn matters(change: &RouteNetlinkMessage, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
     let is_uplink = |index: u32| uplinks.is_empty() || uplinks.iter().any(|uplink| uplink.index == index);
     match change {
-        RouteNetlinkMessage::DelRoute(route) => route.header.protocol == PROTOCOL,
+        RouteNetlinkMessage::DelRoute(route) => {
+            route.header.protocol == PROTOCOL && ours(route).is_none_or(|(subnet, _)| is_routed(&subnet))
+        }
         // A virtual IP, whose holder renews it all the time.
         RouteNetlinkMessage::NewAddress(address) if address.header.flags.contains(AddressHeaderFlags::Deprecated) => {
             false
@@ -66,4 +69,18 @@ fn matters(change: &RouteNetlinkMessage, uplinks: &[Uplink]) -> bool {
 
 fn is_tunnel(link: &LinkMessage) -> bool {
     link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::IfName(name) if name == tunnel::NAME))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Way, kernel};
+    use super::*;
+
+    #[test]
+    fn a_route_that_the_agent_has_removed_itself_has_no_route_read_again() {
+        let subnet = IpNet::new_assert([10, 244, 1, 0].into(), 24);
+        let removal = RouteNetlinkMessage::DelRoute(kernel::message(subnet, Way::Link([192, 0, 2, 2].into()), None));
+        assert!(matters(&removal, &[], |routed| *routed == subnet));
+        assert!(!matters(&removal, &[], |_| false));
+    }
 }
