@@ -4,7 +4,6 @@
 //! says nothing. No time-out tells that from a cluster that is slow as a whole, so a server is left for its silence only when
 //! another one responds to the same probe and it still does not ([`Choice::look`]).
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -123,7 +122,13 @@ impl Choice {
     async fn quicker_than(&self, current: &Arc<str>, responds: &Question<'_>) -> Option<Arc<str>> {
         let response_of =
             |url: Arc<str>| async move { if responds(url.clone()).await { url } else { std::future::pending().await } };
-        let mut own = pin!(response_of(current.clone()));
+        let own = async {
+            if !responds(current.clone()).await {
+                // It may be just starting, so it is asked again when the others are.
+                sleep(SILENCE).await;
+                response_of(current.clone()).await;
+            }
+        };
         let other = async {
             sleep(SILENCE).await;
             let mut others = FuturesUnordered::new();
@@ -138,7 +143,7 @@ impl Choice {
         };
         tokio::select! {
             biased;
-            _ = &mut own => None,
+            () = own => None,
             other = other => other,
         }
     }
@@ -191,6 +196,16 @@ mod tests {
         let choice = three();
         for (urls, expected) in [(&["3", "0"][..], "0"), (&[], "0"), (&["4", "3"], "4")] {
             choice.replace(&urls.iter().map(|&url| url.to_owned()).collect::<Vec<_>>());
+            assert_eq!(&*choice.current(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_was_just_starting_is_not_left() {
+        for (starts_after, expected) in [(SILENCE / 2, "near"), (NOBODY, "far")] {
+            let choice = Choice::new(&["near".to_owned(), "far".to_owned()]).expect("two");
+            let started = tokio::time::Instant::now() + starts_after;
+            choice.look(&|url| Box::pin(async move { &*url == "far" || tokio::time::Instant::now() >= started })).await;
             assert_eq!(&*choice.current(), expected);
         }
     }
