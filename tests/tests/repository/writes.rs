@@ -36,6 +36,7 @@ const EXCEPTIONS: &[(&str, &[&str], &str)] = &[
     ("nodeagent/src/cri/socket.rs", &["hard_link("], "further names of a socket"),
     ("nodeagent/src/runtime/declared_volumes.rs", &["File::create", "hard_link("], "made anew for each container"),
     ("nodeagent/src/runtime/logs.rs", &[".write(true)"], "named pipes"),
+    ("nodeagent/src/runtime/stdin.rs", &[".write(true)"], "a named pipe"),
     ("nodeagent/src/runtime/user_namespace.rs", &["File::create"], "a mount point"),
     ("nodeagent/src/untrusted/tree.rs", &["renameat("], "a tree that is being removed"),
     ("nodeagent/src/volumes/atomic_writer.rs", &[".write(true)"], "compared with its source at each start"),

@@ -11,7 +11,7 @@ use keelson_objects::meta;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::{Cache, Entry, decode, kind_cache::KindCache, texts::Texts};
+use super::{Cache, Entry, decode, texts::Texts};
 use crate::registry::Kind;
 
 /// Of each kind. Only a feed that has fallen behind, or has listed anew, leaves so many.
@@ -31,7 +31,7 @@ struct Known {
 
 /// Takes its object back when it is dropped, unless the write was committed.
 pub(crate) struct Handover {
-    to: Option<Arc<KindCache>>,
+    to: Option<Arc<Handovers>>,
     key: String,
 }
 
@@ -46,9 +46,9 @@ impl Cache {
     ) -> Handover {
         let is_plain =
             kind.form.is_none() && served.len() <= LARGEST_OBJECT && served.starts_with(kind.opening.as_bytes());
-        let to = self.kinds.load().of(kind).filter(|_| is_plain).cloned();
+        let to = self.kinds.load().of(kind).filter(|_| is_plain).map(|of_kind| of_kind.handovers.clone());
         if let Some(to) = &to {
-            to.handovers.put(key.clone(), Known::of(kind, object, served.clone(), stored.clone()));
+            to.put(key.clone(), Known::of(kind, object, served.clone(), stored.clone()));
         }
         Handover { to, key }
     }
@@ -99,7 +99,7 @@ impl Handover {
 impl Drop for Handover {
     fn drop(&mut self) {
         if let Some(to) = &self.to {
-            to.handovers.0.lock().remove(&self.key);
+            to.0.lock().remove(&self.key);
         }
     }
 }

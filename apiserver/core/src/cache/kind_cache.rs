@@ -43,7 +43,7 @@ pub(super) struct KindCache {
     is_retired: AtomicBool,
     /// The revision of this process's newest write of the kind, which the cache may not show yet.
     pub written: AtomicI64,
-    pub handovers: Handovers,
+    pub handovers: Arc<Handovers>,
 }
 
 /// A change that came before the kind could take it.
@@ -106,7 +106,7 @@ impl KindCache {
             filling: Mutex::new(filling),
             is_retired: AtomicBool::new(false),
             written: AtomicI64::new(0),
-            handovers: Handovers::default(),
+            handovers: Arc::default(),
         }
     }
 
