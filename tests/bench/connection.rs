@@ -1,6 +1,6 @@
 //! One kept-alive HTTP/1.1 connection over TLS, with the admin's certificate: what a client library has.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use keelson_process::identity::TlsFiles;
 use keelson_tests::harness::Result;
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::ClientConnection;
+use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 const START: Duration = Duration::from_secs(60);
 
@@ -25,6 +25,9 @@ const START: Duration = Duration::from_secs(60);
 pub struct Server {
     address: String,
     tls: TlsConnector,
+    ca: PathBuf,
+    /// A line that [`PlainConnection`](crate::plain::PlainConnection) adds to each head, or nothing.
+    pub authorization: String,
 }
 
 impl Server {
@@ -35,7 +38,18 @@ impl Server {
     }
 
     pub fn with_identity(files: &TlsFiles, port: u16) -> Result<Self> {
-        Ok(Self { address: format!("127.0.0.1:{port}"), tls: TlsConnector::from(Arc::new(files.client_config()?)) })
+        let tls = TlsConnector::from(Arc::new(files.client_config()?));
+        Ok(Self { address: format!("127.0.0.1:{port}"), tls, ca: files.ca.clone(), authorization: String::new() })
+    }
+
+    /// The same server, with a bearer token instead of a certificate.
+    pub fn with_token(&self, token: &str) -> Result<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(&self.ca)?)?;
+        let config = ClientConfig::builder_with_provider(self.tls.config().crypto_provider().clone());
+        let config = config.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        let authorization = format!("Authorization: Bearer {token}\r\n");
+        Ok(Self { tls: TlsConnector::from(Arc::new(config)), authorization, ..self.clone() })
     }
 
     /// Waits for a server that has just been started.

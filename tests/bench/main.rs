@@ -1,4 +1,4 @@
-//! Benchmarks of a whole cluster on this machine, printed as a table. They assert nothing.
+//! Benchmarks of a whole cluster on this machine, printed as a table. They assert nothing, except [`budget`].
 //!
 //!     bench [--secs 6] [--only GROUP]... [--root DIR]
 //!
@@ -7,6 +7,7 @@
 
 mod authority;
 mod bare;
+mod budget;
 mod connection;
 mod crowd;
 mod inside;
@@ -36,7 +37,7 @@ struct Options {
     /// Only rows whose group (api, watch, list, writes, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
     /// and takes Debian's dnsperf, knot and unbound
     /// (also only if named: `upgrade`, `join`, and `killed` and `frozen`, which take etcd)
-    /// (`upstream`: the groups watch, api, list and writes on the `kube-apiserver` and `etcd` of the PATH)
+    /// (`upstream`: the groups watch, api, list and writes on upstream's control plane and `etcd` from the PATH)
     /// (`gateway`: beside nginx and Traefik, and with as many Ingresses as --nodes says; takes wrk, nginx and traefik)
     /// (and of custom kinds: `definitions`, `objects`, `rules`)
     /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
@@ -56,11 +57,16 @@ struct Options {
     /// Use the cluster below this directory instead of a new one
     #[arg(long)]
     root: Option<PathBuf>,
+    #[command(flatten)]
+    counting: budget::Options,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Some(budget) = &options.counting.budget {
+        return runtime.block_on(budget::run(budget, &options.counting, &options.only));
+    }
     if let Some(side) = options.side {
         return runtime.block_on(rows::workloads::measure_side(side, options.pods));
     }

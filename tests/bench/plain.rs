@@ -20,6 +20,7 @@ pub struct PlainConnection {
     /// What has come since the last request.
     response: Vec<u8>,
     pub content_type: &'static str,
+    authorization: String,
 }
 
 impl PlainConnection {
@@ -29,6 +30,7 @@ impl PlainConnection {
             request: Vec::new(),
             response: Vec::with_capacity(MAX_HEAD),
             content_type: JSON,
+            authorization: server.authorization.clone(),
         })
     }
 
@@ -46,7 +48,8 @@ impl PlainConnection {
     /// Sends a request and reads the response's head: how long it is. A part of the body may have come with it.
     async fn open_response(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<usize> {
         self.request.clear();
-        self.request.extend_from_slice(typed_head(method, path, self.content_type, body.len()).as_bytes());
+        let head = typed_head(method, path, self.content_type, &self.authorization, body.len());
+        self.request.extend_from_slice(head.as_bytes());
         self.request.extend_from_slice(body);
         self.stream.write_all(&self.request).await?;
         self.stream.flush().await?;
@@ -81,13 +84,13 @@ pub fn succeeded(response: &[u8]) -> Result<()> {
 
 /// A request as it begins.
 pub fn head(method: &Method, path: &str, length: usize) -> String {
-    typed_head(method, path, JSON, length)
+    typed_head(method, path, JSON, "", length)
 }
 
-fn typed_head(method: &Method, path: &str, content_type: &str, length: usize) -> String {
+fn typed_head(method: &Method, path: &str, content_type: &str, authorization: &str, length: usize) -> String {
     format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nAccept: application/json\r\n\
-         Content-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n"
+         {authorization}Content-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n"
     )
 }
 

@@ -1,7 +1,7 @@
 //! What is measured, group by group.
 
 mod access;
-mod api;
+pub mod api;
 mod custom;
 mod gateway;
 pub mod history;
@@ -15,7 +15,7 @@ mod start;
 mod upgrade;
 mod upstream;
 pub mod workloads;
-mod writes;
+pub mod writes;
 
 use keelson_tests::harness::{Cluster, Registry, Result, busybox};
 use nix::sys::signal::Signal;
@@ -59,9 +59,6 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     if only.iter().any(|name| name == "upstream") {
         upstream::measure(cluster, seconds, &mut table).await?;
     }
-    if wanted("writes") {
-        writes::standalone(&mut table).await?;
-    }
     // Before the rows whose pods are still being deleted for a minute after them.
     if wanted("watch") {
         api::watch(&server, cluster.root(), &mut table).await?;
@@ -79,10 +76,16 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
             table
                 .add("memory of the control plane after the load", format!("{memory:.0} MB with {created} ConfigMaps"));
         }
-        api::clear(&server).await?;
     }
     if wanted("list") {
         api::list(&server, &mut table).await?;
+    }
+    // Last, since its pods are on a node that does not exist, and are deleted within a minute.
+    if wanted("writes") {
+        writes::measure(&server, &mut table).await?;
+    }
+    if wanted("api") {
+        api::clear(&server).await?;
     }
     // These leave much behind, so they run only if named.
     for group in only {
@@ -109,7 +112,7 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     Ok(table)
 }
 
-fn api_port(cluster: &Cluster) -> Result<u16> {
+pub fn api_port(cluster: &Cluster) -> Result<u16> {
     Ok(match u16::try_from(cluster.slot()?)? {
         0 => 6443,
         slot => 21_000 + slot * 100,

@@ -1,4 +1,4 @@
-//! Requests against the API server alone.
+//! Reads, lists and watches, and the smallest write.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -27,27 +27,41 @@ pub async fn namespace(server: &Server, name: &str) -> Result<Connection> {
     }
 }
 
-fn config_map(name: &str) -> Bytes {
+/// Makes a namespace, and returns the server as its service account meets it: under RBAC, audit and fairness.
+pub async fn service_account(server: &Server, name: &str) -> Result<Server> {
+    let mut connection = namespace(server, name).await?;
+    // The last two may write a pod's status, and bind it.
+    for role in ["edit", "system:node", "system:kube-scheduler"] {
+        let binding = json!({ "metadata": { "name": role }, "roleRef": { "kind": "ClusterRole", "name": role },
+            "subjects": [{ "kind": "ServiceAccount", "name": "default", "namespace": name }] });
+        let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{name}/rolebindings");
+        connection.call(Method::POST, &path, binding.to_string()).await?;
+    }
+    let path = format!("/api/v1/namespaces/{name}/serviceaccounts/default/token");
+    let issued: Value = serde_json::from_slice(&connection.call(Method::POST, &path, "{}").await?)?;
+    server.with_token(issued["status"]["token"].as_str().ok_or("no token was issued")?)
+}
+
+pub fn config_map(name: &str) -> Value {
     let value = "v".repeat(64);
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name, "labels": { "app": "bench" } }, "data": { "k": value } })
-        .to_string()
-        .into()
 }
 
 /// The objects stay: how many they are is the response.
 pub async fn create_and_get(server: &Server, seconds: u64, table: &mut Table) -> Result<u64> {
     const PATH: &str = "/api/v1/namespaces/bench-api/configmaps";
-    let mut connection = namespace(server, "bench-api").await?;
-    let mut created = 0;
-    connection.call(Method::POST, PATH, config_map("one")).await?;
+    let (mut connection, mut created) = (server.connect().await?, 0);
+    let server = &service_account(server, "bench-api").await?;
+    connection.call(Method::POST, PATH, config_map("one").to_string()).await?;
     for clients in [1, 64] {
         let load =
             closed_loop(server, clients, seconds, |_, _| (Method::GET, format!("{PATH}/one"), Bytes::new())).await?;
         table.add(format!("GET a ConfigMap, {clients} client(s)"), load.text());
     }
     for clients in [1, 64] {
-        let create =
-            move |client, count| (Method::POST, PATH.to_owned(), config_map(&format!("c{clients}-{client}-{count}")));
+        let create = move |client, count| {
+            (Method::POST, PATH.to_owned(), config_map(&format!("c{clients}-{client}-{count}")).to_string().into())
+        };
         let load = closed_loop(server, clients, seconds, create).await?;
         table.add(format!("create ConfigMaps, {clients} client(s)"), load.text());
         created += load.requests;

@@ -1,5 +1,6 @@
-//! What a cluster writes most: a pod is created, bound and reported on, and a Deployment is applied. No controller watches.
+//! What a cluster writes most: a pod is created, bound and reported on, and a Deployment is applied.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use http::Method;
@@ -7,47 +8,47 @@ use keelson_tests::harness::{Failure, Result};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::api::namespace;
+use super::api::service_account;
 use crate::connection::Server;
 use crate::load::{Load, percentile};
 use crate::plain::{JSON, PlainConnection};
-use crate::standalone::Standalone;
 use crate::table::Table;
 
 const CLIENTS: usize = 64;
 /// A pod is bound only once, so these rows count requests instead of seconds.
 const REQUESTS: usize = 6400;
 const PODS: &str = "/api/v1/namespaces/bench-writes/pods";
+pub const STRATEGIC: &str = "application/strategic-merge-patch+json";
+pub const APPLY: &str = "application/apply-patch+yaml";
 
 /// The method, path and body of the request with this number.
-type Request = fn(usize) -> (Method, String, Value);
-
-/// On an API server and a store of their own, as upstream's rows are.
-pub async fn standalone(table: &mut Table) -> Result<()> {
-    let server = Standalone::start(|_| Ok(Vec::new())).await?;
-    measure(&server.as_user("admin", "system:masters")?, table).await
-}
+pub type Request = fn(usize) -> (Method, String, Value);
 
 pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
-    namespace(server, "bench-writes").await?;
+    let server = &service_account(server, "bench-writes").await?;
     let rows: [(&str, &str, Request); 4] = [
         ("create a pod", JSON, create),
         ("bind a pod", JSON, bind),
-        ("patch a pod's status", "application/strategic-merge-patch+json", report),
-        ("server-side apply of a Deployment", "application/apply-patch+yaml", apply),
+        ("patch a pod's status", STRATEGIC, report),
+        ("server-side apply of a Deployment", APPLY, apply),
     ];
     for (what, content_type, request) in rows {
-        table.add(format!("{what}, {CLIENTS} clients"), run(server, content_type, request).await?.text());
+        table.add(
+            format!("{what}, {CLIENTS} clients"),
+            send(server, content_type, request, 0..REQUESTS, CLIENTS).await?.text(),
+        );
     }
     Ok(())
 }
 
+/// No scheduler takes it.
 fn pod_spec() -> Value {
-    json!({ "containers": [{ "name": "web", "image": "registry.k8s.io/pause:3.10", "ports": [{ "containerPort": 80 }],
-        "env": [{ "name": "MODE", "value": "bench" }], "resources": { "requests": { "cpu": "10m", "memory": "16Mi" } } }] })
+    json!({ "schedulerName": "nobody", "containers": [{ "name": "web", "image": "registry.k8s.io/pause:3.10", "ports": [{ "containerPort": 80 }],
+        "env": [{ "name": "MODE", "value": "bench" }], "resources": { "requests": { "cpu": "10m", "memory": "16Mi" } },
+        "readinessProbe": { "httpGet": { "path": "/", "port": 80 } } }] })
 }
 
-fn create(number: usize) -> (Method, String, Value) {
+pub fn create(number: usize) -> (Method, String, Value) {
     let metadata = json!({ "name": format!("p{number}"), "labels": { "app": "bench" } });
     (
         Method::POST,
@@ -61,7 +62,7 @@ fn bind(number: usize) -> (Method, String, Value) {
     (Method::POST, format!("{PODS}/p{number}/binding"), binding)
 }
 
-fn report(number: usize) -> (Method, String, Value) {
+pub fn report(number: usize) -> (Method, String, Value) {
     const TIME: &str = "2026-01-01T00:00:00Z";
     let conditions = ["Initialized", "ContainersReady", "Ready"]
         .map(|name| json!({ "type": name, "status": "True", "lastTransitionTime": TIME }));
@@ -72,23 +73,30 @@ fn report(number: usize) -> (Method, String, Value) {
 }
 
 /// Each client has a Deployment, of which it changes a label.
-fn apply(number: usize) -> (Method, String, Value) {
+pub fn apply(number: usize) -> (Method, String, Value) {
     let (name, labels) = (format!("d{}", number % CLIENTS), json!({ "app": "bench" }));
     let deployment = json!({ "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": name, "labels": { "round": number.to_string() } },
-        "spec": { "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod_spec() } } });
+        "spec": { "replicas": 0, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod_spec() } } });
     (Method::PATCH, format!("/apis/apps/v1/namespaces/bench-writes/deployments/{name}?fieldManager=bench"), deployment)
 }
 
-async fn run(server: &Server, content_type: &'static str, request: Request) -> Result<Load> {
+/// The requests with these numbers, shared among so many clients.
+pub async fn send(
+    server: &Server,
+    content_type: &'static str,
+    request: Request,
+    numbers: Range<usize>,
+    clients: usize,
+) -> Result<Load> {
     // The client shares the CPUs with the server, so it makes its connections and bodies beforehand.
     let mut prepared = Vec::new();
-    for client in 0..CLIENTS {
+    for client in 0..clients {
         let mut connection = PlainConnection::open(server).await?;
         connection.content_type = content_type;
-        let requests = (client..REQUESTS)
-            .step_by(CLIENTS)
-            .map(request)
-            .map(|(method, path, body)| (method, path, body.to_string()));
+        let requests =
+            numbers.clone().skip(client).step_by(clients).map(request).map(|(method, path, body)| {
+                (method, path, if body.is_null() { String::new() } else { body.to_string() })
+            });
         prepared.push((connection, Vec::from_iter(requests)));
     }
     let (start, mut clients) = (Instant::now(), JoinSet::new());
@@ -104,6 +112,11 @@ async fn run(server: &Server, content_type: &'static str, request: Request) -> R
         });
     }
     let mut times = clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()?.concat();
-    let per_second = REQUESTS as f64 / start.elapsed().as_secs_f64();
-    Ok(Load { requests: REQUESTS as u64, per_second, p50: percentile(&mut times, 50), p99: percentile(&mut times, 99) })
+    let per_second = numbers.len() as f64 / start.elapsed().as_secs_f64();
+    Ok(Load {
+        requests: numbers.len() as u64,
+        per_second,
+        p50: percentile(&mut times, 50),
+        p99: percentile(&mut times, 99),
+    })
 }
