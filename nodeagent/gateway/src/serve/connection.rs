@@ -59,7 +59,7 @@ pub fn to_itself(server: &Arc<Server>, destination: SocketAddr, tls: bool) -> io
     let mut peer = Peer::new(server.clone(), client, destination, slot.ok_or(io::ErrorKind::ConnectionRefused)?);
     peer.tls = tls;
     let (near, far) = tokio::io::duplex(64 << 10);
-    tokio::spawn(async move { converse(&Arc::new(peer), Box::new(far)).await });
+    server.tasks.spawn(async move { converse(&Arc::new(peer), Box::new(far)).await });
     Ok(Box::new(near))
 }
 

@@ -64,7 +64,7 @@ pub async fn send(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let (client_upgraded, protocol) = client_upgraded.zip(switched).ok_or(BROKEN)?;
         headers::set_upgrade(response.headers_mut(), protocol);
-        tokio::spawn(tunnel(
+        record.peer.server.tasks.spawn(tunnel(
             record.peer.clone(),
             record.admitted.take(),
             client_upgraded,

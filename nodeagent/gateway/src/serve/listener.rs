@@ -40,9 +40,9 @@ impl Listener {
     pub fn on(server: &Arc<Server>, runtime: &Handle, socket: Socket, port: u16) -> io::Result<Listener> {
         let _entered = runtime.enter();
         let socket = Arc::new(TcpListener::from_std(socket.into())?);
-        let (address, server, own) = (socket.local_addr()?, server.clone(), socket.clone());
-        let accepting = async move { keelson_process::supervised!("listener", accept(&server, &own, port)).await };
-        Ok(Listener { address, socket, accepting: runtime.spawn(accepting) })
+        let (address, shared, own) = (socket.local_addr()?, server.clone(), socket.clone());
+        let accepting = async move { keelson_process::supervised!("listener", accept(&shared, &own, port)).await };
+        Ok(Listener { address, socket, accepting: server.tasks.spawn_on(accepting, runtime) })
     }
 }
 
@@ -74,8 +74,10 @@ pub(super) fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {
 async fn accept(server: &Arc<Server>, listener: &TcpListener, port: u16) {
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            // Once the shutdown has begun, connections wait in the kernel for the next process.
+            biased;
             () = server.shutdown.begun() => return,
+            accepted = listener.accept() => accepted,
         };
         let (stream, client) = match accepted {
             Ok(accepted) => accepted,
@@ -96,7 +98,7 @@ async fn accept(server: &Arc<Server>, listener: &TcpListener, port: u16) {
         let destination = original.ok().and_then(|address| address.as_socket()).or_else(|| stream.local_addr().ok());
         if let Some(destination) = destination {
             let destination = SocketAddr::new(destination.ip().to_canonical(), port);
-            tokio::spawn(connection::serve(server.clone(), stream, client, destination, slot));
+            server.tasks.spawn(connection::serve(server.clone(), stream, client, destination, slot));
         }
     }
 }

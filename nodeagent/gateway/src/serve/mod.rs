@@ -53,6 +53,7 @@ use keelson_routing::middleware::Authority;
 use keelson_routing::rule::Weighted;
 use rustls::sign::CertifiedKey;
 use tokio::sync::Semaphore;
+use tokio_util::task::TaskTracker;
 
 use crate::Options;
 use buffer::Buffers;
@@ -75,6 +76,8 @@ pub struct Server {
     pub observer: Arc<Observer>,
     pub limiter: Arc<Limiter>,
     connections: Arc<Slots>,
+    /// What the drain waits for: each task that has a client's connection, or may still accept one.
+    tasks: TaskTracker,
     flows: Arc<udp::Flows>,
     buffers: Arc<Buffers>,
     compressors: Arc<Semaphore>,
@@ -110,6 +113,7 @@ impl Server {
             dialer: Dialer::new(options.cluster_cidr.clone()),
             observer: Arc::new(Observer::new(options, metrics)),
             connections: Slots::new(options.max_connections.min(files / 3)),
+            tasks: TaskTracker::new(),
             flows: udp::Flows::new(udp::MOST_FLOWS.min(files / 6)),
             limiter: Arc::default(),
             buffers: Buffers::new(options.buffer_dir.clone(), u64::from(options.buffer_mib) << 20),
@@ -127,10 +131,9 @@ impl Server {
 
     /// After the shutdown has begun: waits until the clients' connections have ended, and writes the rest of the access log.
     pub async fn drain(&self, limit: Duration) {
-        let deadline = tokio::time::Instant::now() + limit;
-        while !self.connections.is_empty() && tokio::time::Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        self.tasks.close();
+        // What takes longer ends with the process.
+        let _ = tokio::time::timeout(limit, self.tasks.wait()).await;
         self.observer.flush().await;
     }
 }

@@ -50,10 +50,6 @@ impl Slots {
         *taken.by_client.entry(client).or_default() += 1;
         Some(Slot { slots: self.clone(), client })
     }
-
-    pub fn is_empty(&self) -> bool {
-        self.taken.lock().total == 0
-    }
 }
 
 impl Drop for Slot {
@@ -78,6 +74,7 @@ mod tests {
         let (greedy, second) = (all_of(1), all_of(2));
         assert_eq!((greedy.len(), second.len()), (500, FAIR_SHARE));
         drop((greedy, second));
-        assert!(slots.is_empty() && slots.taken.lock().by_client.is_empty());
+        let taken = slots.taken.lock();
+        assert!(taken.total == 0 && taken.by_client.is_empty());
     }
 }

@@ -10,6 +10,7 @@ mod moving_over;
 mod protocols;
 mod published;
 mod site;
+mod stopping;
 mod tenants;
 
 use std::convert::Infallible;
