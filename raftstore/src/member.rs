@@ -15,7 +15,7 @@ use keelson_wire::raft::command::Change;
 
 use crate::Error;
 use crate::housekeeping::{Housekeeper, Retention};
-use crate::listeners::{Endpoint, EndpointTls, Entrance, Handler, Lanes, ListenAddress, Requests, Services, listen};
+use crate::listeners::{Endpoint, EndpointTls, Entrance, Handler, ListenAddress, Requests, Services, listen};
 use crate::mvcc::Limits;
 use crate::options::{CompactionMode, Options, duration};
 use crate::raft::leases::{Expirer, Leases};
@@ -313,7 +313,7 @@ async fn open_listeners(
     shutdown: &Shutdown,
 ) -> Result<Vec<SocketAddr>, Error> {
     let mut bound = Vec::new();
-    let lanes = Lanes::new(most_connections);
+    let slots = Arc::new(tokio::sync::Semaphore::new(most_connections));
     for url in urls {
         let (secure, address) = address_of(url)?;
         let tls = match (secure, &tls) {
@@ -321,7 +321,7 @@ async fn open_listeners(
             (true, Some(tls)) => Some(tls.clone()),
             (true, None) => return Err(Error::Options(format!("{url} needs certificate, key and CA files"))),
         };
-        let endpoint = Endpoint { name, address, tls, lanes: lanes.clone() };
+        let endpoint = Endpoint { name, address, tls, slots: slots.clone() };
         let listening = listen(endpoint, handler.clone(), shutdown.clone()).await;
         bound.extend(listening.map_err(|source| Error::Listen { url: url.clone(), source })?);
     }

@@ -16,7 +16,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::lanes::{Lanes, Seat};
 use super::serving::{Handler, serve};
 use super::socket::{Greeting, HANDSHAKE_TIMEOUT, ListenAddress, Listener, Socket, bind_file};
 
@@ -32,7 +31,7 @@ pub struct Endpoint {
     /// Of an address only.
     pub tls: Option<EndpointTls>,
     /// Shared by listeners that have one limit of connections.
-    pub lanes: Arc<Lanes>,
+    pub slots: Arc<Semaphore>,
 }
 
 #[derive(Clone)]
@@ -44,29 +43,29 @@ pub struct EndpointTls {
 
 /// Binds the listener and serves it until the shutdown. Returns the bound address, if it is one, at once.
 pub async fn listen(endpoint: Endpoint, handler: impl Handler, shutdown: Shutdown) -> io::Result<Option<SocketAddr>> {
-    let Endpoint { name, lanes, .. } = endpoint;
+    let Endpoint { name, slots, .. } = endpoint;
     let address = match endpoint.address {
         ListenAddress::Address(address) => address,
         ListenAddress::File(path) => {
-            serve_as_it_is(name, bind_file(&path)?, handler, shutdown, lanes);
+            serve_as_it_is(name, bind_file(&path)?, handler, shutdown, slots);
             return Ok(None);
         }
     };
     let listener = TcpListener::bind(address).await?;
     let bound = listener.local_addr()?;
     match endpoint.tls {
-        None => serve_as_it_is(name, listener, handler, shutdown, lanes),
+        None => serve_as_it_is(name, listener, handler, shutdown, slots),
         Some(tls) => {
             let acceptor = TlsAcceptor::from(tls.config);
             let allowed: Arc<[String]> = tls.allowed.into();
             let ending = shutdown.clone();
-            tokio::spawn(accept(name, listener, shutdown, lanes, move |stream, seat, slot| {
+            tokio::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
                 let (acceptor, allowed) = (acceptor.clone(), allowed.clone());
                 let (handler, ending) = (handler.clone(), ending.clone());
                 async move {
                     if let Some(stream) = handshake(name, &acceptor, &allowed, stream).await {
-                        drop(slot);
-                        serve(stream, seat, handler, ending).await;
+                        drop(greeting_slot);
+                        serve(stream, handler, ending).await;
                     }
                 }
             }));
@@ -81,20 +80,17 @@ fn serve_as_it_is(
     listener: impl Listener,
     handler: impl Handler,
     shutdown: Shutdown,
-    lanes: Arc<Lanes>,
+    slots: Arc<Semaphore>,
 ) {
     let ending = shutdown.clone();
-    tokio::spawn(accept(name, listener, shutdown, lanes, move |stream, seat, slot| {
+    tokio::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
         let (handler, ending) = (handler.clone(), ending.clone());
         async move {
             let greeting = stream.greeting().await;
-            drop(slot);
+            drop(greeting_slot);
             match greeting {
-                Some(Greeting::Http2) => serve(stream, seat, handler, ending).await,
-                Some(Greeting::Other) => {
-                    handler.serve_line(stream, ending).await;
-                    drop(seat);
-                }
+                Some(Greeting::Http2) => serve(stream, handler, ending).await,
+                Some(Greeting::Other) => handler.serve_line(stream, ending).await,
                 None => {}
             }
         }
@@ -105,15 +101,15 @@ async fn accept<Source, Welcome>(
     endpoint: &'static str,
     listener: Source,
     shutdown: Shutdown,
-    lanes: Arc<Lanes>,
-    welcome: impl Fn(Source::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + Sync + 'static,
+    slots: Arc<Semaphore>,
+    welcome: impl Fn(Source::Socket, OwnedSemaphorePermit) -> Welcome + Send + Sync + 'static,
 ) where
     Source: Listener,
     Welcome: Future<Output = ()> + Send + 'static,
 {
     keelson_process::supervised!(
         format!("{endpoint}-listener"),
-        accept_all(endpoint, &listener, &shutdown, &lanes, welcome.clone())
+        accept_all(endpoint, &listener, &shutdown, &slots, &welcome)
     )
     .await
 }
@@ -122,8 +118,8 @@ async fn accept_all<Source, Welcome>(
     endpoint: &'static str,
     listener: &Source,
     shutdown: &Shutdown,
-    lanes: &Arc<Lanes>,
-    welcome: impl Fn(Source::Socket, Seat, OwnedSemaphorePermit) -> Welcome + Clone + Send + Sync + 'static,
+    slots: &Arc<Semaphore>,
+    welcome: impl Fn(Source::Socket, OwnedSemaphorePermit) -> Welcome,
 ) where
     Source: Listener,
     Welcome: Future<Output = ()> + Send + 'static,
@@ -131,7 +127,7 @@ async fn accept_all<Source, Welcome>(
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     let mut complained: Option<Instant> = None;
     loop {
-        let Ok(slot) = handshakes.clone().acquire_owned().await else { return };
+        let Ok(greeting_slot) = handshakes.clone().acquire_owned().await else { return };
         let stream = tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok(stream) => stream,
@@ -144,7 +140,7 @@ async fn accept_all<Source, Welcome>(
             },
             () = shutdown.begun() => return,
         };
-        let Some(seat) = lanes.seat() else {
+        let Ok(slot) = slots.clone().try_acquire_owned() else {
             if complained.is_none_or(|when| when.elapsed() >= COMPLAINT) {
                 complained = Some(Instant::now());
                 let peer = stream.peer();
@@ -160,12 +156,10 @@ async fn accept_all<Source, Welcome>(
             tracing::debug!(%error, "a connection was closed before it was served");
             continue;
         }
-        let (lane, welcome) = (seat.handle().clone(), welcome.clone());
-        lane.spawn(async move {
-            match seat.take(stream) {
-                Ok(stream) => welcome(stream, seat, slot).await,
-                Err(error) => tracing::warn!(%error, listener = endpoint, "cannot move a connection to another thread"),
-            }
+        let served = welcome(stream, greeting_slot);
+        tokio::spawn(async move {
+            served.await;
+            drop(slot);
         });
     }
 }

@@ -5,7 +5,6 @@ mod connection;
 mod entrance;
 mod keep_alive;
 mod kv;
-mod lanes;
 mod lease;
 mod listen;
 mod maintenance;
@@ -17,7 +16,6 @@ mod socket;
 mod watch;
 
 pub use entrance::Entrance;
-pub use lanes::Lanes;
 pub use listen::{Endpoint, EndpointTls, listen};
 pub use requests::Requests;
 pub use services::Services;

@@ -40,9 +40,6 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sized + 'static {
     /// Small messages go out at once.
     fn without_delay(&self) -> io::Result<()>;
 
-    /// Belongs to the runtime that this is called on from now on.
-    fn moved_here(self) -> io::Result<Self>;
-
     /// None: it has none, or is gone.
     fn peer(&self) -> Option<SocketAddr>;
 
@@ -71,10 +68,6 @@ impl Socket for TcpStream {
         self.set_nodelay(true)
     }
 
-    fn moved_here(self) -> io::Result<Self> {
-        Self::from_std(self.into_std()?)
-    }
-
     fn peer(&self) -> Option<SocketAddr> {
         self.peer_addr().ok()
     }
@@ -95,10 +88,6 @@ impl Listener for UnixListener {
 impl Socket for FileStream {
     fn without_delay(&self) -> io::Result<()> {
         Ok(())
-    }
-
-    fn moved_here(self) -> io::Result<Self> {
-        Self::new(self.into_std())
     }
 
     fn peer(&self) -> Option<SocketAddr> {

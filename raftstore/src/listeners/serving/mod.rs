@@ -20,7 +20,6 @@ use tonic::body::Body;
 
 use super::connection::{Connection, Turns};
 use super::keep_alive::KeepAlive;
-use super::lanes::Seat;
 use super::socket::Socket;
 use crate::metrics::Metered;
 
@@ -59,8 +58,8 @@ pub type MessageMethod<Service> = fn(&Service, Bytes) -> MessageReply;
 
 pub type MessageReply = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 
-/// Serves the connection until it has ended. Called on the lane of its seat, which it keeps for as long.
-pub async fn serve<Stream, Service>(stream: Stream, _seat: Seat, service: Service, shutdown: Shutdown)
+/// Serves the connection until it has ended.
+pub async fn serve<Stream, Service>(stream: Stream, service: Service, shutdown: Shutdown)
 where
     Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     Service: Handler,
