@@ -53,11 +53,12 @@ pub fn apply(response: Response<Content>, is_accepted: bool, compressors: &Arc<S
     Response::from_parts(parts, content)
 }
 
-/// The bytes are no longer those that the backend's length, ranges and strong validator speak of.
+/// The bytes are no longer those that the backend's length, ranges, digests and strong validator speak of.
 fn describe(headers: &mut HeaderMap) {
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    headers.remove(header::CONTENT_LENGTH);
-    headers.remove(header::ACCEPT_RANGES);
+    for name in ["content-length", "accept-ranges", "content-digest", "repr-digest", "digest", "content-md5"] {
+        headers.remove(name);
+    }
     let strong = headers.get(header::ETAG).map(HeaderValue::as_bytes).filter(|tag| tag.starts_with(b"\""));
     if let Some(weak) = strong.and_then(|tag| HeaderValue::try_from([b"W/", tag].concat()).ok()) {
         headers.insert(header::ETAG, weak);

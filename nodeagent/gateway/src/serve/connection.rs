@@ -20,6 +20,7 @@ use super::dial::{MOST_HEADER_BYTES, Stream};
 use super::peer::{Activity, Peer, Record};
 use super::request_line::Escaping;
 use super::slots::Slot;
+use super::socket::Socket;
 use super::tls::{self, Accepted};
 use super::{Server, proxy_protocol, request, tcp};
 
@@ -93,11 +94,14 @@ pub async fn serve(
         return;
     }
     let Some(tls) = is_encrypted(&server, destination) else { return };
-    let (stream, greeting): (Box<dyn Stream>, _) = match tls {
-        false => (Box::new(stream), None),
+    let (stream, socket, greeting): (Box<dyn Stream>, _, _) = match tls {
+        false => {
+            let (stream, socket) = Socket::new(stream);
+            (Box::new(stream), socket, None)
+        }
         // Boxed, so that a connection does not carry the handshake's state for its whole life.
         true => match Box::pin(timeout(FIRST_REQUEST, tls::accept(&server, stream, destination))).await {
-            Ok(Ok(Accepted::Terminated(stream, greeting))) => (stream, Some(greeting)),
+            Ok(Ok(Accepted::Terminated(stream, socket, greeting))) => (stream, socket, Some(greeting)),
             Ok(Ok(Accepted::Passthrough { stream, hello, rule })) => {
                 if Box::pin(tcp::pass_through(&server, stream, address, &hello, &rule)).await.is_none() {
                     server.observer.closed("passthrough_failed");
@@ -112,7 +116,7 @@ pub async fn serve(
         },
     };
     let mut peer = Peer::new(server, address, destination, slot);
-    (peer.tls, peer.greeting) = (tls, greeting);
+    (peer.socket, peer.tls, peer.greeting) = (socket, tls, greeting);
     converse(&Arc::new(peer), stream).await;
 }
 

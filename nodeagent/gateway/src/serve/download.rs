@@ -8,16 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http::HeaderMap;
+use http::{HeaderMap, Version};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use keelson_process::BoxError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::peer::Record;
 use super::pool::Lease;
-use super::upload::Polled;
+use super::received::{Polled, Received};
 
 /// A response's body.
 pub enum Content {
@@ -28,7 +27,7 @@ pub enum Content {
 }
 
 pub struct Streamed {
-    pub body: Incoming,
+    pub body: Received,
     idle: Duration,
     deadline: Option<Instant>,
     /// Made when the backend first keeps it waiting.
@@ -38,14 +37,14 @@ pub struct Streamed {
 }
 
 impl Streamed {
-    pub fn new(body: Incoming, lease: Lease, idle: Duration, deadline: Option<Instant>) -> Streamed {
+    pub fn new(body: Received, lease: Lease, idle: Duration, deadline: Option<Instant>) -> Streamed {
         Streamed { body, idle, deadline, timer: None, is_waiting: false, _lease: lease }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Polled {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             self.is_waiting = false;
-            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+            return Poll::Ready(frame);
         }
         let silence = Instant::now() + self.idle;
         let due = self.deadline.map_or(silence, |deadline| deadline.min(silence));
@@ -129,7 +128,13 @@ impl Body for Download {
         };
         match &frame {
             Some(Ok(frame)) => record.exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
-            Some(Err(_)) => record.exchange.error = Some("the backend's response broke off or timed out"),
+            Some(Err(_)) => {
+                record.exchange.error = Some("the backend's response broke off or timed out");
+                // It has no chunks, so an orderly close would be the end of the body.
+                if record.exchange.version == Version::HTTP_10 {
+                    record.peer.socket.reset_at_close();
+                }
+            }
             None => {}
         }
         record.set_blocked(true);

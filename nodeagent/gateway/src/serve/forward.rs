@@ -21,6 +21,7 @@ use super::headers::{self, Client, REMEMBERED};
 use super::limiter::Admitted;
 use super::peer::{Peer, Record};
 use super::pool::Lease;
+use super::received::Received;
 use super::socket::Handle;
 use super::upload::{Progress, Stage, Upload};
 use super::verify::Untrusted;
@@ -60,7 +61,7 @@ pub async fn send(
 
     let switched = response.headers().get(header::UPGRADE).cloned();
     headers::remove_hop_by_hop(response.headers_mut());
-    *response.version_mut() = Version::HTTP_11;
+    let version = std::mem::replace(response.version_mut(), Version::HTTP_11);
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let (client_upgraded, protocol) = client_upgraded.zip(switched).ok_or(BROKEN)?;
         headers::set_upgrade(response.headers_mut(), protocol);
@@ -84,7 +85,8 @@ pub async fn send(
         }
     }
     let deadline = timeouts.total.map(|total| record.exchange.started + total);
-    Ok(response.map(|body| Content::Streamed(Streamed::new(body, lease, timeouts.idle, deadline))))
+    Ok(response
+        .map(|body| Content::Streamed(Streamed::new(Received::new(body, version), lease, timeouts.idle, deadline))))
 }
 
 /// Up to the headers of the response. It goes to one of the `wanted` endpoints, if there is one.

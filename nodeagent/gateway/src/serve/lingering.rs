@@ -8,12 +8,14 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::header;
 use http::request::Parts;
-use http::{Version, header};
-use http_body::{Body, Frame, SizeHint};
+use http_body::{Body, SizeHint};
 use hyper::body::Incoming;
+use keelson_process::BoxError;
 use tokio::time::timeout;
 
+use super::received::{Polled, Received};
 use super::request_line::Unread;
 
 /// As nginx's `lingering_time`.
@@ -23,8 +25,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// A request's body, whose rest is discarded when this is dropped.
 pub struct Lingering {
     /// None once it is dropped.
-    body: Option<Incoming>,
-    is_http1: bool,
+    body: Option<Received>,
     /// The client sends nothing until hyper asks for it, which that does when the body is first polled.
     waits_to_continue: bool,
     unread: Option<Unread>,
@@ -33,19 +34,18 @@ pub struct Lingering {
 impl Lingering {
     pub fn new(body: Incoming, request: &Parts, unread: Option<Unread>) -> Lingering {
         let waits_to_continue = !body.is_end_stream() && request.headers.contains_key(header::EXPECT);
-        Lingering { body: Some(body), is_http1: request.version < Version::HTTP_2, waits_to_continue, unread }
+        Lingering { body: Some(Received::new(body, request.version)), waits_to_continue, unread }
     }
 }
 
 impl Body for Lingering {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
         self.waits_to_continue = false;
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(&mut *body).poll_frame(context));
-        // hyper ends a body without an error only where its framing says so.
         if frame.as_ref().is_none_or(|frame| frame.is_ok() && body.is_end_stream()) {
             self.unread.take().into_iter().for_each(Unread::finish);
         }
@@ -63,8 +63,8 @@ impl Body for Lingering {
 
 impl Drop for Lingering {
     fn drop(&mut self) {
-        let is_sending = self.is_http1 && !self.waits_to_continue && !self.is_end_stream();
-        if let Some(body) = self.body.take().filter(|_| is_sending)
+        let is_sending = !self.waits_to_continue && !self.is_end_stream();
+        if let Some(body) = self.body.take().filter(|body| is_sending && !body.is_http2)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(async move { timeout(LONGEST, discard(body)).await });
@@ -72,7 +72,7 @@ impl Drop for Lingering {
     }
 }
 
-pub async fn discard(mut body: Incoming) {
+pub async fn discard(mut body: impl Body + Unpin) {
     let mut body = Pin::new(&mut body);
     while let Ok(Some(Ok(_))) = timeout(LONGEST_PAUSE, std::future::poll_fn(|it| body.as_mut().poll_frame(it))).await {}
 }

@@ -21,6 +21,7 @@ pub mod passwords;
 mod peer;
 mod pool;
 mod proxy_protocol;
+mod received;
 mod replies;
 mod request;
 mod request_line;

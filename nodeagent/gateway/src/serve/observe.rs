@@ -44,9 +44,9 @@ pub struct Exchange {
     /// Of the response's body.
     pub bytes: u64,
     pub error: Option<&'static str>,
+    pub version: Version,
     method: Method,
     uri: Uri,
-    version: Version,
     span: Span,
 }
 

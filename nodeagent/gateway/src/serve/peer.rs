@@ -13,6 +13,7 @@ use super::limiter::Admitted;
 use super::observe::Exchange;
 use super::request_line::{Requests, Unread};
 use super::slots::Slot;
+use super::socket::Handle;
 use super::tls::Greeting;
 
 /// Requests that a client may cancel on one connection between two checks of it (CVE-2023-44487).
@@ -23,6 +24,7 @@ pub struct Peer {
     pub address: IpAddr,
     /// Where it has connected to.
     pub destination: SocketAddr,
+    pub socket: Handle,
     pub tls: bool,
     pub greeting: Option<Greeting>,
     /// The address and the destination's port, as headers have them.
@@ -43,6 +45,7 @@ impl Peer {
             server,
             address,
             destination,
+            socket: Handle::default(),
             tls: false,
             greeting: None,
             _slot: slot,

@@ -1,4 +1,4 @@
-//! A connection to an endpoint whose timeout can be changed while hyper owns it.
+//! A connection whose options can be changed while hyper owns it.
 //!
 //! A machine that loses its power closes no connection. Only the kernel can tell it from a slow backend, which acknowledges the
 //! request. A short TCP_USER_TIMEOUT cannot always be set, because it also ends an upload that the backend reads slowly.
@@ -24,6 +24,13 @@ pub fn tune(socket: &socket2::Socket) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(DEAD_PEER))
 }
 
+/// Whether closing the stream resets it, which also discards what has not been sent. That holds when the process is killed too.
+pub fn set_reset_at_close(stream: &TcpStream, resets: bool) {
+    if let Err(error) = SockRef::from(stream).set_linger(resets.then_some(Duration::ZERO)) {
+        tracing::debug!(%error, "cannot set how a connection is closed");
+    }
+}
+
 pub struct Socket(Arc<Mutex<TcpStream>>);
 
 /// Does not keep the socket open.
@@ -46,6 +53,12 @@ impl Handle {
     pub fn shorten_timeout(&self, timeout: Duration) -> ShortTimeout<'_> {
         self.set_timeout(timeout);
         ShortTimeout(self)
+    }
+
+    pub fn reset_at_close(&self) {
+        if let Some(stream) = self.0.upgrade() {
+            set_reset_at_close(&stream.lock(), true);
+        }
     }
 
     #[cfg(test)]

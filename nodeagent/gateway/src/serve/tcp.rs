@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::backend::{Backend, Way};
+use super::socket::set_reset_at_close;
 use super::{Purpose, Routes, Server, choose, forward, headers};
 
 /// One of the backends, by their weights. None if that one is not valid.
@@ -33,13 +34,7 @@ pub async fn pass_through(
 }
 
 /// `read` has been read from the client already. None if no endpoint accepts a connection within `connect`.
-pub async fn join(
-    server: &Server,
-    mut client: TcpStream,
-    read: &[u8],
-    backend: &Backend,
-    connect: Duration,
-) -> Option<()> {
+pub async fn join(server: &Server, client: TcpStream, read: &[u8], backend: &Backend, connect: Duration) -> Option<()> {
     backend.open(connect).await.ok()?;
     let mut failed = Vec::new();
     while failed.len() < forward::ATTEMPTS {
@@ -47,12 +42,23 @@ pub async fn join(
         match timeout(connect, server.dialer.connect(endpoint.address)).await {
             Ok(Ok(mut stream)) => {
                 stream.write_all(read).await.ok()?;
-                // Either end may break off.
-                let _ = tokio::io::copy_bidirectional(&mut client, &mut stream).await;
+                carry(client, stream).await;
                 return Some(());
             }
             _ => failed.push(endpoint.avoid()),
         }
     }
     None
+}
+
+/// Unless both ends close in order, both are reset. Some protocols take an orderly close for the end of a file.
+async fn carry(mut one: TcpStream, mut other: TcpStream) {
+    for stream in [&one, &other] {
+        set_reset_at_close(stream, true);
+    }
+    if tokio::io::copy_bidirectional(&mut one, &mut other).await.is_ok() {
+        for stream in [&one, &other] {
+            set_reset_at_close(stream, false);
+        }
+    }
 }

@@ -7,10 +7,12 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use keelson_process::BoxError;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::lingering::Lingering;
+use super::received::Polled;
 
 /// Of one namespace, for its mirrored requests and the parts of their bodies that wait.
 const ALLOWANCE_BYTES: usize = 16 << 20;
@@ -78,9 +80,9 @@ impl Tee {
 
 impl Body for Tee {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
         let Tee { body, branches } = self.get_mut();
         let frame = ready!(Pin::new(&mut *body).poll_frame(context));
         let is_last = match &frame {

@@ -4,6 +4,7 @@ mod backend_tls;
 mod bad_input;
 mod beside_nginx;
 mod client_certificates;
+mod cut_short;
 mod gateway_api;
 mod middleware;
 mod moving_over;

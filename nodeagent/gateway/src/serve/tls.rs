@@ -16,6 +16,7 @@ use tokio_rustls::server::StartHandshake;
 
 use super::client_certificate::{Asking, Presented};
 use super::dial::Stream;
+use super::socket::{Handle, Socket};
 use super::{Secrets, Server};
 
 const LARGEST_HELLO: usize = 32 << 10;
@@ -55,7 +56,7 @@ impl Greeting {
 }
 
 pub enum Accepted {
-    Terminated(Box<dyn Stream>, Greeting),
+    Terminated(Box<dyn Stream>, Handle, Greeting),
     /// `hello` is what has been read from the stream.
     Passthrough {
         stream: TcpStream,
@@ -93,6 +94,7 @@ pub async fn accept(server: &Server, mut stream: TcpStream, destination: SocketA
     let is_asked = asking.is_some();
     let mut configuration = asking.map_or_else(|| CONFIGURATION.clone(), with_client_auth);
     configuration.cert_resolver = Arc::new(SingleCertAndKey::from(certificate.clone()));
+    let (stream, socket) = Socket::new(stream);
     // This computes the server's first flight, with its signature. The future that it returns sends it.
     let sign = move || StartHandshake::from_parts(accepted, stream).into_stream(Arc::new(configuration));
     let handshake = match namespace.filter(|_| certificate.key.public_key().is_some_and(|key| key.len() > LARGE_KEY)) {
@@ -103,7 +105,7 @@ pub async fn accept(server: &Server, mut stream: TcpStream, destination: SocketA
     };
     let stream = handshake.await?;
     let presented = is_asked.then(|| Presented::new(stream.get_ref().1.peer_certificates()));
-    Ok(Accepted::Terminated(Box::new(stream), Greeting { name, certificate, presented }))
+    Ok(Accepted::Terminated(Box::new(stream), socket, Greeting { name, certificate, presented }))
 }
 
 /// It resumes no session, or a client that once came without a certificate would not be asked again.

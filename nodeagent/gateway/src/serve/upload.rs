@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http_body::{Body, Frame, SizeHint};
+use http_body::{Body, SizeHint};
 use keelson_process::BoxError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::buffer::Buffered;
 use super::lingering::Lingering;
+use super::received::Polled;
 use super::tee::{Copied, Tee};
-
-pub type Polled = Poll<Option<Result<Frame<Bytes>, BoxError>>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
@@ -44,9 +43,9 @@ impl Body for Source {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
         match self.get_mut() {
-            Source::Client(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Source::Client(body) => Pin::new(body).poll_frame(context),
             Source::Buffer(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
-            Source::Tee(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
+            Source::Tee(body) => Pin::new(&mut **body).poll_frame(context),
             Source::Copy(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
         }
     }

@@ -74,7 +74,7 @@ async fn a_mirror_gets_the_whole_request_and_one_that_hangs_holds_up_nothing() {
 }
 
 /// Puts one listener and its route in force, and returns the backend that has all the weight.
-fn forwarding(protocol: &str, port: u16, server: &Server) -> Arc<Backend> {
+pub fn forwarding(protocol: &str, port: u16, server: &Server) -> Arc<Backend> {
     let mut objects = with_route(Objects::default(), &json!([]));
     let listeners = json!([{ "name": "a", "protocol": protocol, "port": port }]);
     objects.gateways = vec![object("Gateway", json!({ "gatewayClassName": "a", "listeners": listeners }))];

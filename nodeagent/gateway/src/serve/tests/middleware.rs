@@ -196,6 +196,7 @@ async fn a_response_is_compressed_for_a_client_that_takes_it() {
             site.send("GET /", &[("accept-encoding", accepted), ("x-respond", status), ("x-filler", &filler)]).await;
         let expected = if is_compressed { [Some("gzip"), Some("W/\"1\"")] } else { [None, Some("\"1\"")] };
         assert_eq!([got.header("content-encoding"), got.header("etag")], expected);
+        assert_eq!(got.header("content-digest").is_none(), is_compressed);
         let mut text = String::new();
         assert_eq!(flate2::read::GzDecoder::new(&got.body[..]).read_to_string(&mut text).is_ok(), is_compressed);
         assert_eq!(text.contains(&filler) && got.body.len() < 1000, is_compressed);

@@ -76,6 +76,7 @@ impl Backends {
             "bytes": body.len(), "mark": checksum });
         self.last.lock().insert(name, seen.clone());
         let mut response = Response::builder().header("content-type", "application/json").header("etag", "\"1\"");
+        response = response.header("content-digest", "a=:AA==:");
         if headers["x-original-url"].is_string() || headers["x-original-method"].is_string() {
             self.asked.lock().clone_from(&seen);
             response = match headers["cookie"].as_str() {
