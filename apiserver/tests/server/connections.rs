@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::harness::{ADMIN, Cluster, Events, eventually};
+use crate::listener::listen;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const REVIEWS: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
@@ -219,6 +220,34 @@ async fn half_a_body_is_not_stored() {
     client.next_of(&[HEADERS]).await.expect("a response");
     for (name, code) in [("second", 200), ("half", 404)] {
         assert_eq!(admin.json(Method::GET, &format!("{MAPS}/{name}"), Value::Null).await.0, code, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_without_a_length_is_proxied_whole_or_not_at_all() {
+    let (cluster, mut admin) = Cluster::with_admin().await;
+    let (sender, mut bodies) = tokio::sync::mpsc::unbounded_channel();
+    let address = listen(&cluster, move |head, body| {
+        if head.method == Method::POST {
+            sender.send(body).expect("the test runs");
+        }
+        Some(Response::new("{}".to_owned()))
+    })
+    .await;
+    crate::aggregation::register(&mut admin, address).await;
+    let service = "/apis/apiregistration.k8s.io/v1/apiservices/v1.things.example.com";
+    admin.once(service, |service| service["status"]["conditions"][0]["status"] == "True").await;
+    let create = |stream: u32, flags| {
+        let (head, body) = (head("POST", "/apis/things.example.com/v1/things"), stream.to_string());
+        [frame(HEADERS, END_HEADERS, stream, &head), frame(DATA, flags, stream, body.as_bytes())].concat()
+    };
+    let mut client = Frames::open(&cluster).await;
+    client.send(&[create(1, 0), create(3, END_STREAM)].concat()).await;
+    assert_eq!(bodies.recv().await, Some(json!(3)));
+    client.send(&[frame(RST_STREAM, 0, 1, &[0; 4]), create(5, END_STREAM)].concat()).await;
+    // A body that is broken off is null.
+    while let Some(body) = bodies.recv().await.filter(|body| *body != 5) {
+        assert_eq!(body, Value::Null);
     }
 }
 

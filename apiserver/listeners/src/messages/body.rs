@@ -46,11 +46,15 @@ pub(crate) async fn read(head: &Head, body: &mut Incoming) -> Result<Bytes, Stat
             whole.extend_from_slice(&chunk);
         }
     }
-    // To hyper, a stream that was reset with NO_ERROR has ended.
-    if head.version == Version::HTTP_2 && !body.is_end_stream() {
+    if was_reset(head.version, body) {
         return Err(StatusError::bad_request("error reading the body: the stream was reset"));
     }
     Ok(if whole.is_empty() { first } else { whole.freeze() })
+}
+
+/// For a body that has no more frames. To hyper, a stream that was reset with NO_ERROR has ended.
+pub(crate) fn was_reset(version: Version, body: &Incoming) -> bool {
+    version == Version::HTTP_2 && !body.is_end_stream()
 }
 
 pub(crate) fn too_large() -> StatusError {

@@ -6,29 +6,36 @@
 //! hyper serves all HTTP, so that there is one parser and one h2 to keep safe. These handlers get actix-web's types, because their
 //! interface was released with them.
 
+use std::task::{Poll, ready};
+
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
 use actix_web::body::{BodySize, MessageBody};
 use actix_web::{App, FromRequest, HttpRequest, HttpResponse, dev, error::PayloadError, http as released, web};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{StatusCode, Version, header};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use keelson_objects::status::StatusError;
 
+use super::body::was_reset;
 use super::message;
 use super::message::{Body, Build, Head, Response};
 use super::upgrade;
 
 /// `may_upgrade`: the client has asked for a protocol that the handler speaks.
 pub(crate) async fn call(
-    (head, body): (&Head, Incoming),
+    (head, mut body): (&Head, Incoming),
     may_upgrade: bool,
     handler: impl AsyncFnOnce(HttpRequest, web::Payload) -> Result<HttpResponse, StatusError>,
 ) -> Result<Response, StatusError> {
-    let under_way = head.under_way.clone();
-    let body = body.into_data_stream().map_err(move |error| {
+    let request = request(head, &body).await?;
+    let (under_way, version) = (head.under_way.clone(), head.version);
+    let body = stream::poll_fn(move |context| {
         let _for_as_long_as_the_body = &under_way;
-        PayloadError::Io(std::io::Error::other(error))
+        Poll::Ready(match ready!((&mut body).into_data_stream().poll_next_unpin(context)) {
+            None if was_reset(version, &body) => Some(Err(PayloadError::Incomplete(None))),
+            piece => piece.map(|piece| piece.map_err(|error| PayloadError::Io(std::io::Error::other(error)))),
+        })
     });
     let (input, payload) = match may_upgrade && head.version == Version::HTTP_11 {
         true => {
@@ -37,7 +44,6 @@ pub(crate) async fn call(
         }
         false => (None, body.boxed_local()),
     };
-    let request = request(head).await?;
     let payload = web::Payload::from_request(&request, &mut dev::Payload::Stream { payload }).into_inner();
     let mut response = response(handler(request, payload.map_err(StatusError::internal)?).await?);
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -55,7 +61,7 @@ pub(crate) async fn call(
     Ok(response)
 }
 
-async fn request(head: &Head) -> Result<HttpRequest, StatusError> {
+async fn request(head: &Head, body: &Incoming) -> Result<HttpRequest, StatusError> {
     fn invalid(error: impl std::fmt::Display) -> StatusError {
         StatusError::bad_request(error.to_string())
     }
@@ -72,6 +78,11 @@ async fn request(head: &Head) -> Result<HttpRequest, StatusError> {
     for (name, value) in &head.headers {
         let value = released::header::HeaderValue::from_bytes(value.as_bytes()).map_err(invalid)?;
         converted.headers.append(name.as_str().parse().map_err(invalid)?, value);
+    }
+    // Handlers tell by the headers whether there is a body, and HTTP/2 needs none for that.
+    if head.version == Version::HTTP_2 && head.content_length().is_none() && !body.is_end_stream() {
+        let chunked = released::header::HeaderValue::from_static("chunked");
+        converted.headers.insert(released::header::TRANSFER_ENCODING, chunked);
     }
     // Only an application makes an `HttpRequest`. One without routes hands it back with its response.
     let application = App::new().into_factory().new_service(dev::AppConfig::default()).await;
