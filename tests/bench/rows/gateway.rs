@@ -24,6 +24,14 @@ const SIGNED_ON: &str = "/signed-on";
 const BACKEND_PORT: u16 = 8080;
 const CONNECTIONS: usize = 64;
 const CHANGES: usize = 20;
+const TURNS: usize = 5;
+
+struct Proxy {
+    name: &'static str,
+    pid: i32,
+    /// For HTTP, and for HTTPS.
+    ports: [u16; 2],
+}
 
 pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds: u64, table: &mut Table) -> Result<()> {
     let flags = [test_flags(), vec!["gateway=--access-log=false".to_owned()]].concat();
@@ -65,17 +73,18 @@ pub async fn measure(cluster: &Cluster, server: &Server, routes: usize, seconds:
     ] {
         connection.call(Method::POST, &format!("/{api}/namespaces/{NAMESPACE}/{resource}"), object.to_string()).await?;
     }
-    node.load("gateway", pid, [80, 443], seconds, table)?;
     {
         let nginx = node.nginx("proxy", &last_cpu, &nginx_proxy(&backend, &files))?;
-        node.load("nginx", nginx.pid().try_into()?, [8081, 8441], seconds, table)?;
-    }
-    {
         let file = node.file("traefik.yaml", &traefik_routes(&backend, &files).to_string())?;
         let flags = "--entrypoints.plain.address=:8082 --entrypoints.tls.address=:8442 --global.checknewversion=false \
             --global.sendanonymoususage=false";
         let traefik = node.start(&last_cpu, &format!("traefik {flags} --providers.file.filename={file}"))?;
-        node.load("Traefik", traefik.pid().try_into()?, [8082, 8442], seconds, table)?;
+        let proxies = [
+            Proxy { name: "gateway", pid, ports: [80, 443] },
+            Proxy { name: "nginx", pid: nginx.pid().try_into()?, ports: [8081, 8441] },
+            Proxy { name: "Traefik", pid: traefik.pid().try_into()?, ports: [8082, 8442] },
+        ];
+        node.compare(&proxies, seconds, table)?;
     }
     many_routes(cluster, server, &node, routes, table).await
 }
@@ -213,27 +222,39 @@ impl Node<'_> {
         })
     }
 
-    fn load(&self, proxy: &str, pid: i32, ports: [u16; 2], seconds: u64, table: &mut Table) -> Result<()> {
-        self.until_served(ports[0], HOST)?;
-        for (scheme, port, path) in [("http", ports[0], "/"), ("https", ports[1], "/"), ("http", ports[0], SIGNED_ON)] {
-            let mut words = self.words(
-                "0",
-                &format!("wrk --latency -t1 -c{CONNECTIONS} -d{seconds} {scheme}://127.0.0.1:{port}{path}"),
-            );
-            words.extend(["-H".to_owned(), format!("Host: {HOST}")]);
-            let (before, report) = (cpu_seconds(pid)?, run("nsenter", &words, None)?.stdout);
-            let word = |marker: &str, index: usize| {
-                report.lines().find(|line| line.contains(marker))?.split_whitespace().nth(index)
-            };
-            let figures = word("Requests/sec:", 1).zip(word("99%", 1)).zip(word("requests in", 0));
-            let ((rate, p99), count) = figures.filter(|_| !report.contains("Non-2xx")).ok_or_else(|| report.clone())?;
-            let microseconds = (cpu_seconds(pid)? - before) * 1e6 / count.parse::<f64>()?;
-            let (rate, megabytes) = (rate.parse::<f64>()?, resident(pid)? as f64 / 1024.0);
-            let result =
-                format!("{rate:.0} requests/s, p99 {p99}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB");
-            table.add(format!("{proxy}, {scheme} {path}, {CONNECTIONS} connections"), result);
+    /// The proxies take turns, because the machine's speed drifts.
+    fn compare(&self, proxies: &[Proxy; 3], seconds: u64, table: &mut Table) -> Result<()> {
+        proxies.iter().try_for_each(|proxy| self.until_served(proxy.ports[0], HOST))?;
+        for (scheme, path) in [("http", "/"), ("https", "/"), ("http", SIGNED_ON)] {
+            let mut turns = proxies.each_ref().map(|_| Vec::new());
+            for _ in 0..TURNS {
+                for (proxy, own) in proxies.iter().zip(&mut turns) {
+                    let url = format!("{scheme}://127.0.0.1:{}{path}", proxy.ports[usize::from(scheme == "https")]);
+                    own.push(self.load(proxy.pid, &url, seconds)?);
+                }
+            }
+            for (proxy, mut own) in proxies.iter().zip(turns) {
+                own.sort_by(|one, other| one.0.total_cmp(&other.0));
+                let result = format!("{}; turns from {:.0} to {:.0}/s", own[TURNS / 2].1, own[0].0, own[TURNS - 1].0);
+                table.add(format!("{}, {scheme} {path}, {CONNECTIONS} connections", proxy.name), result);
+            }
         }
         Ok(())
+    }
+
+    /// The requests a second, and all figures in words.
+    fn load(&self, pid: i32, url: &str, seconds: u64) -> Result<(f64, String)> {
+        let mut words = self.words("0", &format!("wrk --latency -t1 -c{CONNECTIONS} -d{seconds} {url}"));
+        words.extend(["-H".to_owned(), format!("Host: {HOST}")]);
+        let (before, report) = (cpu_seconds(pid)?, run("nsenter", &words, None)?.stdout);
+        let word = |marker: &str, index: usize| {
+            report.lines().find(|line| line.contains(marker))?.split_whitespace().nth(index)
+        };
+        let figures = word("Requests/sec:", 1).zip(word("99%", 1)).zip(word("requests in", 0));
+        let ((rate, p99), count) = figures.filter(|_| !report.contains("Non-2xx")).ok_or_else(|| report.clone())?;
+        let microseconds = (cpu_seconds(pid)? - before) * 1e6 / count.parse::<f64>()?;
+        let (rate, megabytes) = (rate.parse::<f64>()?, resident(pid)? as f64 / 1024.0);
+        Ok((rate, format!("{rate:.0} requests/s, p99 {p99}, {microseconds:.1} µs of CPU each, {megabytes:.1} MB")))
     }
 }
 
