@@ -157,3 +157,12 @@ fn a_library_without_unsafe_code_forbids_it() {
         assert!(files.iter().filter(is_source).map(read).any(is_unsafe), "{library} lacks #![forbid(unsafe_code)]");
     }
 }
+
+#[test]
+fn a_component_with_a_profile_of_its_own_is_stripped() {
+    let manifest = std::fs::read_to_string(top().join("Cargo.toml")).expect("the workspace has a manifest");
+    let (_, profiles) = manifest.split_once("[profile.release]").expect("it has that profile");
+    let is_of_component = |line: &&str| line.split(' ').next().is_some_and(|name| COMPONENTS.contains(&name));
+    let unstripped = profiles.lines().filter(is_of_component).filter(|line| !line.contains("strip = true"));
+    assert_eq!(unstripped.collect::<Vec<_>>(), [""; 0]);
+}
