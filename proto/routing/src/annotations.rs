@@ -9,6 +9,7 @@ use crate::annotation_reader::Reader;
 use crate::meta::Problem;
 use crate::middleware::{COMPRESS, Canary, Middleware};
 use crate::rule::{BasicAuth, Cookie, Edit, Protocol, Redirect, Rewrite, Settings, Timeouts};
+use crate::snippets;
 use crate::unsupported::{self, NGINX};
 
 /// Charts write an empty value for what is not set. For these it is a mistake.
@@ -164,6 +165,10 @@ pub(crate) fn read(
     });
     let prefix = reader.take("x-forwarded-prefix", "a path", path_value);
     filters.request.extend(prefix.map(|prefix| Edit::Set(HeaderName::from_static("x-forwarded-prefix"), prefix)));
+    if let Some(edits) = reader.left.get("configuration-snippet").and_then(|text| snippets::response_edits(text)) {
+        filters.response = edits;
+        reader.left.remove("configuration-snippet");
+    }
 
     // Paths that were meant as regular expressions must not be left to other rules because of a mistake here.
     let use_regex = reader.has("use-regex") && reader.flag("use-regex") != Some(false);

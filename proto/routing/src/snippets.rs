@@ -1,7 +1,12 @@
-//! Whether a piece of nginx's configuration may keep requests from the backend. No snippet is ever carried out.
+//! Whether a piece of nginx's configuration may keep requests from the backend, or only changes the headers of responses.
 //!
 //! nginx has too many ways to deny a request to list them, so this lists the directives that cannot.
 
+use http::{HeaderName, HeaderValue};
+
+use crate::rule::{Edit, may_be_edited};
+
+const MOST_EDITS: usize = 64;
 const END_OF_BLOCK: &str = "}";
 /// The beginnings of directives that only tune a connection or change a response.
 const HARMLESS: [&str; 40] = [
@@ -119,6 +124,40 @@ pub(crate) fn may_deny(snippet: &str) -> bool {
     false
 }
 
+/// None unless all that the snippet does is to give headers of the response fixed values, or to remove them.
+pub(crate) fn response_edits(snippet: &str) -> Option<Vec<Edit>> {
+    // nginx reads a star in a name as a wildcard, and `$` and `\` in a value as a variable and an escape.
+    let name =
+        |text: &str| HeaderName::try_from(text).ok().filter(|it| may_be_edited(it) && !text.contains(['*', '$']));
+    let value = |text: &str| HeaderValue::try_from(text).ok().filter(|_| !text.contains(['$', '\\']));
+    // Whatever their order, nginx hides a backend's headers before it adds any.
+    let (mut hidden, mut edits) = (Vec::new(), Vec::new());
+    for words in directives(snippet)? {
+        match Vec::from_iter(words.iter().map(String::as_str))[..] {
+            ["proxy_hide_header", header] => hidden.push(Edit::Remove(name(header)?)),
+            ["add_header", header, text] | ["add_header", header, text, "always"] if !text.is_empty() => {
+                edits.push(Edit::Add(name(header)?, value(text)?));
+            }
+            ["more_clear_headers", ref headers @ ..] if headers.iter().all(|it| !it.starts_with('-')) => {
+                for header in headers {
+                    edits.push(Edit::Remove(name(header)?));
+                }
+            }
+            ["more_set_headers", ref lines @ ..] => {
+                for line in lines {
+                    edits.push(match line.split_once(':').map(|(header, text)| (header, text.trim()))? {
+                        (header, "") => Edit::Remove(name(header)?),
+                        (header, text) => Edit::Set(name(header)?, value(text)?),
+                    });
+                }
+            }
+            _ => return None,
+        }
+    }
+    hidden.append(&mut edits);
+    (hidden.len() <= MOST_EDITS).then_some(hidden)
+}
+
 /// The words of each directive, and [`END_OF_BLOCK`] where a block ends. None if a quote is not closed.
 pub(crate) fn directives(snippet: &str) -> Option<Vec<Vec<String>>> {
     let (mut all, mut words, mut rest) = (Vec::new(), Vec::new(), snippet.trim_start());
@@ -196,6 +235,30 @@ mod tests {
         "limit_except GET { }",
         "add_header X \"open;",
     ];
+
+    #[test]
+    fn a_snippet_of_fixed_headers_is_carried_out_whole_or_not_at_all() {
+        let fixed =
+            "add_header A 'b; c' always; proxy_hide_header A; more_set_headers 'B: 1' 'C:'; more_clear_headers D;";
+        let names = ["a", "b", "c", "d", "e"].map(HeaderName::from_static);
+        let mut headers = http::HeaderMap::from_iter(names.clone().map(|name| (name, HeaderValue::from(0))));
+        response_edits(fixed).expect("edits").iter().for_each(|edit| edit.apply(&mut headers));
+        let values =
+            names.map(|name| Vec::from_iter(headers.get_all(name).iter().flat_map(HeaderValue::to_str)).join("|"));
+        assert_eq!(values, ["b; c", "1", "", "", "0"]);
+        for other in DENYING.into_iter().chain([
+            "more_set_headers 'Id: $req_id';",
+            "more_set_headers -s 404 'A: b';",
+            "more_clear_headers -s 404 A;",
+            "more_clear_headers 'X-*';",
+            "more_set_headers 'Content-Length: 1';",
+            "add_header A 'b\r\nC: d';",
+            "if ($arg_a) { add_header A b; }",
+            &"add_header A b;".repeat(MOST_EDITS),
+        ]) {
+            assert!(response_edits(&[fixed, other].concat()).is_none(), "{other}");
+        }
+    }
 
     proptest! {
         #[test]

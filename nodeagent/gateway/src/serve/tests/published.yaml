@@ -316,7 +316,6 @@
   - {path: "/", http: true, headers: {x-canary: other}, status: 200, service: stable}
 
 - name: Testkube (CORS)
-  ignored: configuration-snippet
   source: kubeshop/helm-charts, charts/testkube-api/values.yaml
   ingresses:
   - annotations: {"nginx/rewrite-target": "/$1", "nginx/force-ssl-redirect": "false", "nginx/ssl-redirect": "false", "nginx/enable-cors": "true", "nginx/cors-allow-methods": "GET", "nginx/cors-allow-credentials": "false", "nginx/auth-url": "", "nginx/auth-signin": ""}
