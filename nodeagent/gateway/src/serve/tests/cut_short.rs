@@ -43,10 +43,13 @@ async fn an_upload_that_is_reset_without_an_error_is_broken_off() {
         let (mut sender, connection) = h2::client::handshake(gateway.connect().await).await.expect("HTTP/2");
         tokio::spawn(connection);
         let request = Request::put("http://shop.test/").body(()).expect("a request");
-        let (_response, mut body) = sender.send_request(request, false).expect("a stream");
+        let (response, mut body) = sender.send_request(request, false).expect("a stream");
         body.send_data("half".into(), false).expect("sent");
         let (mut backend, _) = listener.accept().await.expect("a connection");
         read_until(&mut backend, "half").await;
+        // While a response is awaited, the reset also cancels the exchange, which may or may not come first.
+        backend.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.expect("written");
+        response.await.expect("a response");
         end(body, is_whole);
         assert_eq!(is_finished(&mut backend).await, is_whole);
     }
