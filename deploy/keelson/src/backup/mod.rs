@@ -251,7 +251,7 @@ async fn change_local(layout: &Layout, action: Local, options: &Options) -> Resu
         let taken = local::update(layout, action == Local::Now).await?;
         output::lines(taken.map(|file| format!("Saved {}.", file.display())))?;
     }
-    if matches!(action, Local::On | Local::Off) { output::lines(local::describe(layout, &settings)) } else { Ok(()) }
+    if matches!(action, Local::On | Local::Off) { output::lines(local::describe(layout, &settings)?) } else { Ok(()) }
 }
 
 /// Fails if backups have stopped coming, so that monitoring can call it.
@@ -259,7 +259,7 @@ async fn show(layout: &Layout) -> Result<()> {
     let settings = local::Settings::load(layout)?;
     // On a server with a schedule alone, the output is what scripts of earlier releases read.
     if settings.enabled || !layout.backup_schedule().exists() {
-        output::lines(local::describe(layout, &settings))?;
+        output::lines(local::describe(layout, &settings)?)?;
     }
     schedule::show(layout, automatic::OVERDUE).await?;
     match problems(layout) {

@@ -43,7 +43,8 @@ impl Good {
 /// Of this server's local and scheduled backups and that of its last upgrade, the newest that verifies. The store need not run.
 pub async fn newest_good(layout: &Layout) -> Result<Good> {
     let (mut good, mut failures) = (None, Vec::new());
-    for backup in local::list(layout).iter().rev() {
+    let own = local::list(layout).inspect_err(|error| failures.push(error.to_string()));
+    for backup in own.unwrap_or_default().iter().rev() {
         good = of_file(layout, &backup.file, &mut failures).await;
         if good.is_some() {
             break;

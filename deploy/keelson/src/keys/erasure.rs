@@ -17,7 +17,8 @@ pub async fn erase_other_keys(layout: &Layout, key: &str) -> Result<Vec<String>>
     if let Err(error) = local::update(layout, false).await {
         remaining.push(format!("no new local backup could be taken here: {error}"));
     }
-    let others = local::list(layout).into_iter().filter(|backup| backup.encryption_keys().iter().any(|its| its != key));
+    let own = local::list(layout).inspect_err(|error| remaining.push(format!("maybe local backups here: {error}")));
+    let others = own.into_iter().flatten().filter(|backup| backup.encryption_keys().iter().any(|its| its != key));
     remaining.extend(others.map(|backup| backup.file.display().to_string()));
     let (own, started) = (Cluster::demand(layout)?.node_names(), Instant::now());
     loop {

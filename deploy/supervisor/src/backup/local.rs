@@ -4,6 +4,8 @@
 //! another store, and the backups of earlier ones are never deleted: they may have all that is left of the time in between.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use jiff::{SignedDuration, Timestamp};
@@ -85,21 +87,25 @@ pub struct Local {
 }
 
 /// The oldest first.
-pub fn list(layout: &Layout) -> Vec<Local> {
-    let read = |name: String| {
-        let (number, time) = name.strip_prefix("local-")?.strip_suffix(".backup")?.split_once('-')?;
+pub fn list(layout: &Layout) -> Result<Vec<Local>> {
+    let read = |name: OsString| {
+        let (number, time) = name.to_str()?.strip_prefix("local-")?.strip_suffix(".backup")?.split_once('-')?;
         let time =
             jiff::civil::DateTime::strptime(TIME, time).ok()?.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp();
         let file = directory(layout).join(&name);
-        let (number, bytes) = (number.parse().ok()?, file.metadata().ok()?.len());
-        Some(Local { number, time, bytes, index: Index::peek(&file), file })
+        let bytes = match file.metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return None,
+            // One that cannot be read keeps its number.
+            found => found.map_or(0, |found| found.len()),
+        };
+        Some(Local { number: number.parse().ok()?, time, bytes, index: Index::peek(&file), file })
     };
-    files::names(&directory(layout)).into_iter().filter_map(read).collect()
+    Ok(files::all_names(&directory(layout))?.into_iter().filter_map(read).collect())
 }
 
-/// Those of the store that the newest one is of.
+/// Those of the store that the newest one is of. If they cannot be listed there are none, and the next attempt says why.
 pub fn current(layout: &Layout) -> Vec<Local> {
-    let mut all = list(layout);
+    let mut all = list(layout).unwrap_or_default();
     let store = all.iter().rev().find_map(Local::store);
     all.retain(|backup| backup.store().is_some() && backup.store() == store);
     all
@@ -125,7 +131,7 @@ pub async fn update(layout: &Layout, anyway: bool) -> Result<Option<PathBuf>> {
     let _alone = files::lock(&directory)?;
 
     let (present, cluster) = (Present::confirmed(layout).await?, Cluster::demand(layout)?);
-    let all = list(layout);
+    let all = list(layout)?;
     let newest = all.iter().rfind(|backup| backup.store() == Some(present.store));
     let newest = newest.filter(|newest| !anyway && archive::check(&newest.file).is_ok());
     // The middle of a rotation is not worth a backup of its own.
@@ -153,7 +159,8 @@ pub async fn update(layout: &Layout, anyway: bool) -> Result<Option<PathBuf>> {
         return Err(Error::new(what).hint("allow more: keelson backup --local on --local-size SIZE"));
     }
     workspace::require_room(&directory, bytes)?;
-    let number = all.last().map_or(0, |last| last.number).saturating_add(1);
+    // Their disk may have been mounted meanwhile. With too low a number this one would count as the oldest, and go.
+    let number = list(layout)?.last().map_or(0, |last| last.number).saturating_add(1);
     let file = directory.join(format!("local-{number:08}-{}.backup", taken.index.time.strftime(TIME)));
     files::copy(&taken.file, &file, 0o600)?;
     drop(taken);
@@ -162,7 +169,7 @@ pub async fn update(layout: &Layout, anyway: bool) -> Result<Option<PathBuf>> {
 
 /// The newest one of this store is known to be good. `is_thorough` reads the others too.
 fn prune(layout: &Layout, settings: &Settings, store: u64, is_thorough: bool) -> Result<()> {
-    let mut own = list(layout);
+    let mut own = list(layout)?;
     own.retain(|backup| backup.store().is_none_or(|its| its == store));
     let (whole, damaged) = classify(own, |backup| if is_thorough { archive::check(&backup.file) } else { Ok(()) });
     let taken: u64 = whole.iter().chain(&damaged).map(|backup| backup.bytes).sum();
@@ -209,8 +216,8 @@ fn surplus(backups: &[Local], limit: u64, erases: bool) -> Vec<&Local> {
 }
 
 /// For `keelson backup`.
-pub fn describe(layout: &Layout, settings: &Settings) -> Vec<String> {
-    let (directory, all) = (directory(layout), list(layout));
+pub fn describe(layout: &Layout, settings: &Settings) -> Result<Vec<String>> {
+    let (directory, all) = (directory(layout), list(layout)?);
     let mut lines = vec![match settings.enabled {
         true => format!(
             "Local backups: every {:#} if something has changed, in at most {} MiB of {}",
@@ -233,7 +240,7 @@ pub fn describe(layout: &Layout, settings: &Settings) -> Vec<String> {
         };
         lines.push(format!("  {}  {} KiB  {}{note}", backup.file.display(), backup.bytes >> 10, age(backup.time)));
     }
-    lines
+    Ok(lines)
 }
 
 /// Such as "3h 5m ago".
@@ -265,6 +272,21 @@ mod tests {
     }
 
     #[test]
+    fn what_cannot_be_read_is_not_taken_for_absent() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        let make_unreadable = |path: &PathBuf| std::os::unix::fs::symlink(path, path).expect("a link to itself");
+        files::directory(&directory(&layout), 0o700)?;
+        make_unreadable(&directory(&layout).join("local-00000007-20300101-000000.backup"));
+        assert_eq!(numbers(&list(&layout)?), [7]);
+        files::remove(&directory(&layout))?;
+        assert!(list(&layout)?.is_empty());
+        make_unreadable(&directory(&layout));
+        assert!(list(&layout).is_err());
+        Ok(())
+    }
+
+    #[test]
     fn the_newest_stay_and_two_older_ones_as_far_as_they_fit() {
         for (limit, expected) in [(1000, &[72, 96, 98, 99, 100][..]), (25, &[99, 100]), (0, &[100])] {
             let mut backups = Vec::new();
@@ -281,8 +303,8 @@ mod tests {
         let mut backups: Vec<Local> = (1..=5).map(|number| backup(number, "a")).collect();
         backups[2].index = None;
         let (whole, damaged) = classify(backups, |backup| match backup.number {
-            1 | 5 => Err(Failure::Damaged(std::io::ErrorKind::InvalidData.into())),
-            2 => Err(Failure::Inconclusive(std::io::ErrorKind::OutOfMemory.into())),
+            1 | 5 => Err(Failure::Damaged(ErrorKind::InvalidData.into())),
+            2 => Err(Failure::Inconclusive(ErrorKind::OutOfMemory.into())),
             _ => Ok(()),
         });
         assert_eq!((numbers(&whole), numbers(&damaged)), (vec![4], vec![1]));

@@ -1,5 +1,6 @@
 //! Where backups lie: a directory, or a prefix in a bucket.
 
+use std::ffi::OsString;
 use std::fmt::{self, Display, Formatter};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -57,10 +58,12 @@ impl Shelf {
     /// Those that begin so, in their order.
     pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
         let mut names = match self {
-            Self::Directory(directory) => files::names(directory),
+            Self::Directory(directory) => {
+                files::all_names(directory)?.into_iter().flat_map(OsString::into_string).collect()
+            }
             Self::S3(bucket) => bucket.names(beginning).await?,
         };
-        names.retain(|name| name.starts_with(beginning));
+        names.retain(|name| name.starts_with(beginning) && !keelson_files::is_draft(name));
         names.sort();
         Ok(names)
     }
@@ -94,5 +97,20 @@ impl Display for Shelf {
             Self::Directory(directory) => directory.display().fmt(formatter),
             Self::S3(bucket) => write!(formatter, "s3://{}/{}", bucket.name, bucket.prefix),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_that_cannot_be_read_is_not_empty() -> Result<()> {
+        let root = tempfile::tempdir().expect("a directory");
+        let shelf = Shelf::Directory(root.path().join("shelf"));
+        assert!(shelf.names("").await?.is_empty());
+        std::os::unix::fs::symlink("shelf", root.path().join("shelf")).expect("a link to itself");
+        assert!(shelf.names("").await.is_err());
+        Ok(())
     }
 }

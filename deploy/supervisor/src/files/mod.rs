@@ -4,6 +4,7 @@ mod reading;
 pub mod relocate;
 pub mod seal;
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -76,6 +77,17 @@ pub fn names(directory: &Path) -> Vec<String> {
     names.retain(|name| !keelson_files::is_draft(name));
     names.sort();
     names
+}
+
+/// Unlike [`names`], it fails if it cannot read them all, and has the drafts too. For whoever acts on a file's absence.
+pub fn all_names(directory: &Path) -> Result<Vec<OsString>> {
+    let listed = std::fs::read_dir(directory).and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect());
+    let mut names: Vec<OsString> = match listed as io::Result<_> {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        listed => listed.map_err(|error| Error::file("read", directory, error))?,
+    };
+    names.sort();
+    Ok(names)
 }
 
 /// The paths of what is in a directory, sorted.

@@ -2,7 +2,7 @@
 //! only what is in it moves. A file system's `lost+found` is nobody's data.
 
 use std::ffi::OsString;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -15,13 +15,9 @@ pub const LOST_AND_FOUND: &str = "lost+found";
 /// Without this file a member's directory has no data, so it comes last and goes first.
 const MEMBER_FILE: &str = "member.json";
 
-/// Unlike [`files::names`], it fails if it cannot read them all. [`MEMBER_FILE`] is the last.
+/// All but [`LOST_AND_FOUND`]. [`MEMBER_FILE`] is the last.
 pub fn names(directory: &Path) -> Result<Vec<OsString>> {
-    let listed = std::fs::read_dir(directory).and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect());
-    let mut names: Vec<OsString> = match listed as io::Result<_> {
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        listed => listed.map_err(|error| Error::file("read", directory, error))?,
-    };
+    let mut names = files::all_names(directory)?;
     names.retain(|name| name != LOST_AND_FOUND);
     names.sort_by_key(|name| name == MEMBER_FILE);
     Ok(names)

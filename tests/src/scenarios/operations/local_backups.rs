@@ -1,6 +1,7 @@
 //! The backups that a server keeps for itself: when one is taken, how their failure shows, and the way back to one.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::time::Instant;
 
 use rand::rngs::StdRng;
@@ -129,7 +130,14 @@ fn a_bad_one_is_shown_and_displaces_nothing(machine: &Machine) -> Result<()> {
     eventually("all is well again", || machine.keelson("status", &[])).map(drop)
 }
 
-/// The backups have a disk of their own, which loses power and runs full.
+/// Of one of the machine's directories, until the file is dropped.
+fn lock(machine: &Machine, directory: &str) -> Result<File> {
+    let directory = File::open(path(machine, directory))?;
+    directory.lock()?;
+    Ok(directory)
+}
+
+/// The backups have a disk of their own, which loses power, is mounted late and runs full.
 pub fn on_a_bad_disk() -> Result<()> {
     let fleet = Fleet::new()?;
     let machine = fleet.machine("alpha")?;
@@ -137,6 +145,8 @@ pub fn on_a_bad_disk() -> Result<()> {
     let disk = machine.within(|| Disk::format(FileSystem::Ext4, 200 << 20, directory.as_ref()))?;
     machine.within(|| disk.mount())?;
     machine.up()?;
+    // The supervisor postpones its own backups while this is held. They would delete files that are being checked here.
+    let _no_automatic_ones = lock(&machine, "etc/keelson")?;
     let started = Instant::now();
     machine.keelson("backup", &["--local=now"])?;
     let (whole, mut random) = (started.elapsed(), StdRng::seed_from_u64(1));
@@ -160,6 +170,7 @@ pub fn on_a_bad_disk() -> Result<()> {
         assert!(left.last().is_some_and(|newest| said.is_none_or(|said| said.contains(newest))), "{round}: {left:?}");
         left.iter().try_for_each(|file| machine.keelson("backup", &["verify", file]).map(drop))?;
     }
+    one_that_began_before_the_mount_is_the_newest(&machine, &disk)?;
 
     let before = machine.within(|| local_backups(&machine))?;
     machine.shell(&format!("fallocate -l 100M {directory}/ballast"))?;
@@ -176,6 +187,27 @@ pub fn on_a_bad_disk() -> Result<()> {
         Ok(())
     })?;
     assert_refused(machine.keelson("backup", &["--now"]), "is not mounted");
+    Ok(())
+}
+
+fn one_that_began_before_the_mount_is_the_newest(machine: &Machine, disk: &Disk) -> Result<()> {
+    machine.within(|| disk.unmount())?;
+    let said = std::thread::scope(|scope| {
+        // A backup waits for the keys after it has seen the empty mount point, and before it writes.
+        let keys = lock(machine, "etc/keelson/pki")?;
+        let inode = format!(":{} ", keys.metadata()?.ino());
+        let taking = scope.spawn(|| machine.keelson("backup", &["--local=now"]));
+        eventually("the backup waits for the keys", || {
+            let locks = fs::read_to_string("/proc/locks")?;
+            let is_waiting = locks.lines().any(|line| line.contains("->") && line.contains(&inode));
+            if is_waiting { Ok(()) } else { Err(locks.into()) }
+        })?;
+        machine.within(|| disk.mount())?;
+        drop(keys);
+        taking.join().expect("nothing in there panics")
+    })?;
+    let left = machine.within(|| local_backups(machine))?;
+    assert!(left.last().is_some_and(|newest| said.contains(newest)), "{said}: {left:?}");
     Ok(())
 }
 
