@@ -7,6 +7,16 @@ import { chromium } from "playwright-core";
 
 const { KEELSON, KUBECTL, CHROMIUM, IMAGE, SCREENSHOTS, NAMESPACE = "clients" } = process.env;
 const MARKUP = "<img src=x onerror=alert(1)><script>alert(2)</script>";
+const PASSWORD = "correct-horse";
+const AWKWARD = {
+  on: "no",
+  number: "1e3",
+  time: "12:30",
+  script: "a:\n\n\t- b \n # c\n",
+  spaces: " a\n\n",
+  odd: "\u2028\u0085",
+  [MARKUP]: MARKUP,
+};
 const FLAGS = [
   "--disable-gpu",
   "--disable-quic",
@@ -18,12 +28,21 @@ const FLAGS = [
 
 const kubectl = (words, input) => execFileSync(KUBECTL, ["-n", NAMESPACE, ...words.split(" ")], { input, encoding: "utf8" });
 
+const apply = (apiVersion, kind, name, rest) => kubectl("apply -f -", JSON.stringify({ apiVersion, kind, metadata: { name }, ...rest }));
+const shoot = (page, name) => page.screenshot({ path: `${SCREENSHOTS}/${name}.png` });
+
 function workload(kind, name, replicas, more = {}) {
   const command = ["sh", "-c", `echo listening on :8080; echo '${MARKUP}'; exec sleep 9999`];
   const container = { name, image: IMAGE, command, resources: { requests: { cpu: "60m", memory: "200Mi" } }, ...more };
   const template = { metadata: { labels: { app: name } }, spec: { terminationGracePeriodSeconds: 0, containers: [container] } };
   const spec = { replicas, selector: { matchLabels: { app: name } }, template };
-  kubectl("apply -f -", JSON.stringify({ apiVersion: "apps/v1", kind, metadata: { name }, spec }));
+  apply("apps/v1", kind, name, { spec });
+}
+
+/** Connects to these Services again and again. */
+function calling(...services) {
+  const calls = services.map((it) => `nc -w 1 ${it} 8080 </dev/null >/dev/null 2>&1;`).join(" ");
+  return { command: ["sh", "-c", `echo listening on :8080; echo '${MARKUP}'; httpd -p 8080; while :; do ${calls} sleep 3; done`] };
 }
 
 const servers = [];
@@ -42,10 +61,24 @@ async function onlyThePageGetsData(url) {
   assert.equal(await code("/api/v1/pods", { headers: { ...headers, Origin: "http://127.0.0.1:1" } }), 403);
   assert.equal(await code("/api/v1/secrets", { headers }), 404);
   assert.equal(await code("/api/v1/pods", { headers, method: "DELETE" }), 405);
+  assert.equal(await code("/table?resource=pods"), 401);
+  assert.equal(await code("/object?resource=watch&name=secrets", { headers }), 404);
+  assert.equal(await code(`/object?resource=pods&namespace=${NAMESPACE}&name=orders-db-0/log`, { headers }), 400);
+}
+
+async function noValueOfASecretLeaves(url) {
+  const headers = { Authorization: `Bearer ${url.hash.slice(1)}` };
+  for (const route of ["/table", "/object", "/keelson/v1/history"]) {
+    for (const at of ["", new Date().toISOString()]) {
+      const query = new URLSearchParams({ resource: "secrets", namespace: NAMESPACE, name: "database", at });
+      const response = await fetch(new URL(`${route}?${query}`, url), { headers });
+      const text = await response.text();
+      assert.ok(response.ok && text.includes("database") && !text.includes(PASSWORD) && !text.includes(btoa(PASSWORD)), text);
+    }
+  }
 }
 
 async function asAdministrator(page, url) {
-  const shoot = (name) => page.screenshot({ path: `${SCREENSHOTS}/${name}.png` });
   const row = (name) => page.locator(".workload", { hasText: name });
   const tab = page.locator("#tab");
   await page.goto(url.href);
@@ -54,8 +87,10 @@ async function asAdministrator(page, url) {
   await page.locator(".tile", { hasText: "Store members" }).getByText("leader").waitFor();
   kubectl("--as=annika scale deployment storefront --replicas=5");
   await row("storefront").getByText("5/5").waitFor();
-  await page.locator(".problem", { hasText: "checkout" }).waitFor();
-  await shoot("overview");
+  await page.locator(".problem", { hasText: `deployment/checkout ${NAMESPACE}` }).waitFor();
+  await page.locator(".node .meter", { hasText: /CPU\d+% used · \d+% requested/ }).waitFor();
+  await row("cart").getByText("/ 400Mi").waitFor();
+  await shoot(page, "overview");
 
   await page.keyboard.press("/");
   await page.keyboard.type("checkout");
@@ -65,16 +100,26 @@ async function asAdministrator(page, url) {
   assert.match(await tab.textContent(), /payment-settings/);
   await page.fill("#search", "");
   await page.locator("#title").focus();
-  await shoot("why");
+  await shoot(page, "why");
 
   await row("cart").click();
   await page.keyboard.press("2");
   await tab.locator(".span").first().waitFor();
-  await shoot("trace");
+  await shoot(page, "trace");
   await row("storefront").click();
   await page.keyboard.press("4");
   await tab.getByText(MARKUP).waitFor();
-  await shoot("logs");
+  await page.keyboard.press("f");
+  await page.keyboard.type("ALERT(2");
+  await tab.getByText("1 of 2 lines").waitFor();
+  await tab.getByLabel("Pod and container").selectOption("all");
+  await page.reload();
+  await tab.getByText("5 of 10 lines").waitFor();
+  assert.deepEqual(await tab.locator("mark").allTextContents(), Array(5).fill("alert(2"));
+  await shoot(page, "logs");
+  await page.keyboard.press("6");
+  await tab.getByText("ScalingReplicaSet").first().waitFor();
+  await shoot(page, "events");
   await page.keyboard.press("3");
   await tab.locator(".entry", { hasText: "annika" }).getByText("spec.replicas").first().waitFor();
   assert.equal(await page.locator("main img, aside img, body script").count(), 0, "text stays text");
@@ -84,7 +129,7 @@ async function asAdministrator(page, url) {
   await page.keyboard.press("[");
   await row("storefront").getByText("4/4").waitFor();
   await tab.locator(".entry.later").first().waitFor();
-  await shoot("past");
+  await shoot(page, "past");
   await page.locator("#slider").press("Home");
   await row("storefront").waitFor({ state: "detached" });
   await page.keyboard.press("l");
@@ -93,10 +138,46 @@ async function asAdministrator(page, url) {
   assert.ok(await page.locator("#details").isHidden());
 }
 
+async function withEveryKind(page, url) {
+  const tab = page.locator("#tab");
+  await page.goto(url.href);
+  await page.getByRole("link", { name: "Resources" }).click();
+  await page.getByRole("button", { name: "Widget" }).click();
+  await page.locator("#rows tr", { hasText: "turquoise" }).click();
+  const read = kubectl("patch --local --type=merge -p {} -o json -f -", await tab.locator(".yaml").textContent());
+  assert.deepEqual(JSON.parse(read), JSON.parse(kubectl("get widget blue -o json")));
+  assert.equal(await page.locator("main img, aside img, body script").count(), 0, "text stays text");
+  await shoot(page, "resources");
+
+  const other = await page.context().newPage();
+  await other.goto(page.url());
+  await other.locator(".yaml", { hasText: "turquoise" }).waitFor();
+  await other.close();
+
+  await page.getByRole("button", { name: "Secret", exact: true }).click();
+  await page.getByRole("button", { name: "database" }).click();
+  await tab.getByText('password: "(hidden)"').waitFor();
+  await page.goBack();
+  await tab.getByText("turquoise").first().waitFor();
+}
+
+async function withTheMap(page, url) {
+  await page.goto(`${url.origin}/?view=map&namespace=${NAMESPACE}${url.hash}`);
+  const flow = (from, to) => page.locator("#flows tr", { hasText: new RegExp(`^deployment/${from}.*/${to}`) });
+  await flow("storefront", "cart").getByText("Allowed").first().waitFor();
+  await flow("mailer", "orders-db").getByText("Dropped by only-cart").first().waitFor();
+  await page.locator(".port.dropped").first().waitFor();
+  await shoot(page, "map");
+  await page.locator(".box", { hasText: "orders-db" }).first().click();
+  await page.locator("#title", { hasText: "orders-db" }).waitFor();
+}
+
 async function asTenant(page, url) {
   await page.goto(url.href);
   await page.locator(".workload", { hasText: "storefront" }).waitFor();
   assert.equal(await page.locator(".node").count(), 0);
+  await page.goto(`${url.origin}/?view=resources&kind=nodes&namespace=${NAMESPACE}`);
+  await page.getByText("nodes is forbidden").waitFor();
 }
 
 /** Copies of a real pod take the place of the watch: this is about the page alone. */
@@ -123,7 +204,7 @@ async function withManyPods(page, url) {
   const session = await page.context().newCDPSession(page);
   await session.send("Performance.enable", { timeDomain: "threadTicks" });
   await page.goto(url.href);
-  await page.getByText("of 5,000 ready").waitFor();
+  await page.getByText("of 5,000 healthy").waitFor();
   const { metrics } = await session.send("Performance.getMetrics");
   const { TaskDuration, Nodes } = Object.fromEntries(metrics.map(({ name, value }) => [name, value]));
   console.log(
@@ -133,9 +214,25 @@ async function withManyPods(page, url) {
 }
 
 kubectl("create rolebinding annika --clusterrole=edit --user=annika");
-workload("Deployment", "storefront", 4);
-workload("Deployment", "cart", 2);
-workload("StatefulSet", "orders-db", 1);
+const schema = { openAPIV3Schema: { type: "object", "x-kubernetes-preserve-unknown-fields": true } };
+const additionalPrinterColumns = [{ name: "Colour", type: "string", jsonPath: ".spec.colour" }];
+const versions = [{ name: "v1", served: true, storage: true, schema, additionalPrinterColumns }];
+const names = { kind: "Widget", plural: "widgets" };
+apply("apiextensions.k8s.io/v1", "CustomResourceDefinition", "widgets.example.com", {
+  spec: { group: "example.com", scope: "Namespaced", names, versions },
+});
+kubectl("wait --for=condition=Established crd/widgets.example.com");
+apply("example.com/v1", "Widget", "blue", { spec: { colour: "turquoise", ...AWKWARD } });
+apply("v1", "Secret", "database", { stringData: { password: PASSWORD } });
+const selector = (app) => ({ podSelector: { matchLabels: { app } } });
+apply("networking.k8s.io/v1", "NetworkPolicy", "only-cart", {
+  spec: { ...selector("orders-db"), ingress: [{ from: [selector("cart")] }] },
+});
+for (const app of ["cart", "orders-db"]) apply("v1", "Service", app, { spec: { selector: { app }, ports: [{ port: 8080 }] } });
+workload("StatefulSet", "orders-db", 1, calling());
+workload("Deployment", "cart", 2, calling("orders-db"));
+workload("Deployment", "storefront", 4, calling("cart"));
+workload("Deployment", "mailer", 1, calling("orders-db"));
 workload("Deployment", "checkout", 2, { envFrom: [{ configMapRef: { name: "payment-settings" } }] });
 kubectl(`create cronjob nightly-report --image=${IMAGE} --schedule=@yearly`);
 
@@ -143,23 +240,27 @@ const browser = await chromium.launch({ executablePath: CHROMIUM, args: FLAGS })
 try {
   const url = await serve();
   await onlyThePageGetsData(url);
+  await noValueOfASecretLeaves(url);
   for (const [story, address] of [
     [asAdministrator, url],
+    [withEveryKind, url],
+    [withTheMap, url],
     [asTenant, await serve("--as=annika", "-n", NAMESPACE)],
     [withManyPods, url],
   ]) {
-    const [page, complaints] = [await browser.newPage({ viewport: { width: 1440, height: 900 } }), []];
+    const context = await browser.newContext({ viewport: { width: 1440, height: 900 } });
+    const [page, complaints] = [await context.newPage(), []];
     page.setDefaultTimeout(120000);
     page.on("pageerror", (error) => complaints.push(error.stack));
     page.on("dialog", (dialog) => complaints.push(dialog.message()));
     page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && complaints.push(message.text()));
     page.on("request", (request) => request.url().startsWith(address.origin) || complaints.push(request.url()));
     await story(page, address).catch(async (error) => {
-      await page.screenshot({ path: `${SCREENSHOTS}/failure.png` });
+      await shoot(page, "failure");
       complaints.push(error.stack);
     });
     assert.deepEqual(complaints, []);
-    await page.close();
+    await context.close();
     console.log(`PASS ${story.name}`);
   }
 } finally {

@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(Default))]
 pub struct Resource {
     /// Empty for the core group.
     pub group: String,
@@ -18,6 +19,7 @@ pub struct Resource {
     pub resource: String,
     pub kind: String,
     pub is_namespaced: bool,
+    pub(crate) can_be_listed: bool,
     /// All that it may be called, in lower case.
     names: Vec<String>,
 }
@@ -85,6 +87,7 @@ fn listed(document: &Value) -> Vec<Resource> {
                     resource: text(&resource["resource"]),
                     kind: text(kind),
                     is_namespaced: resource["scope"] == "Namespaced",
+                    can_be_listed: items(resource, "verbs").any(|verb| verb == "list"),
                     names: names.map(|name| text(name).to_lowercase()).collect(),
                 });
             }

@@ -20,6 +20,7 @@ use credentials::Session;
 use kubeconfig::Context;
 
 pub use credentials::USER_AGENT;
+pub(crate) use discovery::Resource;
 pub use discovery::{Target, split_object};
 pub use options::{Options, variable};
 

@@ -1,4 +1,4 @@
-//! Which requests the page's server takes. Even with the token there is no way to a Secret, a proxy or a shell.
+//! Which requests the page's server passes on as they are. Even with the token there is no way to a Secret, a proxy or a shell.
 
 use hyper::HeaderMap;
 use hyper::header::{HOST, ORIGIN};
@@ -15,7 +15,10 @@ pub const SHOWN: [(&str, &str, bool); 7] = [
     ("/apis/batch/v1", "jobs", true),
     ("/apis/batch/v1", "cronjobs", true),
 ];
-const ROUTES: [&str; 4] = ["why", "trace", "history", "servers"];
+/// What it only lists.
+const LISTED: [(&str, &str); 3] = [("/api/v1", "events"), (METRICS, "nodes"), (METRICS, "pods")];
+const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
+const ROUTES: [&str; 5] = ["why", "trace", "history", "servers", "flows"];
 
 /// A site can point its own name at 127.0.0.1, but it cannot hide that name. The port is any, for `ssh -L`.
 pub fn is_from_the_page(headers: &HeaderMap) -> bool {
@@ -37,9 +40,13 @@ pub fn is_read(path: &str, query: &str) -> bool {
         },
         None => path,
     };
-    SHOWN.iter().any(|(root, resource, _)| {
+    SHOWN.iter().map(|(root, resource, _)| (*root, *resource)).chain(LISTED).any(|(root, resource)| {
         let segments: Vec<&str> = path.strip_prefix(root).unwrap_or_default().split('/').collect();
-        matches!(segments[..], ["", own] | ["", "namespaces", _, own] | ["", "namespaces", _, own @ "pods", _, "log"] if own == *resource)
+        match segments[..] {
+            ["", own] | ["", "namespaces", _, own] => own == resource,
+            ["", "namespaces", _, "pods", _, "log"] => root == "/api/v1",
+            _ => false,
+        }
     })
 }
 
@@ -52,7 +59,10 @@ mod tests {
         for path in [
             "/api/v1/pods",
             "/api/v1/namespaces/a/pods/b/log",
+            "/api/v1/namespaces/a/events",
+            "/apis/metrics.k8s.io/v1beta1/nodes",
             "/keelson/v1/why",
+            "/keelson/v1/flows",
             "/keelson/v1/at/7/apis/apps/v1/deployments",
         ] {
             assert!(is_read(path, "namespace=a"), "{path}");

@@ -5,6 +5,7 @@
 
 mod allowed;
 mod live;
+mod objects;
 
 use clap::Args;
 use hyper::body::Incoming;
@@ -17,20 +18,31 @@ use crate::loopback::{self, Listener, Response};
 use crate::output::{self, Format};
 use crate::remote::{self, Remote};
 use crate::{platform, say};
+use objects::Objects;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 21] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/api.js", SCRIPT, include_str!("page/api.js")),
     ("/details.js", SCRIPT, include_str!("page/details.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("/kinds.js", SCRIPT, include_str!("page/kinds.js")),
+    ("/layout.js", SCRIPT, include_str!("page/layout.js")),
+    ("/link.js", SCRIPT, include_str!("page/link.js")),
+    ("/logs.js", SCRIPT, include_str!("page/logs.js")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/map.js", SCRIPT, include_str!("page/map.js")),
     ("/model.js", SCRIPT, include_str!("page/model.js")),
     ("/overview.js", SCRIPT, include_str!("page/overview.js")),
+    ("/parts.js", SCRIPT, include_str!("page/parts.js")),
     ("/past.js", SCRIPT, include_str!("page/past.js")),
+    ("/polled.js", SCRIPT, include_str!("page/polled.js")),
+    ("/resources.js", SCRIPT, include_str!("page/resources.js")),
     ("/tabs.js", SCRIPT, include_str!("page/tabs.js")),
+    ("/usage.js", SCRIPT, include_str!("page/usage.js")),
+    ("/yaml.js", SCRIPT, include_str!("page/yaml.js")),
 ];
 /// With Trusted Types and no policy for them, the browser refuses to make HTML of any string.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -70,8 +82,9 @@ pub async fn ui(common: &remote::Options, options: &Options) -> Result<()> {
     }
     let _launcher = if options.no_browser { None } else { platform::open_browser(&url) };
     let context = json!({ "version": version["gitVersion"], "chosen": common.namespace, "fallback": remote.namespace });
+    let objects = Objects::new(&remote);
     let respond = async |request: Request<Incoming>| {
-        let mut response = respond(&listener, &remote, &context, request).await;
+        let mut response = respond(&listener, &remote, &objects, &context, request).await;
         for (name, value) in HEADERS {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
@@ -83,7 +96,13 @@ pub async fn ui(common: &remote::Options, options: &Options) -> Result<()> {
     }
 }
 
-async fn respond(listener: &Listener, remote: &Remote, context: &Value, request: Request<Incoming>) -> Response {
+async fn respond(
+    listener: &Listener,
+    remote: &Remote,
+    objects: &Objects<'_>,
+    context: &Value,
+    request: Request<Incoming>,
+) -> Response {
     let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
     if !allowed::is_from_the_page(request.headers()) {
         return loopback::failure(
@@ -103,6 +122,9 @@ async fn respond(listener: &Listener, remote: &Remote, context: &Value, request:
     let mut response = match path {
         "/context" => return loopback::whole(StatusCode::OK, "application/json", context.to_string()),
         "/live" => live::watch(remote, query.strip_prefix("namespace=").unwrap_or_default()).await,
+        "/kinds" => objects.kinds().await,
+        "/table" => objects.table(query).await,
+        "/object" => objects.object(query).await,
         _ if allowed::is_read(path, query) => loopback::passed_on(
             remote.send(Method::GET, &format!("{path}?{query}"), HeaderMap::new(), Vec::new()).await,
             &[],

@@ -12,18 +12,23 @@
  *   subresource: string, fields: Field[], forgotten: boolean}} Change
  * @typedef {{since: string | null, until: string | null, gaps: {from: string, to: string}[], changes: Change[], truncated: boolean}} History
  * @typedef {{servers: string[], members: {name: string, role: string, bytes: number, alarms: string[]}[]}} Servers
+ * @typedef {{from: Ref, to: Ref, service?: Ref, protocol: string, port: number, connections: number, dropped: boolean,
+ *   policies?: string[], secondsAgo: number}} Flow
+ * @typedef {{columns: string[], rows: {namespace: string, name: string, cells: unknown[]}[], hasMore: boolean}} Table
  */
 
-// The token leaves the address bar and the browser's history, and outlasts a reload of this tab only.
-if (location.hash.length > 1) {
-  sessionStorage.setItem("token", location.hash.slice(1));
-  history.replaceState(null, "", "/");
+/** Whether this is the address that `keelson ui` has printed. */
+export const isFirstVisit = location.hash.length > 1;
+// The token leaves the address bar and the browser's history. It stays with this port, so that a link opens in any tab.
+if (isFirstVisit) {
+  localStorage.setItem("token", location.hash.slice(1));
+  history.replaceState(null, "", `/${location.search}`);
 }
 addEventListener("hashchange", () => location.reload());
-const headers = { Authorization: `Bearer ${sessionStorage.getItem("token")}` };
+const headers = { Authorization: `Bearer ${localStorage.getItem("token")}` };
 
 /** @param {string} path @param {Record<string, string | undefined>} query @param {AbortSignal} [signal] */
-async function request(path, query, signal) {
+export async function request(path, query, signal) {
   const given = Object.entries(query).flatMap(([name, value]) => (value ? [[name, value]] : []));
   const response = await fetch(`${path}?${new URLSearchParams(given)}`, { headers, signal: signal ?? null });
   if (response.ok) return response;
@@ -50,36 +55,13 @@ export async function* lines(path, query, signal) {
   if (rest) yield [rest];
 }
 
+/** As the routes take a moment; nothing for the present. @param {number | null} moment */
+export function timestamp(moment) {
+  return moment === null ? undefined : new Date(moment).toISOString();
+}
+
 /** @param {unknown} error */
 export function reason(error) {
   if (error instanceof TypeError) return "keelson ui cannot be reached. Is it still running?";
   return error instanceof Error ? error.message : String(error);
-}
-
-/** The groups of the kinds that `why` names. @type {Record<string, string>} */
-const GROUPS = {
-  CronJob: "batch",
-  DaemonSet: "apps",
-  Deployment: "apps",
-  HorizontalPodAutoscaler: "autoscaling",
-  Ingress: "networking.k8s.io",
-  Job: "batch",
-  NetworkPolicy: "networking.k8s.io",
-  PodDisruptionBudget: "policy",
-  ReplicaSet: "apps",
-  StatefulSet: "apps",
-  StorageClass: "storage.k8s.io",
-};
-
-/** An object as the routes below /keelson/v1/ take it. @param {Ref} ref */
-export function named({ kind, namespace, name, group, resource }) {
-  const plural = `${kind.toLowerCase().replace(/s$/, "se").replace(/y$/, "ie")}s`;
-  return { group: group ?? GROUPS[kind] ?? "", resource: resource ?? plural, namespace, name };
-}
-
-/** @param {string} kind @param {string} namespace */
-export function collection(kind, namespace) {
-  const { group, resource } = named({ kind, name: "" });
-  const within = namespace && kind !== "Node" ? `/namespaces/${namespace}` : "";
-  return `${group ? `/apis/${group}/v1` : "/api/v1"}${within}/${resource}`;
 }

@@ -34,6 +34,14 @@ export function button(classes, action, ...children) {
   return element;
 }
 
+/** An element of a drawing. @param {keyof SVGElementTagNameMap} tag @param {Record<string, string | number>} attributes @param {Node[]} children */
+export function shape(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, String(value));
+  element.append(...children);
+  return element;
+}
+
 /** @param {string} id */
 export function byId(id) {
   const element = document.getElementById(id);
@@ -77,6 +85,11 @@ export function list(parent, items, build) {
   if (successor && !successor.contains(document.activeElement)) {
     (successor.querySelector("button") ?? successor).focus({ preventScroll: true });
   }
+}
+
+/** The same for one element, or for none without data. @template Data @param {Element} parent @param {Data | null | false} data @param {(data: Data) => HTMLElement} build */
+export function single(parent, data, build) {
+  list(parent, data ? [{ id: "", data }] : [], (item) => build(item.data));
 }
 
 /** A span of time in its largest unit. @param {number} milliseconds */

@@ -1,29 +1,39 @@
 // What the page keeps of each object, and how pods add up to workloads and nodes. No requests and no elements.
 
 /**
+ * @import {Cause, Ref} from "./api.js"
+ * @typedef {{group: string, resource: string, kind: string, isNamespaced: boolean}} Kind
+ * @typedef {{cpu: number, memory: number}} Amounts
  * @typedef {"bad" | "busy" | "good" | "idle"} Health
  * @typedef {{id: string, kind: string, namespace: string, name: string, created: number, owner: string, health: Health, status: string,
  *   ready: number, wanted: number, images: string[], containers: string[], node: string, restarts: number, cpu: number, memory: number,
- *   address: string}} Item
+ *   limits: Amounts, address: string, crashesUntil: number}} Item
  * @typedef {Item & {pods: Item[]}} Group
- * @typedef {{workloads: Group[], nodes: Group[], pods: Item[], namespaces: string[]}} Cluster
+ * @typedef {{workloads: Group[], nodes: Group[], pods: Item[], namespaces: string[], items: Map<string, Item>,
+ *   troubles: Map<string, string>}} Cluster
  */
 /** An object of the API. @typedef {Record<string, any>} Raw */
 
-export const KINDS = ["Node", "Pod", "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob"];
+/** Those of `/live`. @type {Kind[]} */
+export const WATCHED = Object.entries({
+  "": ["Node", "Pod"],
+  apps: ["Deployment", "StatefulSet", "DaemonSet"],
+  batch: ["Job", "CronJob"],
+}).flatMap(([group, kinds]) => kinds.map((kind) => ({ group, kind, resource: `${kind.toLowerCase()}s`, isNamespaced: kind !== "Node" })));
 /** The worst first. @type {Health[]} */
 export const HEALTHS = ["bad", "busy", "good", "idle"];
 const STARTING = ["ContainerCreating", "PodInitializing"];
 /** @type {Record<string, number>} */
-const UNITS = { m: 1e-3, k: 1e3, M: 1e6, G: 1e9, T: 1e12, Ki: 2 ** 10, Mi: 2 ** 20, Gi: 2 ** 30, Ti: 2 ** 40 };
+const UNITS = { n: 1e-9, u: 1e-6, m: 1e-3, k: 1e3, M: 1e6, G: 1e9, T: 1e12, Ki: 2 ** 10, Mi: 2 ** 20, Gi: 2 ** 30, Ti: 2 ** 40 };
 
-/** @param {{kind: string, namespace?: string | undefined, name: string}} object */
-export function idOf({ kind, namespace, name }) {
-  return `${kind}/${namespace ?? ""}/${name}`;
+/** A custom kind may have the name of a watched one, and its objects then get other IDs. @param {Ref} ref */
+export function idOf({ kind, namespace, name, group }) {
+  const isOther = group && WATCHED.some((it) => it.kind === kind && it.group !== group);
+  return `${kind}${isOther ? `.${group}` : ""}/${namespace ?? ""}/${name}`;
 }
 
 /** @param {string | undefined} text */
-function quantity(text = "0") {
+export function quantity(text = "0") {
   return Number.parseFloat(text) * (UNITS[text.match(/[A-Za-z]+$/)?.[0] ?? ""] ?? 1);
 }
 
@@ -46,6 +56,45 @@ function podState(pod, statuses) {
   return ["busy", pod.status?.phase === "Running" ? "Not ready" : pod.spec.nodeName ? "Starting" : "Pending"];
 }
 
+/**
+ * Until when a pod counts as crashing, even while it is ready. The rule is that of `keelson why`, whose report comes seconds later
+ * and has no past: a container has recovered when it has run for twice its last life and a minute, or for ten minutes.
+ * @param {Raw} pod
+ */
+function crashesUntil({ spec, status }) {
+  const restartsAlways = (/** @type {string} */ name) =>
+    (spec.initContainers?.find((/** @type {Raw} */ it) => it.name === name) ?? spec).restartPolicy === "Always";
+  const ends = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])].map(({ name, state, lastState }) => {
+    const last = state?.terminated ?? lastState?.terminated;
+    if (!last || last.reason?.includes("Unknown") || (!last.exitCode && !restartsAlways(name))) return 0;
+    if (!state?.running) return Infinity;
+    const life = Date.parse(last.finishedAt) - Date.parse(last.startedAt) || 0;
+    return Date.parse(state.running.startedAt) + Math.min(2 * life + 60000, 600000) || 0;
+  });
+  return Math.max(0, ...ends);
+}
+
+/** What the scheduler counts for a pod. @param {Raw} spec @param {string} name */
+function requested(spec, name) {
+  const of = (/** @type {Raw} */ it) => quantity(it.resources?.requests?.[name]);
+  let [running, peak] = [0, 0];
+  for (const container of spec.initContainers ?? []) {
+    peak = Math.max(peak, running + of(container));
+    if (container.restartPolicy === "Always") running += of(container);
+  }
+  for (const container of spec.containers) running += of(container);
+  return (of(spec) || Math.max(running, peak)) + quantity(spec.overhead?.[name]);
+}
+
+/** Zero if one of the pod's containers has no limit. @param {Raw} spec @param {string} name */
+function limit(spec, name) {
+  const of = (/** @type {Raw} */ it) => quantity(it.resources?.limits?.[name]);
+  const limits = [...spec.containers, ...(spec.initContainers ?? []).filter((/** @type {Raw} */ it) => it.restartPolicy === "Always")].map(
+    of,
+  );
+  return of(spec) || (limits.includes(0) ? 0 : limits.reduce((sum, it) => sum + it, 0));
+}
+
 /** @param {string} kind @param {Raw} object @returns {Partial<Item>} */
 function particulars(kind, object) {
   const { spec = {}, status = {} } = object;
@@ -54,12 +103,24 @@ function particulars(kind, object) {
     const statuses = [...(status.initContainerStatuses ?? []), ...(status.containerStatuses ?? [])];
     const [health, state] = podState(object, statuses);
     const holdsRoom = status.phase !== "Succeeded" && status.phase !== "Failed";
-    /** @type {Raw[]} */
-    const containers = holdsRoom ? spec.containers : [];
-    const requested = (/** @type {string} */ name) => containers.reduce((sum, it) => sum + quantity(it.resources?.requests?.[name]), 0);
     const restarts = statuses.reduce((sum, it) => sum + it.restartCount, 0);
-    const room = { cpu: requested("cpu"), memory: requested("memory"), node: spec.nodeName ?? "", address: status.podIP ?? "" };
-    return { health, status: state, ready: Number(health === "good"), wanted: Number(holdsRoom), restarts, ...room };
+    const common = {
+      health,
+      status: state,
+      ready: Number(health === "good"),
+      restarts,
+      node: spec.nodeName ?? "",
+      address: status.podIP ?? "",
+    };
+    if (!holdsRoom) return common;
+    return {
+      ...common,
+      wanted: 1,
+      cpu: requested(spec, "cpu"),
+      memory: requested(spec, "memory"),
+      limits: { cpu: limit(spec, "cpu"), memory: limit(spec, "memory") },
+      crashesUntil: health === "idle" ? 0 : crashesUntil(object),
+    };
   }
   if (kind === "Node") {
     const pressure = ["MemoryPressure", "DiskPressure", "PIDPressure"].find((it) => condition(object, it).status === "True");
@@ -110,6 +171,8 @@ export function itemOf(kind, object) {
     images: containers.map((it) => it.image ?? ""),
     containers: containers.map((it) => it.name),
     ...{ health: "idle", status: "", ready: 0, wanted: 0, node: "", restarts: 0, cpu: 0, memory: 0, address: "" },
+    limits: { cpu: 0, memory: 0 },
+    crashesUntil: 0,
     ...particulars(kind, object),
   };
 }
@@ -120,8 +183,23 @@ function worstFirst(left, right) {
   return HEALTHS.indexOf(left.health) - HEALTHS.indexOf(right.health) || (first < second ? -1 : Number(first > second));
 }
 
-/** @param {Map<string, Item>} items @returns {Cluster} */
-export function clusterOf(items) {
+/** The reason for each object that has one of the causes, by its ID. @param {Cause[]} causes */
+function troublesOf(causes) {
+  const troubles = new Map();
+  for (const { reason, object, affected, chain } of causes.toReversed()) {
+    const having = [...affected, ...chain.map((step) => step.object)];
+    for (const ref of having.length ? having : [object]) troubles.set(idOf(ref), reason);
+  }
+  return troubles;
+}
+
+/** What `why` has a cause for is never healthy. @param {Map<string, Item>} watched @param {Cause[]} causes @param {number} now @returns {Cluster} */
+export function clusterOf(watched, causes, now) {
+  const [items, troubles] = [new Map(watched), troublesOf(causes)];
+  for (const item of watched.values()) {
+    const trouble = troubles.get(item.id) ?? (item.crashesUntil > now && "Crashed");
+    if (trouble && item.health !== "bad") items.set(item.id, { ...item, health: "bad", status: trouble });
+  }
   /** @type {Map<string, Group>} */
   const groups = new Map();
   const rootOf = (/** @type {Item} */ item) => {
@@ -136,15 +214,25 @@ export function clusterOf(items) {
     workload?.pods.push(pod);
     groups.get(idOf({ kind: "Node", name: pod.node }))?.pods.push(pod);
     if (workload && workload.kind !== "Pod") workload.restarts += pod.restarts;
-    if (workload?.health === "busy" && pod.health === "bad") Object.assign(workload, { health: "bad", status: pod.status });
+    // A pod that has failed for good, and has been replaced, does not trouble its workload.
+    const isAffected = workload?.health === "busy" || (workload?.health === "good" && pod.wanted > 0);
+    if (workload && isAffected && pod.health === "bad") Object.assign(workload, { health: "bad", status: pod.status });
   }
   // A CronJob is as well as its newest Job.
   for (const job of all.filter((item) => item.kind === "Job").sort((left, right) => left.created - right.created)) {
     const [cronJob, own] = [groups.get(job.owner), items.get(job.owner)];
-    if (cronJob && own) Object.assign(cronJob, { health: job.health, status: job.health === "idle" ? own.status : job.status });
+    if (cronJob && own && own.health !== "bad")
+      Object.assign(cronJob, { health: job.health, status: job.health === "idle" ? own.status : job.status });
   }
   const sorted = [...groups.values()].sort(worstFirst);
   const workloads = sorted.filter((group) => group.kind !== "Node");
   const namespaces = [...new Set(workloads.map((workload) => workload.namespace))];
-  return { workloads, nodes: sorted.filter((group) => group.kind === "Node"), pods, namespaces };
+  return { workloads, nodes: sorted.filter((group) => group.kind === "Node"), pods, namespaces, items, troubles };
+}
+
+/** A watched object with its pods. @param {Cluster} cluster @param {string} id @returns {Group | undefined} */
+export function groupOf({ workloads, nodes, pods, items }, id) {
+  const item = items.get(id);
+  if (!item) return undefined;
+  return [...workloads, ...nodes].find((it) => it.id === id) ?? { ...item, pods: pods.filter((pod) => pod.id === id || pod.owner === id) };
 }

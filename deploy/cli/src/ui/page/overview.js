@@ -1,24 +1,20 @@
 // The main column: summary, problems, nodes, workloads and recent changes. Long lists are drawn a page at a time, the worst first.
 
+import { reason } from "./api.js";
 import { button, byId, clock, counted, list, make, roughly } from "./dom.js";
+import { link } from "./link.js";
 import { HEALTHS, idOf } from "./model.js";
+import { matching, nameIn, notes, nothing, Pages, status, title } from "./parts.js";
+import { amount, meter, nodeMeters, RESOURCES, requestOf, used } from "./usage.js";
 
 /**
- * @import {Change, Ref, Servers, Why} from "./api.js"
- * @import {Cluster, Group, Health, Item} from "./model.js"
- * @typedef {(ref: Ref, tab?: string) => void} Open
- * @typedef {{cluster: Cluster, now: number, filter: string, selected: string, why: Why | null, servers: Servers | null, changes: Change[],
- *   open: Open, redraw: () => void}} View
+ * @import {Change, Servers, Why} from "./api.js"
+ * @import {Group, Health, Item} from "./model.js"
+ * @typedef {import("./parts.js").View & {why: Why | null, whyError: Error | null, servers: Servers | null, changes: Change[]}} View
  */
 
-const PAGE = { nodes: 12, workloads: 60 };
-const shown = { ...PAGE };
+const PAGES = { problems: new Pages("more-problems", 10), nodes: new Pages("more-nodes", 12), workloads: new Pages("more-workloads", 60) };
 const DOTS = { node: 110, workload: 12 };
-
-/** @param {Health} health @param {string} text */
-export function status(health, text) {
-  return make("span", `status ${health}`, text);
-}
 
 /** One square for each pod, or a bar of their shares where they are too many. @param {Health[]} healths @param {number} most */
 function dots(healths, most) {
@@ -42,7 +38,7 @@ function summary({ cluster, servers }) {
     const active = healths.filter((health) => health !== "idle");
     return { id, word, good: active.filter((health) => health === "good").length, all: active.length, healths, lines: [""] };
   };
-  const tiles = [tile("Workloads", "healthy", cluster.workloads), tile("Pods", "ready", cluster.pods)];
+  const tiles = [tile("Workloads", "healthy", cluster.workloads), tile("Pods", "healthy", cluster.pods)];
   if (cluster.nodes.length) tiles.push(tile("Nodes", "ready", cluster.nodes));
   if (servers) {
     /** @type {Health[]} */
@@ -76,57 +72,43 @@ function summary({ cluster, servers }) {
 }
 
 /** @param {View} view */
-function problems({ why, open }) {
-  const causes = (why?.causes ?? []).slice(0, 20).map((cause, index) => ({ id: String(index), ...cause }));
-  byId("problems-section").hidden = causes.length === 0;
-  list(byId("problems"), causes, ({ object, affected, reason, message }) => {
-    const subject = affected[0] ?? object;
-    const others = affected.length > 1 ? ` and ${affected.length - 1} more` : "";
-    const who = make("span", "name", `${subject.kind.toLowerCase()}/${subject.name}${others}`);
-    const row = button("row problem", () => open(subject, "Why"), make("span", "badge bad", reason), who, make("span", "message", message));
-    return make("li", "", row);
+function problems({ why, whyError, open, redraw }) {
+  const all = (why?.causes ?? []).map(({ reason, message, object, affected }, index) => {
+    return { id: String(index), reason, message, subjects: affected.length ? affected : [object] };
   });
+  const causes = matching(all, link.filter, (it) => `${it.reason} ${it.message} ${it.subjects.map(idOf).join(" ")}`);
+  const failure = whyError && whyError.cause !== 403 && `The causes are unknown: ${reason(whyError)}`;
+  byId("problems-section").hidden = causes.length === 0 && !why?.notes.length && !failure;
+  list(
+    byId("problems"),
+    PAGES.problems.first(causes, all.length ? nothing(link.filter) : failure || "No cause was found.", redraw),
+    (cause) => {
+      const { subjects, reason, message } = cause;
+      const who = subjects.slice(0, 3).map((it) => nameIn(title(it), it.namespace));
+      const rest = subjects.length > who.length && make("span", "faint", `and ${subjects.length - who.length} more`);
+      const heading = make("span", "who", make("span", "badge bad", reason), ...who, rest);
+      return make(
+        "li",
+        "",
+        button("row problem", () => subjects[0] && open(subjects[0], "why"), heading, make("span", "message", message)),
+      );
+    },
+  );
+  notes("unseen", why?.notes ?? []);
 }
 
 /** @param {"nodes" | "workloads"} name @param {Group[]} groups @param {View} view */
-function page(name, groups, { filter, redraw }) {
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
-  const has = (/** @type {Item} */ it, /** @type {string} */ word) => `${it.id} ${it.status}`.toLowerCase().includes(word);
-  const found = groups.filter((group) => words.every((word) => has(group, word) || group.pods.some((pod) => has(pod, word))));
-  const rest = found.length - shown[name];
-  const note = found.length === 0 ? (filter ? "Nothing matches the filter." : "There are none.") : "";
-  list(byId(`more-${name}`), rest > 0 || note ? [{ id: "more", rest, note }] : [], () => {
-    const more = () => {
-      shown[name] += PAGE[name] * 4;
-      redraw();
-    };
-    return note ? make("p", "faint", note) : button("more", more, `Show more (${rest.toLocaleString()})`);
-  });
-  return found.slice(0, shown[name]);
-}
-
-/** @param {string} label @param {number} percent */
-function meter(label, percent) {
-  const bar = make("i", percent > 90 ? "busy" : "");
-  bar.style.width = `${Math.min(100, percent)}%`;
-  const element = make("span", "meter", label, make("span", "", bar), `${percent}%`);
-  element.title = `${label} that its pods request`;
-  return element;
+function page(name, groups, { redraw }) {
+  const found = matching(groups, link.filter, (group) => [group, ...group.pods].map((it) => `${it.id} ${it.status}`).join(" "));
+  return PAGES[name].first(found, nothing(link.filter), redraw);
 }
 
 /** @param {View} view */
 function nodes(view) {
   byId("nodes-section").hidden = view.cluster.nodes.length === 0;
+  byId("nodes-scope").hidden = !link.namespace;
   const cards = page("nodes", view.cluster.nodes, view).map(({ pods, ...node }) => {
-    const percent = (/** @type {"cpu" | "memory"} */ name) =>
-      Math.round((100 * pods.reduce((sum, pod) => sum + pod[name], 0)) / node[name]) || 0;
-    return {
-      ...node,
-      healths: pods.map((pod) => pod.health),
-      cpu: percent("cpu"),
-      memory: percent("memory"),
-      isSelected: node.id === view.selected,
-    };
+    return { ...node, healths: pods.map((pod) => pod.health), meters: nodeMeters(node, pods), isSelected: node.id === view.selected };
   });
   list(byId("nodes"), cards, (node) =>
     button(
@@ -135,8 +117,7 @@ function nodes(view) {
       make("span", "between", make("span", "name", node.name), status(node.health, node.status)),
       make("span", "between faint", make("span", "", node.address), counted(node.healths.length, "pod")),
       dots(node.healths, DOTS.node),
-      meter("CPU", node.cpu),
-      meter("Memory", node.memory),
+      ...node.meters.map(meter),
     ),
   );
 }
@@ -145,17 +126,23 @@ function nodes(view) {
 function workloads(view) {
   const rows = page("workloads", view.cluster.workloads, view).map(({ pods, ...workload }) => {
     const age = roughly(view.now - workload.created);
-    return { ...workload, age, healths: pods.map((pod) => pod.health), isSelected: workload.id === view.selected };
+    const usage = RESOURCES.map(([name]) => {
+      const [use, requested] = [used(pods, name), requestOf(pods, name)];
+      return use === null ? [] : [amount(name, use), requested > 0 ? ` / ${amount(name, requested)}` : ""];
+    });
+    return { ...workload, age, usage, healths: pods.map((pod) => pod.health), isSelected: workload.id === view.selected };
   });
+  byId("usage-legend").hidden = !rows.some((row) => row.usage.flat().length);
   list(byId("workloads"), rows, (it) => {
     const row = button(
       `row workload${it.isSelected ? " selected" : ""}`,
       () => view.open(it),
-      make("span", "name", it.name, make("span", "faint", ` ${it.namespace}`)),
+      nameIn(it.name, it.namespace),
       make("span", "faint kind", it.kind),
       status(it.health, it.status),
       make("span", "number", it.wanted > 0 && `${it.ready}/${it.wanted}`),
       dots(it.healths, DOTS.workload),
+      ...it.usage.map(([use, requested]) => make("span", "number usage", use, make("span", "faint", requested))),
       make("span", "faint code image", it.images[0]?.split("/").pop()),
       make("span", "faint number age", it.age),
     );
@@ -172,9 +159,9 @@ function changes({ changes, now, open }) {
     const paths = change.action === "updated" ? change.fields.map((field) => field.path).join(", ") : "";
     const row = button(
       "row change",
-      () => open(change, "History"),
+      () => open(change, "history"),
       make("span", "faint number", clock(change.time)),
-      make("span", "name", `${change.kind.toLowerCase() || change.resource}/${change.name}`, make("span", "faint", ` ${change.namespace}`)),
+      nameIn(title(change), change.namespace),
       make("span", "", `${change.action} by ${change.user}`),
       make("span", "faint code", paths),
     );

@@ -18,8 +18,8 @@ let gaps = [];
 let range = { begin: 0, end: 0 };
 let asked = { namespace: "", until: "" };
 
-/** Gets the changes since the last call. @param {string} namespace @param {boolean} isLive */
-export async function refresh(namespace, isLive) {
+/** Gets the changes since the last call. @param {string} namespace @param {number | null} moment */
+export async function refresh(namespace, moment) {
   const since = asked.namespace === namespace ? asked.until : "";
   /** @type {History} */
   const history = await get("/keelson/v1/history", { namespace, since: since && new Date(Date.parse(since) - 15000).toISOString() });
@@ -28,7 +28,10 @@ export async function refresh(namespace, isLive) {
   changes = [...earlier, ...history.changes].slice(-KEPT_CHANGES);
   gaps = [...(since ? gaps.filter((gap) => !history.gaps.some((it) => it.to === gap.to)) : []), ...history.gaps];
   asked = { namespace, until: history.until };
-  if (isLive || range.end === 0) range = { begin: Date.parse(history.since) + 1, end: Date.parse(history.until) };
+  const isFirst = range.end === 0;
+  if (moment === null || isFirst) range = { begin: Date.parse(history.since) + 1, end: Date.parse(history.until) };
+  // A link may name a moment, whose place is known only now.
+  if (moment !== null && isFirst) show(moment);
   byId("past").hidden = false;
   const labels = LABELS.filter((ago) => position(range.end - ago) > 0.03 && position(range.end - ago) < 0.96);
   fill(

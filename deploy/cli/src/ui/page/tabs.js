@@ -1,19 +1,25 @@
-// What the tabs of an object show: why, trace, history and logs.
+// What the tabs of an object show: why, trace, history, pods, events and YAML.
 
-import { collection, get, lines, named, reason } from "./api.js";
+import { get, request, timestamp } from "./api.js";
 import { button, clock, counted, fill, make, placed } from "./dom.js";
-import { status } from "./overview.js";
+import { collection, named } from "./kinds.js";
+import { status, title } from "./parts.js";
+import { amount, RESOURCES, used } from "./usage.js";
+import { linesOf, parse } from "./yaml.js";
 
 /**
  * @import {Change, Field, History, Ref, Span, Why} from "./api.js"
- * @import {Item} from "./model.js"
- * @typedef {{ref: Ref, pods: Item[], moment: number | null, signal: AbortSignal, open: import("./overview.js").Open,
+ * @import {Item, Raw} from "./model.js"
+ * @typedef {{ref: Ref, pods: Item[], moment: number | null, signal: AbortSignal, open: import("./parts.js").Open,
  *   travel: (time: number) => void}} Subject
  */
 
 const MOST_SPANS = 300;
 const MOST_FIELDS = 14;
-const MOST_LOG_LINES = 2000;
+const MOST_PODS = 200;
+const MOST_EVENTS = 200;
+const PODS_WITH_EVENTS = 5;
+const MOST_COLOURED_LINES = 5000;
 
 /** @param {Subject} subject */
 export async function why({ ref, signal, open }) {
@@ -24,7 +30,7 @@ export async function why({ ref, signal, open }) {
       make(
         "li",
         "",
-        button("link", () => open(object), `${object.kind.toLowerCase()}/${object.name}`),
+        button("link", () => open(object), title(object)),
         make("span", "faint", ` ${state}`),
       ),
     );
@@ -177,35 +183,68 @@ export async function history(subject) {
 }
 
 /** @param {Subject} subject */
-export async function logs({ pods, signal }) {
-  if (pods.length === 0) return make("p", "faint", "It has no pods.");
-  const choices = pods.slice(0, 100).flatMap((pod) => pod.containers.map((container) => ({ pod, container })));
-  const select = make("select", "", ...choices.map(({ pod, container }) => make("option", "", `${pod.name} · ${container}`)));
-  const [previous, text] = [make("input"), make("pre", "log")];
-  [select.ariaLabel, previous.type, text.tabIndex] = ["Pod and container", "checkbox", 0];
-  let following = new AbortController();
-  const follow = async () => {
-    following.abort();
-    following = new AbortController();
-    const [choice, stop] = [choices[select.selectedIndex], AbortSignal.any([signal, following.signal])];
-    if (!choice) return;
-    const query = { container: choice.container, tailLines: "500", follow: String(!previous.checked), previous: String(previous.checked) };
-    fill(text);
-    try {
-      for await (const batch of lines(`${collection("Pod", choice.pod.namespace)}/${choice.pod.name}/log`, query, stop)) {
-        const isAtEnd = text.scrollHeight - text.scrollTop - text.clientHeight < 40;
-        // biome-ignore lint/suspicious/noControlCharactersInRegex: these are a terminal's colours
-        const plain = (/** @type {string} */ line) => line.slice(0, 10000).replace(/\u001b\[[0-9;]*m/g, "");
-        text.append(...batch.slice(-MOST_LOG_LINES).map((line) => make("span", "", `${plain(line)}\n`)));
-        while (text.childElementCount > MOST_LOG_LINES) text.firstChild?.remove();
-        if (isAtEnd) text.scrollTop = text.scrollHeight;
-      }
-      text.append(make("span", "faint", "The log ends here."));
-    } catch (error) {
-      if (!stop.aborted) text.append(make("span", "faint", reason(error)));
-    }
+export async function pods({ pods, open }) {
+  const rows = pods.slice(0, MOST_PODS).map((pod) => {
+    const usage = RESOURCES.map(([name]) => {
+      const use = used([pod], name);
+      return use !== null && amount(name, use);
+    });
+    const notes = [pod.node, pod.restarts > 0 && counted(pod.restarts, "restart")];
+    const faint = [notes, usage].map((words) => make("span", "faint", words.filter(Boolean).join(" · ")));
+    return make(
+      "li",
+      "",
+      button("row pod", () => open(pod, "why"), make("span", "name", pod.name), status(pod.health, pod.status), ...faint),
+    );
+  });
+  const rest = pods.length > MOST_PODS ? `And ${pods.length - MOST_PODS} more.` : pods.length === 0 && "It has no pods.";
+  return make("div", "", make("ul", "", ...rows), make("p", "faint", rest));
+}
+
+/** The newest first, with those of the pods that are worst off. @param {Subject} subject */
+export async function events({ ref, pods, signal }) {
+  const others = ref.kind === "Pod" || ref.kind === "Node" ? [] : pods;
+  const of = async (/** @type {Ref} */ { kind, namespace, name }) => {
+    const fieldSelector = `involvedObject.kind=${kind},involvedObject.name=${name.replace(/[\\,=]/g, "\\$&")}`;
+    /** @type {{items: Raw[]}} */
+    const { items } = await get(collection("/api/v1", namespace, "events"), { fieldSelector, limit: "500" }, signal);
+    return items;
   };
-  for (const control of [select, previous]) control.addEventListener("change", follow);
-  follow();
-  return make("div", "logs", make("p", "controls", select, make("label", "", previous, "Previous run")), text);
+  const all = (await Promise.all([ref, ...others.slice(0, PODS_WITH_EVENTS)].map(of))).flat();
+  const last = (/** @type {Raw} */ it) =>
+    Date.parse(it.series?.lastObservedTime ?? it.lastTimestamp ?? it.eventTime ?? it.metadata.creationTimestamp);
+  all.sort((left, right) => last(right) - last(left) || right.metadata.resourceVersion - left.metadata.resourceVersion);
+  const entries = all.slice(0, MOST_EVENTS).map((event) => {
+    const count = event.series?.count ?? event.count;
+    const notes = [
+      others.length > 0 && title(event.involvedObject),
+      event.source?.component ?? event.reportingComponent,
+      count > 1 && `${count} times`,
+    ];
+    return make(
+      "li",
+      `entry${event.type === "Warning" ? " warning" : ""}`,
+      make("p", "between", make("strong", "", event.reason), make("span", "faint", clock(last(event)))),
+      make("p", "", event.message),
+      make("p", "faint", notes.filter(Boolean).join(" · ")),
+    );
+  });
+  const notes = [
+    all.length === 0 && "It has no recent events.",
+    all.length > MOST_EVENTS && `${counted(all.length - MOST_EVENTS, "earlier event")} left out.`,
+    others.length > PODS_WITH_EVENTS && `This includes the events of ${PODS_WITH_EVENTS} of its ${counted(others.length, "pod")}.`,
+  ];
+  return make("div", "", make("ol", "entries", ...entries), make("p", "faint", notes.filter(Boolean).join(" ")));
+}
+
+/** @param {Subject} subject */
+export async function yaml({ ref, moment, signal }) {
+  const response = await request("/object", { ...named(ref), at: timestamp(moment) }, signal);
+  const lines = [...linesOf(Object(parse(await response.text())))];
+  const plain = (/** @type {string[][]} */ lines) => lines.map((line) => `${line.join("")}\n`).join("");
+  const coloured = lines.slice(0, MOST_COLOURED_LINES).flatMap(([start, key, value]) => [start, key && make("b", "", key), `${value}\n`]);
+  const copy = button("link", () => navigator.clipboard.writeText(plain(lines)).then(() => fill(copy, "Copied")), "Copy");
+  const note = ref.kind === "Secret" ? "The page never gets the values of a Secret." : "Without managed fields.";
+  const text = make("pre", "yaml", ...coloured, plain(lines.slice(MOST_COLOURED_LINES)));
+  return make("div", "filling", make("p", "controls between", make("span", "", note), copy), text);
 }

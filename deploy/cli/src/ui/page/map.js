@@ -1,0 +1,153 @@
+// Who talks to whom, and which connections a NetworkPolicy drops: as a drawing, and as a table below it.
+
+import { get, reason } from "./api.js";
+import { button, byId, counted, list, make, roughly, shape, single } from "./dom.js";
+import { BOX, layout } from "./layout.js";
+import { link } from "./link.js";
+import { idOf } from "./model.js";
+import { matching, nameIn, notes, Pages, status, title } from "./parts.js";
+import { Polled } from "./polled.js";
+
+/**
+ * @import {Flow, Ref} from "./api.js"
+ * @import {Point} from "./layout.js"
+ * @import {Health} from "./model.js"
+ * @import {Open, View} from "./parts.js"
+ * @typedef {{id: string, from: string, to: string, dropped: boolean, ports: string[]}} Edge
+ * @typedef {{id: string, ref: Ref, health: Health | ""}} Box
+ */
+
+/** Each request goes on to every node. */
+const ASK_EVERY = 10000;
+const MOST = { boxes: 40, edges: 80, addresses: 6 };
+/** A drawing shrinks to fit, but only so far that it can be read. */
+const LEAST_ZOOM = 0.7;
+
+const pages = new Pages("more-flows", 50);
+/** @type {Polled<{flows: Flow[], notes: string[]}>} */
+const observed = new Polled();
+
+/** @param {Flow} flow */
+function port({ protocol, port }) {
+  return protocol === "TCP" ? String(port) : `${port}/${protocol}`;
+}
+
+/** One edge for what passes between two boxes, and one for what is dropped. What does not fit is left out, from the end. @param {Flow[]} flows */
+function graph(flows) {
+  const addresses = new Set(flows.flatMap(({ from, to }) => [from, to].filter((it) => it.kind === "Address").map((it) => it.name)));
+  const merged = (/** @type {Ref} */ ref, /** @type {string} */ name) =>
+    ref.kind === "Address" && addresses.size > MOST.addresses ? { kind: ref.kind, name } : ref;
+  const [refs, edges] = [/** @type {Map<string, Ref>} */ (new Map()), /** @type {Map<string, Edge>} */ (new Map())];
+  let omitted = 0;
+  for (const flow of flows) {
+    const [caller, callee] = [merged(flow.from, "Other clients"), merged(flow.to, "Other servers")];
+    const [from, to] = [idOf(caller), idOf(callee)];
+    const id = `${from} ${to} ${flow.dropped}`;
+    if (!edges.has(id) && (edges.size >= MOST.edges || new Set([...refs.keys(), from, to]).size > MOST.boxes)) {
+      omitted++;
+      continue;
+    }
+    refs.set(from, caller).set(to, callee);
+    const ports = [...new Set([...(edges.get(id)?.ports ?? []), port(flow)])].sort();
+    edges.set(id, { id, from, to, dropped: flow.dropped, ports });
+  }
+  // In an order that does not depend on counts, or the boxes would jump.
+  const byName = (/** @type {{id: string}} */ left, /** @type {{id: string}} */ right) => left.id.localeCompare(right.id);
+  return { boxes: [...refs].map(([id, ref]) => ({ id, ref })).sort(byName), edges: [...edges.values()].sort(byName), omitted };
+}
+
+/** A curve that is level at each point, and its arrowhead. @param {Point[]} points */
+function arrow(points) {
+  const [before, tip] = /** @type {[Point, Point]} */ (points.slice(-2));
+  const base = tip.x - 7 * Math.sign(tip.x - before.x);
+  const curve = points.with(-1, { x: base, y: tip.y }).map(({ x, y }, index, all) => {
+    const last = all[index - 1];
+    return last ? `C${(last.x + x) / 2} ${last.y} ${(last.x + x) / 2} ${y} ${x} ${y}` : `M${x} ${y}`;
+  });
+  return [
+    shape("path", { d: curve.join("") }),
+    shape("polygon", { points: `${tip.x},${tip.y} ${base},${tip.y - 4} ${base},${tip.y + 4}` }),
+  ];
+}
+
+/** @param {HTMLElement} element @param {Point} centre */
+function at(element, { x, y }) {
+  Object.assign(element.style, { left: `${x}px`, top: `${y}px` });
+  return element;
+}
+
+/** @param {{boxes: Box[], edges: Edge[], selected: string, room: number}} graph @param {Open} open */
+function drawing({ boxes, edges, selected, room }, open) {
+  const placed = layout(edges);
+  const routes = placed.routes.map(({ edge, points, label }) => {
+    const ports = edge.ports.length > 2 ? `${edge.ports[0]} +${edge.ports.length - 1}` : edge.ports.join(", ");
+    const classes = edge.dropped ? "dropped" : "";
+    const text = at(make("span", `port ${classes}`, `:${ports}`), label);
+    return { edge, line: shape("g", { class: classes }, ...arrow(points)), text };
+  });
+  const highlight = (/** @type {string} */ id) => {
+    for (const { edge, line, text } of routes) {
+      for (const element of [line, text]) element.classList.toggle("aside", placed.boxes.has(id) && edge.from !== id && edge.to !== id);
+    }
+  };
+  highlight(selected);
+  const cards = boxes.map(({ id, ref, health }) => {
+    const name = make("span", `name${health && ` status ${health}`}`, ref.name);
+    const content = [name, make("span", "faint", ref.namespace ? `${ref.namespace} · ${ref.kind}` : ref.kind)];
+    const classes = `card box${id === selected ? " selected" : ""}`;
+    const card = ref.kind === "Address" ? make("div", `${classes} outside`, ...content) : button(classes, () => open(ref), ...content);
+    Object.assign(card.style, { width: `${BOX.width}px`, height: `${BOX.height}px` });
+    card.title = id;
+    card.addEventListener("pointerenter", () => highlight(id));
+    card.addEventListener("pointerleave", () => highlight(selected));
+    return at(card, placed.boxes.get(id) ?? { x: 0, y: 0 });
+  });
+  const lines = shape("svg", { width: placed.width, height: placed.height, "aria-hidden": "true" }, ...routes.map((it) => it.line));
+  const whole = make("div", "drawing", lines, ...routes.map((it) => it.text), ...cards);
+  whole.style.zoom = String(Math.max(LEAST_ZOOM, Math.min(1, room / placed.width)));
+  return whole;
+}
+
+/** @param {Flow} flow @param {Open} open */
+function row(flow, open) {
+  const end = (/** @type {Ref} */ ref) =>
+    ref.kind === "Address" ? nameIn(ref.name, "") : button("", () => open(ref), nameIn(title(ref), ref.namespace));
+  const { service, policies = [] } = flow;
+  const verdict = flow.dropped ? status("bad", `Dropped${policies.length ? ` by ${policies.join(", ")}` : ""}`) : status("good", "Allowed");
+  const cells = [end(flow.from), end(flow.to), service && button("link", () => open(service), service.name), port(flow), verdict];
+  const figures = [flow.connections.toLocaleString(), `${roughly(flow.secondsAgo * 1000)} ago`];
+  return make("tr", "", ...cells.map((cell) => make("td", "", cell)), ...figures.map((it) => make("td", "faint number", it)));
+}
+
+/** @param {View} view */
+function absence({ moment }) {
+  if (moment !== null) return "Connections are of the present: go back to Live for them.";
+  if (observed.error?.cause === 404) return "This cluster does not report connections. Run keelson upgrade.";
+  if (observed.error) return reason(observed.error);
+  if (!observed.value) return "Asking the nodes…";
+  return observed.value.flows.length ? "Nothing matches the filter." : "No connections were seen.";
+}
+
+/** @param {View} view */
+export function draw(view) {
+  const { cluster, moment, selected, open, redraw } = view;
+  const { namespace, filter } = link;
+  if (moment === null) observed.poll(namespace, ASK_EVERY, (signal) => get("/keelson/v1/flows", { namespace }, signal), redraw);
+  const report = moment === null ? observed.value : null;
+  const described = (report?.flows ?? []).map((flow) => {
+    const words = [flow.from, flow.to, flow.service ?? []].flat().map(idOf);
+    return { ...flow, id: [...words, port(flow), flow.dropped ? "dropped" : "allowed", ...(flow.policies ?? [])].join(" ") };
+  });
+  const flows = matching(described, filter, (flow) => flow.id);
+  flows.sort((left, right) => Number(right.dropped) - Number(left.dropped) || (left.id < right.id ? -1 : 1));
+  const { boxes, edges, omitted } = graph(flows);
+  const healths = new Map([...cluster.workloads, ...cluster.nodes].map((it) => [it.id, it.health]));
+  /** @type {Box[]} */
+  const marked = boxes.map((box) => ({ ...box, health: healths.get(box.id) ?? (cluster.troubles.has(box.id) ? "bad" : "") }));
+  const room = byId("map").clientWidth - 16;
+  single(byId("drawing"), edges.length > 0 && { boxes: marked, edges, selected, room }, (graph) => drawing(graph, open));
+  byId("flow-table").hidden = flows.length === 0;
+  list(byId("flows"), pages.first(flows, absence(view), redraw), (flow) => row(flow, open));
+  const cut = omitted ? [`The drawing leaves out ${counted(omitted, "row")} of the table. Filter, or choose a namespace.`] : [];
+  notes("map-notes", [...cut, ...(report?.notes ?? [])]);
+}
