@@ -8,8 +8,9 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::dependents::{self, Ownership};
 use super::files::{Moment, Readable, View, When, time_text};
-use super::names::{Name, ROOT};
+use super::names::Name;
 use super::shared::QUERIES;
 use super::{History, past, rights};
 use crate::caller::{Caller, Parameters};
@@ -31,6 +32,8 @@ pub struct Deleted {
     object: Value,
     /// What was in a Namespace, or of a CustomResourceDefinition, at that time.
     contents: Vec<Content>,
+    /// What the garbage collector took along with these, as it was at that time.
+    dependents: Vec<Content>,
     /// There may have been more, which the caller may not list, or in a namespace whose history was shortened.
     is_partial: bool,
 }
@@ -98,16 +101,41 @@ pub async fn last(history: &Arc<History>, caller: &Caller, parameters: &Paramete
     let search = history.read(&view, move |_, view| before_deletion(view, &records[deletion..]));
     let (object, revision) = search.await?.ok_or_else(|| forgotten(&name))?;
     let has_contents = name.is("", "namespaces") || name.is(DEFINITIONS.group, DEFINITIONS.resource);
-    if !has_contents {
-        return Ok(Deleted { time, revision, object, contents: Vec::new(), is_partial: false });
-    }
-    let moment = past::moment(history, &view, When::Revision(revision)).await?;
+    let mut deleted =
+        Deleted { time, revision, object, contents: Vec::new(), dependents: Vec::new(), is_partial: true };
+    let moment = match history.read(&view, move |_, view| view.moment(When::Revision(revision))).await? {
+        Ok(moment) => moment,
+        Err(why) if has_contents => return Err(StatusError::gone(why)),
+        Err(_) => return Ok(deleted),
+    };
     if name.is("", "namespaces") && moment.left_out().contains(&name.name) {
         return Err(StatusError::gone(past::left_out(&name.name)));
     }
-    let lacks_some = !name.is("", "namespaces") && !moment.left_out().is_empty();
-    let is_partial = lacks_some || !caller.may(RequestInfo::list("*", "*", "")).await;
-    Ok(Deleted { time, revision, object, contents: contents(history, caller, &view, name, moment).await?, is_partial })
+    let lacks_some = name.namespace.is_empty() && !name.is("", "namespaces") && !moment.left_out().is_empty();
+    deleted.is_partial = lacks_some || !caller.may(RequestInfo::list("*", "*", &name.namespace)).await;
+    let (mut contents, mut others) = (Vec::new(), Vec::new());
+    for (other, found) in within_reach(history, caller, &view, name.clone(), moment.clone()).await? {
+        if is_content(&other, &name) { &mut contents } else { &mut others }.push((other, found));
+    }
+    let (mut gone, cluster) = (vec![meta::uid(&deleted.object).to_owned()], caller.cluster.clone());
+    let read = history.read(&view, move |history, view| {
+        let mut room = RESPONSE_BYTES;
+        let contents = values(view, &Vec::from_iter(&contents), &mut room)?;
+        // What is in a namespace owns nothing outside it.
+        if !name.is("", "namespaces") {
+            let objects = contents.iter().filter_map(|content| content.object.as_ref());
+            gone.extend(objects.map(|object| Ownership::of(object.get().as_bytes()).uid));
+        }
+        let present = |key: &[u8]| {
+            let [group, resource, namespace, name] = history.names.split(key)?;
+            Some(cluster.cached(group, resource, namespace, name)?.to_json())
+        };
+        let records = Vec::from_iter(others.iter().map(|(_, found)| found));
+        let taken = dependents::taken_along(view, &moment, &records, gone, present)?;
+        Ok((contents, values(view, &Vec::from_iter(taken.into_iter().map(|index| &others[index])), &mut room)?))
+    });
+    (deleted.contents, deleted.dependents) = read.await?;
+    Ok(deleted)
 }
 
 /// `records` begin with a deletion. Returns the last state that was not terminating, and the last revision of the cluster that had it.
@@ -126,24 +154,27 @@ fn before_deletion(view: &View, records: &[Readable]) -> io::Result<Option<(Valu
     Ok(oldest)
 }
 
-async fn contents(
+fn is_content(object: &Name, of: &Name) -> bool {
+    let is_of_kind = of.name.split_once('.') == Some((&object.resource, &object.group));
+    (of.is("", "namespaces") && object.namespace == of.name)
+        || (of.is(DEFINITIONS.group, DEFINITIONS.resource) && is_of_kind)
+}
+
+/// The objects of that moment that can have gone with one, as far as the caller may list them.
+async fn within_reach(
     history: &Arc<History>,
     caller: &Caller,
     view: &Arc<View>,
     of: Name,
     moment: Moment,
-) -> Result<Vec<Content>, StatusError> {
-    let state = history.read(view, move |history, _| match of.name.split_once('.').filter(|_| !of.group.is_empty()) {
-        Some((resource, group)) => {
-            let prefix = format!("{ROOT}{group}/{resource}/");
-            moment.state(|key| key.starts_with(prefix.as_bytes()))
-        }
-        None => moment.state(|key| {
-            let is_inside = |[group, resource, namespace, _]: [&str; 4]| {
-                namespace == of.name && (group, resource) != ("", "events")
-            };
-            history.names.split(key).is_some_and(is_inside)
-        }),
+) -> Result<Vec<(Name, Readable)>, StatusError> {
+    let state = history.read(view, move |history, _| {
+        let is_near = |[group, resource, namespace, _]: [&str; 4]| match (group, resource) {
+            ("", "events") => false,
+            _ if of.is("", "namespaces") => namespace.is_empty() || namespace == of.name,
+            _ => of.namespace.is_empty() || namespace == of.namespace,
+        };
+        moment.state(|key| history.names.split(key).is_some_and(is_near))
     });
     let (mut listable, mut allowed) = (rights::Listable::of(history, view, caller), Vec::new());
     for (key, found) in state.await? {
@@ -152,19 +183,21 @@ async fn contents(
             allowed.push((name, found));
         }
     }
-    if allowed.iter().map(|(_, found)| found.record.length as usize).sum::<usize>() > RESPONSE_BYTES {
-        return Err(StatusError::request_entity_too_large(
-            "its objects are larger than 128 MiB: get them with `keelson at`",
-        ));
-    }
-    let read = history.read(view, move |_, view| {
-        let mut contents: Vec<Content> =
-            allowed.iter().map(|(name, _)| Content { name: name.clone(), object: None }).collect();
-        view.each_value(&allowed.iter().map(|(_, found)| found).collect::<Vec<_>>(), |index, value| {
-            contents[index].object = past::parse(value).map(|object| to_raw_value(&object)).transpose()?;
-            Ok(())
-        })?;
-        Ok(contents)
-    });
-    read.await
+    Ok(allowed)
+}
+
+/// `room` is the bytes that are left in the response.
+fn values(view: &View, records: &[&(Name, Readable)], room: &mut usize) -> io::Result<Vec<Content>> {
+    let too_large = || {
+        io::Error::new(io::ErrorKind::OutOfMemory, "its objects are larger than 128 MiB: get them with `keelson at`")
+    };
+    *room =
+        room.checked_sub(records.iter().map(|(_, found)| found.record.length as usize).sum()).ok_or_else(too_large)?;
+    let mut contents: Vec<Content> =
+        records.iter().map(|(name, _)| Content { name: name.clone(), object: None }).collect();
+    view.each_value(&Vec::from_iter(records.iter().map(|(_, found)| found)), |index, value| {
+        contents[index].object = past::parse(value).map(|object| to_raw_value(&object)).transpose()?;
+        Ok(())
+    })?;
+    Ok(contents)
 }

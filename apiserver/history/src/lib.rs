@@ -10,6 +10,7 @@
 pub mod changes;
 mod copies;
 pub mod deleted;
+mod dependents;
 mod diff;
 mod files;
 mod flags;

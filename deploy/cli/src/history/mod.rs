@@ -2,7 +2,10 @@
 
 mod at;
 mod changes;
+mod managers;
 mod named;
+mod outcome;
+mod restore;
 mod revert;
 mod revive;
 mod tenancy;

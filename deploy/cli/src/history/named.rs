@@ -8,6 +8,16 @@ use serde_json::Value;
 use crate::error::{Error, Result};
 use crate::remote::{self, Remote, Target};
 
+/// The error is the server's.
+pub type Response = Result<Value, (StatusCode, Error)>;
+
+#[derive(Clone, Copy)]
+pub struct Writer {
+    /// The field manager.
+    pub manager: &'static str,
+    pub is_dry_run: bool,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Named {
     pub group: String,
@@ -38,6 +48,11 @@ impl Named {
         self.group == group && self.resource == resource
     }
 
+    /// Whether other objects are in it, or of it.
+    pub fn has_contents(&self) -> bool {
+        self.is("", "namespaces") || self.is("apiextensions.k8s.io", "customresourcedefinitions")
+    }
+
     /// A route below `/keelson/v1/`, about this.
     pub fn route(&self, route: &str, more: &[(&str, &str)]) -> String {
         let Named { group, resource, namespace, name } = self;
@@ -57,17 +72,12 @@ impl Named {
         url.path().to_owned()
     }
 
-    /// A request about this in the version of `object`, which is the body unless it is a GET. The inner error is the server's.
-    pub async fn send(
-        &self,
-        remote: &Remote,
-        method: Method,
-        object: &Value,
-        manager: &str,
-    ) -> Result<Result<Value, (StatusCode, Error)>> {
+    /// A request about this in the version of `object`, which is the body unless it is a GET.
+    pub async fn send(&self, remote: &Remote, method: Method, object: &Value, writer: Writer) -> Result<Response> {
+        let query = format!("fieldManager={}{}", writer.manager, if writer.is_dry_run { "&dryRun=All" } else { "" });
         let (path, body) = match method {
             Method::GET => (self.path(&method, object), Vec::new()),
-            _ => (format!("{}?fieldManager={manager}", self.path(&method, object)), object.to_string().into_bytes()),
+            _ => (format!("{}?{query}", self.path(&method, object)), object.to_string().into_bytes()),
         };
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         Ok(remote::with_status(&path, remote.send(method, &path, headers, body).await?).await)

@@ -6,16 +6,18 @@ use keelson_objects::meta;
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
-use super::named::Named;
+use super::managers::{self, ATTEMPTS};
+use super::named::{Named, Writer};
+use super::outcome::{Outcome, report};
 use super::revive;
 use super::tenancy::{self, Tenancy};
-use super::undelete::{Outcome, Restorer, report};
+use super::undelete::{Deleted, bring_back};
 use crate::error::{Error, Result};
 use crate::remote::{self, Remote};
 
 const MANAGER: &str = "keelson-revert";
-/// Controllers may write the object's status between the read and the update.
-const ATTEMPTS: usize = 10;
+/// Of the fields that a dry run names.
+const MOST_FIELDS: usize = 10;
 
 /// Set an object back to one of its earlier revisions
 #[derive(Args)]
@@ -27,6 +29,10 @@ pub struct RevertOptions {
     /// One of the revisions that `keelson history KIND/NAME` lists
     #[arg(long, value_name = "REVISION")]
     to: u64,
+
+    /// Say what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
 
     #[command(flatten)]
     tenancy: tenancy::Options,
@@ -40,24 +46,33 @@ pub async fn revert(common: &remote::Options, options: &RevertOptions) -> Result
     let earlier = earlier
         .map_err(|error| error.hint(format!("`keelson history {}` lists its revisions", quoted(&options.object))))?;
     let namespace = if named.is("", "namespaces") { &named.name } else { &named.namespace };
-    Tenancy::new(&remote, &options.tenancy, &earlier, options.to.to_string()).require(namespace).await?;
-    let outcome = match update(&remote, &named, &earlier).await? {
-        Some(outcome) => outcome,
-        None => Restorer::new(&remote, false).restore(&named, earlier).await?,
-    };
-    report(&[outcome], common.output)
+    let mut tenancy = Tenancy::new(&remote, &options.tenancy, &earlier, options.to.to_string());
+    tenancy.require(namespace).await?;
+    if let Some(outcome) =
+        update(&remote, &named, &earlier, Writer { manager: MANAGER, is_dry_run: options.dry_run }).await?
+    {
+        return report(&[outcome], common.output);
+    }
+    let mut deleted = Deleted::default();
+    if !named.has_contents() {
+        // The history may have the revision, and not the deletion.
+        let last = remote.get::<Deleted>(&named.route("history/deleted", &[])).await.ok();
+        deleted = last.filter(|last| meta::uid(&last.object) == meta::uid(&earlier)).unwrap_or_default();
+    }
+    deleted.object = earlier;
+    report(&bring_back(&remote, &mut tenancy, &named, deleted, options.dry_run).await?, common.output)
 }
 
 /// None: the object does not exist.
-async fn update(remote: &Remote, named: &Named, earlier: &Value) -> Result<Option<Outcome>> {
+async fn update(remote: &Remote, named: &Named, earlier: &Value, writer: Writer) -> Result<Option<Outcome>> {
     for _ in 0..ATTEMPTS {
-        let present = match named.send(remote, Method::GET, earlier, MANAGER).await? {
+        let present = match named.send(remote, Method::GET, earlier, writer).await? {
             Ok(present) => present,
             Err((StatusCode::NOT_FOUND, _)) => return Ok(None),
             Err((_, error)) => return Err(error),
         };
         let written = match named
-            .send(remote, Method::PUT, &revive::as_update(named, earlier.clone(), &present), MANAGER)
+            .send(remote, Method::PUT, &revive::as_update(named, earlier.clone(), &present), writer)
             .await?
         {
             Ok(written) => written,
@@ -67,14 +82,76 @@ async fn update(remote: &Remote, named: &Named, earlier: &Value) -> Result<Optio
             }
             Err((_, error)) => return Err(error),
         };
-        let is_unchanged = meta::resource_version(&written) == meta::resource_version(&present);
-        let owner = meta::controller(&written).and_then(|owner| owner["kind"].as_str().zip(owner["name"].as_str()));
-        let notes = owner
-            .map(|(kind, name)| format!("{kind} {name} controls it, and may change it back"))
-            .into_iter()
-            .collect();
-        let (kind, result) = (meta::kind(&written).to_owned(), if is_unchanged { "unchanged" } else { "reverted" });
-        return Ok(Some(Outcome { named: named.clone(), kind, result, notes }));
+        let mut outcome = outcome(named, &present, &written, writer.is_dry_run);
+        if !writer.is_dry_run {
+            outcome.notes.extend(managers::hand_back(remote, named, earlier, written, writer).await?);
+        }
+        return Ok(Some(outcome));
     }
     Err(Error::new(format!("{} keeps changing", named.shown(meta::kind(earlier)))).hint("run the command again"))
+}
+
+fn outcome(named: &Named, present: &Value, written: &Value, is_dry_run: bool) -> Outcome {
+    let (mut fields, mut notes) = (Vec::new(), Vec::new());
+    differences("", present, written, &mut fields);
+    if is_dry_run && !fields.is_empty() {
+        let more = fields.get(MOST_FIELDS).map(|_| format!(" and {} more", fields.len() - MOST_FIELDS));
+        notes.push(format!(
+            "it changes {}{}",
+            fields[..fields.len().min(MOST_FIELDS)].join(", "),
+            more.unwrap_or_default()
+        ));
+    }
+    if let [Some(before), Some(after)] = [present, written].map(|object| object["spec"]["replicas"].as_i64())
+        && before != after
+    {
+        notes.push(format!("its replicas change from {before} to {after}"));
+    }
+    let owner = meta::controller(written).and_then(|owner| owner["kind"].as_str().zip(owner["name"].as_str()));
+    notes.extend(owner.map(|(kind, name)| format!("{kind} {name} controls it, and may change it back")));
+    let result = match (fields.is_empty(), is_dry_run) {
+        (true, _) => "unchanged",
+        (false, true) => "would be reverted",
+        (false, false) => "reverted",
+    };
+    Outcome { named: named.clone(), kind: meta::kind(written).to_owned(), result, notes }
+}
+
+/// The paths alone, since the values may be secret.
+fn differences(path: &str, before: &Value, after: &Value, found: &mut Vec<String>) {
+    const BOOKKEEPING: [&str; 3] = ["metadata.generation", "metadata.managedFields", "metadata.resourceVersion"];
+    match (before, after) {
+        _ if before == after || BOOKKEEPING.contains(&path) => {}
+        (Value::Object(old), Value::Object(new)) => {
+            for name in old.keys().chain(new.keys().filter(|name| !old.contains_key(*name))) {
+                let below = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                differences(&below, &before[name], &after[name], found);
+            }
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            for (index, (old, new)) in old.iter().zip(new).enumerate() {
+                differences(&format!("{path}[{index}]"), old, new, found);
+            }
+        }
+        _ => found.push(path.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_replicas_is_told_and_a_dry_run_names_the_fields() {
+        let object = |replicas: i64, image: &str| json!({ "metadata": { "generation": replicas }, "spec": { "replicas": replicas, "containers": [{ "image": image }] } });
+        let told = |written: Value, is_dry_run| {
+            let Outcome { result, notes, .. } = outcome(&Named::default(), &object(5, "b"), &written, is_dry_run);
+            (result, notes.join("; "))
+        };
+        assert_eq!(told(object(5, "b"), true), ("unchanged", String::new()));
+        assert_eq!(told(object(5, "a"), true), ("would be reverted", "it changes spec.containers[0].image".to_owned()));
+        assert!(told(object(2, "b"), false).1.starts_with("its replicas change from 5 to 2"));
+    }
 }

@@ -1,5 +1,7 @@
 //! From an object of the history to one that can be written again, without I/O.
 
+use std::collections::HashSet;
+
 use keelson_objects::meta;
 use serde_json::Value;
 
@@ -16,12 +18,13 @@ const SERVERS_OWN: [&str; 7] = [
     "generation",
     "managedFields",
 ];
-/// What binds a claim to its volume, and what Deployments count their rollouts by.
-const CONTROLLERS_ANNOTATIONS: [&str; 4] = [
+/// What binds a claim to its volume, what Deployments count their rollouts by, and the configuration that a workload last saw.
+const CONTROLLERS_ANNOTATIONS: [&str; 5] = [
     "pv.kubernetes.io/bind-completed",
     "pv.kubernetes.io/bound-by-controller",
     "volume.kubernetes.io/selected-node",
     "deployment.kubernetes.io/revision",
+    "keelson.dev/config-seen",
 ];
 /// What others need to be there comes first. A new ResourceQuota admits nothing until it is counted, so it comes after all.
 const FIRST: [&str; 9] = [
@@ -117,35 +120,40 @@ pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
     earlier
 }
 
-/// What becomes of an object of a namespace that is undeleted.
+/// What becomes of an object that went with the one that is undeleted.
 #[derive(Debug, PartialEq)]
 pub enum Fate {
     Restored,
     /// A controller makes it again, or it was on its way out.
     Derived,
+    /// The same, if the controller of a custom resource still runs.
+    LeftToOperator,
     /// It would run a second time.
     Finished,
 }
 
 pub fn fate(named: &Named, object: &Value) -> Fate {
-    let is_controlled = meta::controller(object).is_some();
+    let controller = meta::controller(object);
+    let is_custom = |owner: &Value| meta::split_api_version(meta::api_version(owner)).0.contains('.');
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     match (named.group.as_str(), named.resource.as_str()) {
         _ if meta::deletion_timestamp(object).is_some() => Fate::Derived,
-        ("coordination.k8s.io", "leases") => Fate::Derived,
+        ("coordination.k8s.io", "leases") | ("storage.k8s.io", "csinodes") => Fate::Derived,
         ("", "configmaps") if named.name == "kube-root-ca.crt" => Fate::Derived,
         ("", "endpoints") if meta::label(object, "endpoints.kubernetes.io/managed-by").is_some() => Fate::Derived,
         ("", "pods")
         | ("batch", "jobs")
         | ("apps", "replicasets" | "controllerrevisions")
         | (_, "endpointslices" | "resourceclaims")
-            if is_controlled =>
+            if controller.is_some() =>
         {
-            Fate::Derived
+            if controller.is_some_and(is_custom) {
+                Fate::LeftToOperator
+            } else {
+                Fate::Derived
+            }
         }
-        ("", "persistentvolumeclaims") if meta::controller(object).is_some_and(|owner| owner["kind"] == "Pod") => {
-            Fate::Derived
-        }
+        ("", "persistentvolumeclaims") if controller.is_some_and(|owner| owner["kind"] == "Pod") => Fate::Derived,
         ("", "pods") if matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) => Fate::Finished,
         ("batch", "jobs")
             if conditions.any(|it| (it["type"] == "Complete" || it["type"] == "Failed") && it["status"] == "True") =>
@@ -154,6 +162,16 @@ pub fn fate(named: &Named, object: &Value) -> Fate {
         }
         _ => Fate::Restored,
     }
+}
+
+pub fn has_owner_among(object: &Value, uids: &HashSet<String>) -> bool {
+    meta::owner_references(object).iter().any(|owner| owner["uid"].as_str().is_some_and(|uid| uids.contains(uid)))
+}
+
+/// Data has to be there before its owner is, whose controller would at once make up a new password or ask for an empty volume.
+pub fn precedes_owner(named: &Named, object: &Value, awaited: &HashSet<String>) -> bool {
+    let holds_data = ["secrets", "configmaps", "persistentvolumeclaims"].iter().any(|resource| named.is("", resource));
+    holds_data && object["type"] != "kubernetes.io/service-account-token" && has_owner_among(object, awaited)
 }
 
 /// Puts owners before what they own, and else what is needed before what needs it.
@@ -165,11 +183,8 @@ pub fn in_order(mut objects: Vec<(Named, Value)>) -> Vec<(Named, Value)> {
     objects.sort_by_key(|(named, _)| rank(named));
     let mut ordered = Vec::new();
     while !objects.is_empty() {
-        let waiting: std::collections::HashSet<String> =
-            objects.iter().map(|(_, it)| meta::uid(it).to_owned()).collect();
-        let waits = |owner: &Value| owner["uid"].as_str().is_some_and(|uid| waiting.contains(uid));
-        let (later, ready): (Vec<_>, Vec<_>) =
-            objects.into_iter().partition(|(_, it)| meta::owner_references(it).iter().any(waits));
+        let waiting: HashSet<String> = objects.iter().map(|(_, it)| meta::uid(it).to_owned()).collect();
+        let (later, ready): (Vec<_>, Vec<_>) = objects.into_iter().partition(|(_, it)| has_owner_among(it, &waiting));
         // Objects can own each other.
         if ready.is_empty() {
             ordered.extend(later);

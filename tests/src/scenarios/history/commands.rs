@@ -85,6 +85,70 @@ pub fn of_objects(world: &World) -> Result<()> {
         "c2Vjb25kLXdvcmQ=",
         "the present value was not forgotten"
     );
+    with_managers(&kubectl, &run)?;
+    with_dependents(&kubectl, &run)
+}
+
+/// Who applied an object can change and remove its fields afterwards, as Helm does.
+fn with_managers(kubectl: &Kubectl, run: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    let apply = |data: Value| {
+        let site = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "site" }, "data": data });
+        kubectl.feed("apply --server-side --field-manager=helm --filename=-", &site.to_string())?;
+        let applied = kubectl.get("configmap site")?;
+        assert_eq!(applied["data"], data);
+        Result::Ok(applied)
+    };
+    let first = apply(json!({ "colour": "red", "debug": "on" }))?;
+    kubectl.run("delete configmap site")?;
+    has(&run("undelete configmap/site --dry-run")?, &["configmap/site would be created"]);
+    has(&run("undelete configmap/site --as=annika")?, &["configmap/site created"]);
+    let second = apply(json!({ "colour": "blue" }))?;
+    let revert = format!("revert configmap/site --to={}", revision(&first));
+    has(&run(&format!("{revert} --dry-run"))?, &["would be reverted", "data.colour, data.debug"]);
+    assert_eq!(kubectl.get("configmap site")?, second);
+    has(&run(&revert)?, &["configmap/site reverted"]);
+    apply(json!({ "colour": "green" })).map(drop)
+}
+
+fn with_dependents(kubectl: &Kubectl, run: &dyn Fn(&str) -> Result<String>) -> Result<()> {
+    let path = "/api/v1/namespaces/history";
+    let create = |resource: &str, name: &str, owners: &[&Value]| {
+        let reference = |it: &&Value| json!({ "apiVersion": "v1", "kind": it["kind"], "name": it["metadata"]["name"], "uid": it["metadata"]["uid"] });
+        let metadata = json!({ "name": name, "ownerReferences": Vec::from_iter(owners.iter().map(reference)) });
+        kubectl.api.call("POST", &format!("{path}/{resource}"), Some(&json!({ "metadata": metadata })))
+    };
+    let (root, other) = (create("configmaps", "root", &[])?, create("configmaps", "other", &[])?);
+    let account = create("serviceaccounts", "child", &[&root])?;
+    create("secrets", "grandchild", &[&account])?;
+    create("secrets", "shared", &[&root, &other])?;
+    create("secrets", "deleted-before", &[&root])?;
+    kubectl.run("delete secret deleted-before")?;
+    for command in [format!("revert configmap/root --to={}", revision(&root)), "undelete configmap/root".to_owned()] {
+        kubectl.run("delete configmap root")?;
+        until_gone(kubectl, &format!("{path}/secrets/grandchild"))?;
+        eventually("the other owner has it alone", || {
+            match kubectl.run("get secrets --output=json")?.contains(r#""root""#) {
+                true => Err("it names the deleted one".into()),
+                false => Ok(()),
+            }
+        })?;
+        kubectl.run("delete secret shared --ignore-not-found")?;
+        has(&run(&format!("{command} --dry-run"))?, &["secret/grandchild would be created"]);
+        refused(kubectl.run("get secret grandchild"), "NotFound");
+        let printed = run(&command)?;
+        assert_eq!(
+            printed,
+            "configmap/root created\nsecret/grandchild created\nserviceaccount/child created\n  its earlier tokens stay invalid\n"
+        );
+        for (dependent, owner) in
+            [("serviceaccount child", "configmap root"), ("secret grandchild", "serviceaccount child")]
+        {
+            assert_eq!(
+                kubectl.get(dependent)?["metadata"]["ownerReferences"][0]["uid"],
+                kubectl.get(owner)?["metadata"]["uid"]
+            );
+        }
+    }
     Ok(())
 }
 
@@ -142,6 +206,17 @@ pub fn of_a_namespace(world: &World) -> Result<()> {
     );
     // It needs the default account's pull secret.
     kubectl.run("rollout status deployment/web --timeout=180s")?;
+
+    let single = kubectl.get("deployment web")?;
+    kubectl.run("scale deployment web --replicas=0")?;
+    let revert = format!("revert -n history-shop deployment/web --to={}", revision(&single));
+    has(&keelson(world, &revert)?, &["its replicas change from 0 to 1"]);
+    kubectl.run("delete deployment web")?;
+    assert_eq!(
+        keelson(world, "undelete -n history-shop deployment/web")?,
+        "deployment/web created\n",
+        "the rest is its controller's"
+    );
 
     // A namespace that was undeleted is the same team's.
     kubectl.api.call("DELETE", path, None)?;

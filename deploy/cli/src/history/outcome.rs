@@ -1,0 +1,34 @@
+//! What `undelete` and `revert` have done to each object.
+
+use serde::Serialize;
+use serde_json::json;
+
+use super::named::Named;
+use crate::error::{Error, Result};
+use crate::output::{self, Format};
+
+#[derive(Serialize)]
+pub struct Outcome {
+    #[serde(flatten)]
+    pub named: Named,
+    pub kind: String,
+    /// created, exists, skipped, failed, reverted or unchanged; for a dry run also "would be created" or "would be reverted".
+    pub result: &'static str,
+    /// What does not come back, or why it failed.
+    pub notes: Vec<String>,
+}
+
+pub fn report(outcomes: &[Outcome], format: Format) -> Result<()> {
+    match format {
+        Format::Json => output::json(&json!({ "objects": outcomes }))?,
+        Format::Text => output::lines(outcomes.iter().flat_map(|Outcome { named, kind, result, notes }| {
+            std::iter::once(format!("{} {result}", named.shown(kind)))
+                .chain(notes.iter().map(|note| format!("  {note}")))
+        }))?,
+    }
+    match outcomes.iter().filter(|outcome| outcome.result == "failed").count() {
+        0 => Ok(()),
+        failed => Err(Error::new(format!("{failed} object(s) could not be created"))
+            .hint("remove the cause, and run the command again")),
+    }
+}
