@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use keelson_objects::{meta, status::StatusError};
 use serde_json::Value;
 
-use super::youngest;
+use super::{assumed, youngest};
 use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
@@ -34,7 +34,7 @@ impl Plugin for DefaultIngressClass {
         }
         // A chart makes its class a moment before its Ingress, and nothing would mend that one later.
         attributes.cluster.caught_up().await?;
-        let Some(classes) = attributes.cluster.snapshot(GROUP, "ingressclasses") else { return Ok(()) };
+        let classes = assumed::list(attributes.cluster, (GROUP, "ingressclasses"), "");
         let classes: Vec<Value> = classes.iter().filter_map(|class| class.value().ok()).collect();
         let defaults = || classes.iter().filter(|class| meta::annotation(class, IS_DEFAULT) == Some("true"));
         // The built-in class is the default only if no other is, even one that was made in the cluster's first second.

@@ -5,7 +5,7 @@ use keelson_objects::status::StatusError;
 use keelson_objects::storage::BETA_CLASS;
 use serde_json::Value;
 
-use super::{is_claim, youngest};
+use super::{assumed, is_claim, youngest};
 use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
@@ -27,7 +27,7 @@ impl Plugin for DefaultStorageClass {
         if names_class(attributes.object) {
             return Ok(());
         }
-        let Some(classes) = attributes.cluster.snapshot("storage.k8s.io", "storageclasses") else { return Ok(()) };
+        let classes = assumed::list(attributes.cluster, ("storage.k8s.io", "storageclasses"), "");
         let classes: Vec<Value> = classes.iter().filter_map(|class| class.value().ok()).collect();
         if let Some(class) = default_class(&classes) {
             attributes.object.object("spec").put("storageClassName", class);

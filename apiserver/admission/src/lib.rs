@@ -7,6 +7,8 @@
 mod always_deny;
 mod always_pull_images;
 mod asked;
+#[doc(hidden)]
+pub mod assumed;
 mod certificate_approval;
 mod certificate_signing;
 mod certificate_subject_restriction;
@@ -99,7 +101,7 @@ fn annotate(prefix: &str, key: &str, value: impl FnOnce() -> String) {
 
 /// The namespace of the object, or NotFound.
 async fn namespace_of(attributes: &Attributes<'_>) -> Result<Arc<Entry>, StatusError> {
-    let found = attributes.cluster.find("", "namespaces", "", attributes.namespace).await?;
+    let found = assumed::find(attributes.cluster, ("", "namespaces"), "", attributes.namespace).await?;
     found.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), attributes.namespace))
 }
 

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use keelson_objects::{meta, quantity::Quantity, status::StatusError};
 use serde_json::Value;
 
-use super::{forbidden, is_pod};
+use super::{assumed, forbidden, is_pod};
 use crate::amounts::{self, Amounts};
 use crate::cache::Entry;
 use crate::fields::{Fields, FieldsMut};
@@ -71,13 +71,13 @@ struct Limit {
 }
 
 fn limits(attributes: &Attributes<'_>) -> Vec<Limit> {
-    let ranges = attributes.cluster.snapshot("", "limitranges");
+    let ranges = assumed::list(attributes.cluster, ("", "limitranges"), attributes.namespace);
     let of = |range: &Arc<Entry>| {
         let name: Arc<str> = range.name().into();
         let limits = range.value().map(|range| range.sub("spec").items("limits").to_vec()).unwrap_or_default();
         limits.into_iter().map(move |value| Limit { range: name.clone(), value })
     };
-    ranges.iter().flat_map(|ranges| ranges.in_namespace(attributes.namespace)).flat_map(of).collect()
+    ranges.iter().flat_map(of).collect()
 }
 
 /// Gives every container what it does not ask for itself, and notes that in an annotation.

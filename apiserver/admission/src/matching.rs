@@ -5,6 +5,7 @@ use std::sync::Arc;
 use keelson_objects::{selector::label, status::StatusError};
 use serde_json::Value;
 
+use crate::assumed;
 use crate::fields::Fields;
 use crate::pipeline::{Attributes, Operation};
 use crate::registry::Kind;
@@ -106,7 +107,7 @@ impl Matcher {
         if is_namespace && attributes.subresource.is_empty() && is_written {
             return Ok(selector.matches(&*attributes.object));
         }
-        let namespace = attributes.cluster.find("", "namespaces", "", name).await?;
+        let namespace = assumed::find(attributes.cluster, ("", "namespaces"), "", name).await?;
         let missing = || StatusError::not_found(&keelson_objects::status::GroupResource::new("", "namespaces"), name);
         Ok(selector.matches(&*namespace.ok_or_else(missing)?))
     }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{forbidden, is_claim};
+use super::{assumed, forbidden, is_claim};
 use crate::fields::Fields;
 use crate::pipeline::{Attributes, Operation, Plugin};
 use crate::registry::Kind;
@@ -35,7 +35,7 @@ impl Plugin for PersistentVolumeClaimResize {
         let class = storage::class(old);
         let class = match class {
             "" => None,
-            class => attributes.cluster.current("storage.k8s.io", "storageclasses", "", class).await?,
+            class => assumed::current(attributes.cluster, ("storage.k8s.io", "storageclasses"), "", class).await?,
         };
         let class = class.and_then(|class| class.value().ok());
         if class.is_some_and(|class| class.flag("allowVolumeExpansion") == Some(true)) {

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{forbidden, is_pod};
+use super::{assumed, forbidden, is_pod};
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::defaults::priority_classes::SYSTEM;
@@ -98,16 +98,13 @@ async fn class_of(cluster: &Cluster, name: &str) -> Result<Option<Class>, Status
         return Ok(Some(Class { name: name.to_owned(), priority: *priority, preemption: PREEMPTION.to_owned() }));
     }
     // a class may be a moment older than the pod
-    let entry = match cluster.cached(GROUP, CLASSES, "", name) {
-        Some(entry) => Some(entry),
-        None => cluster.current(GROUP, CLASSES, "", name).await?,
-    };
+    let entry = assumed::find(cluster, (GROUP, CLASSES), "", name).await?;
     Ok(entry.as_ref().and_then(Class::read))
 }
 
 /// Where two say that they are it, the lower one is.
 fn default_class(cluster: &Cluster) -> Option<Class> {
-    let classes = cluster.snapshot(GROUP, CLASSES)?;
+    let classes = assumed::list(cluster, (GROUP, CLASSES), "");
     // every pod asks, and hardly a class is it: most need not be parsed
     let is_marked = |entry: &&Arc<Entry>| {
         str::from_utf8(&entry.to_json()).is_ok_and(|json| json.contains(r#""globalDefault":true"#))

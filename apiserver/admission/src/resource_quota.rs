@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use keelson_objects::status::StatusError;
 use tokio::sync::Mutex;
 
-use super::forbidden;
+use super::{assumed, forbidden};
 use crate::cache::{Entry, encode};
 use crate::pipeline::{Attributes, Extras, Operation, Plugin};
 use crate::quota::RESOURCE;
@@ -55,7 +55,7 @@ impl Plugin for ResourceQuota {
     async fn company(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         // Most namespaces have none, and most changes cost nothing.
         let is_concerned = |quota: &Arc<Entry>| !matches!(pay(attributes, quota), Ok(None));
-        if !quotas(attributes).iter().any(is_concerned) {
+        if !quotas(attributes).iter().any(is_concerned) || (attributes.dry_run && assumed::is_planning()) {
             return Ok(Extras::default());
         }
         let turn = turn(attributes.namespace).lock().await;

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::Value;
 
-use super::forbidden;
+use super::{assumed, forbidden};
 use crate::authorization::{GROUP, Rule, coverage, quoted};
 use crate::fields::{Fields, same};
 use crate::pipeline::{Attributes, Operation, Plugin};
@@ -82,7 +82,7 @@ async fn check_binding(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     if may(attributes, "bind", resource, name).await {
         return Ok(());
     }
-    let found = attributes.cluster.current(GROUP, resource, namespace, name).await?;
+    let found = assumed::current(attributes.cluster, (GROUP, resource), namespace, name).await?;
     let found = found.ok_or_else(|| StatusError::not_found(&GroupResource::new(GROUP, resource), name))?;
     confirm(attributes, &Rule::of_role(&found.value()?))
 }

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use keelson_objects::status::StatusError;
 use serde_json::Value;
 
-use super::{forbidden, is_pod, tolerations::merged};
+use super::{assumed, forbidden, is_pod, tolerations::merged};
 use crate::amounts;
 use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin};
@@ -51,7 +51,7 @@ async fn class_of(attributes: &Attributes<'_>) -> Result<Option<Value>, StatusEr
     if name.is_empty() {
         return Ok(None);
     }
-    match attributes.cluster.current("node.k8s.io", "runtimeclasses", "", name).await? {
+    match assumed::current(attributes.cluster, ("node.k8s.io", "runtimeclasses"), "", name).await? {
         Some(class) => class.value().map(Some),
         None => Err(forbidden(attributes, format!("pod rejected: RuntimeClass {name:?} not found"))),
     }

@@ -22,6 +22,7 @@ use self::pod::Pod;
 use self::settings::Exemptions;
 use super::configuration::Configuration;
 use super::{forbidden, is_namespace, is_pod};
+use crate::assumed;
 use crate::audit::annotate;
 use crate::fields::Fields;
 use crate::pipeline::{Attributes, Operation, Plugin};
@@ -74,7 +75,8 @@ impl Plugin for PodSecurity {
         if self.exemptions.usernames.contains(&attributes.user.name) {
             return exempt("user");
         }
-        let Some(namespace) = attributes.cluster.find("", "namespaces", "", attributes.namespace).await? else {
+        let Some(namespace) = assumed::find(attributes.cluster, ("", "namespaces"), "", attributes.namespace).await?
+        else {
             return Err(StatusError::internal(format!("failed to lookup namespace {:?}", attributes.namespace)));
         };
         self.validate_pod(attributes, &Policy::read(self.defaults, |key| namespace.label(key)))

@@ -11,7 +11,8 @@ use serde_json::Value;
 
 pub use policy::{Binding, Policy, Rules};
 
-use crate::cache::{Derived, Snapshot};
+use crate::assumed;
+use crate::cache::{Derived, Entry};
 use crate::cluster::Cluster;
 use crate::pipeline::Attributes;
 use crate::registry::Kind;
@@ -49,21 +50,20 @@ pub struct Objection {
 
 impl<R: Rules> Policies<R> {
     pub fn are_none(cluster: &Cluster) -> bool {
-        let is_empty = |resource| cluster.snapshot(GROUP, resource).is_none_or(|snapshot| snapshot.is_empty());
+        let is_empty = |resource| {
+            cluster.snapshot(GROUP, resource).is_none_or(|snapshot| snapshot.is_empty())
+                && !assumed::has_any(GROUP, resource)
+        };
         is_empty(R::POLICIES) || is_empty(R::BINDINGS)
     }
 
     /// In the order of the policies' names. Where one that fails closed is not set up as it should be, there is an objection.
     pub async fn concerned(&self, attributes: &Attributes<'_>) -> Vec<Result<Invocation<R>, Objection>> {
         let cluster = attributes.cluster;
-        let (Some(policies), Some(bindings)) =
-            (cluster.snapshot(GROUP, R::POLICIES), cluster.snapshot(GROUP, R::BINDINGS))
-        else {
-            return Vec::new();
-        };
-        let policies =
-            self.policies.of(&policies, |policies| values(policies).map(|it| Arc::new(Policy::new(&it))).collect());
-        let bindings = self.bindings.of(&bindings, |bindings| {
+        let policies = derive(&self.policies, cluster, R::POLICIES, |policies| {
+            values(policies).map(|it| Arc::new(Policy::new(&it))).collect()
+        });
+        let bindings = derive(&self.bindings, cluster, R::BINDINGS, |bindings| {
             let mut by_policy: HashMap<String, Vec<Arc<Binding>>> = HashMap::new();
             for binding in values(bindings).map(|binding| Binding::new(&binding)) {
                 by_policy.entry(binding.policy.clone()).or_default().push(Arc::new(binding));
@@ -80,9 +80,17 @@ impl<R: Rules> Policies<R> {
     }
 }
 
-fn values(snapshot: &Snapshot) -> impl Iterator<Item = Value> {
+/// What a plan assumes is not kept for other requests.
+fn derive<T>(kept: &Derived<T>, cluster: &Cluster, resource: &str, make: impl FnOnce(&[Arc<Entry>]) -> T) -> Arc<T> {
+    match cluster.snapshot(GROUP, resource).filter(|_| !assumed::has_any(GROUP, resource)) {
+        Some(snapshot) => kept.of(&snapshot, |snapshot| make(&Vec::from_iter(snapshot.iter().cloned()))),
+        None => Arc::new(make(&assumed::list(cluster, (GROUP, resource), ""))),
+    }
+}
+
+fn values(entries: &[Arc<Entry>]) -> impl Iterator<Item = Value> {
     let told = |error: &StatusError| tracing::error!(%error, "an admission policy counts for nothing");
-    snapshot.iter().filter_map(move |entry| entry.value().inspect_err(told).ok())
+    entries.iter().filter_map(move |entry| entry.value().inspect_err(told).ok())
 }
 
 async fn invocations<R: Rules>(

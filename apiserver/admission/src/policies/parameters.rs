@@ -6,6 +6,7 @@ use std::sync::Arc;
 use keelson_objects::{meta, selector::label::Selector};
 use serde_json::Value;
 
+use crate::assumed;
 use crate::cache::converted;
 use crate::cluster::Cluster;
 use crate::fields::Fields;
@@ -61,14 +62,19 @@ pub async fn collect(
     if !kind.namespaced() && !given.is_empty() {
         return Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".to_owned());
     }
-    let cache = attributes.cluster.cache();
+    let (cache, resource) = (attributes.cluster.cache(), (&*kind.group, &*kind.resource));
     let mut chosen = match reference.text("name") {
         "" => {
             let selector = Selector::from_value(reference.sub("selector")).map_err(|error| error.to_string())?;
-            let all = cache.snapshot(kind);
-            all.in_namespace(namespace).filter(|entry| selector.matches(&***entry)).cloned().collect()
+            let mut all: Vec<_> = cache.snapshot(kind).in_namespace(namespace).cloned().collect();
+            assumed::lay_over(&mut all, resource, namespace);
+            all.retain(|entry| selector.matches(&**entry));
+            all
         }
-        name => Vec::from_iter(cache.get(kind, namespace, name)),
+        name => {
+            let assumed = assumed::get(resource.0, resource.1, namespace, name);
+            Vec::from_iter(assumed.or_else(|| cache.get(kind, namespace, name)))
+        }
     };
     if chosen.is_empty() && reference.text("parameterNotFoundAction") == "Deny" {
         return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());

@@ -64,6 +64,13 @@ pub fn charge(quota: &Value, purchase: &Purchase<'_>) -> Result<Option<Value>, S
     Ok(Some(charged))
 }
 
+/// Whether a quota limits anything that objects of the kind use.
+#[doc(hidden)]
+pub fn limits(quota: &Value, kind: &Kind) -> bool {
+    let mut names = quota.sub("spec").entries("hard").map(|(name, _)| name);
+    usage::measure(kind).is_some_and(|measure| names.any(|name| usage::is_about(name, kind, measure)))
+}
+
 /// Counts an object in a quota's usage, or with `is_added` false takes it out, whatever the limits are. For copies of quotas.
 pub fn count(quota: &mut Value, purchase: &Purchase<'_>, is_added: bool) {
     let Purchase { kind, object, now, .. } = purchase;

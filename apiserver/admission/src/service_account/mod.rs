@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use keelson_objects::{names, status::StatusError};
 use serde_json::{Value, json};
 
-use super::{EPHEMERAL_CONTAINERS, forbidden, is_pod};
+use super::{EPHEMERAL_CONTAINERS, assumed, forbidden, is_pod};
 use crate::cache::Entry;
 use crate::fields::{Fields, FieldsMut};
 use crate::pipeline::{Attributes, Operation, Plugin};
@@ -109,6 +109,9 @@ fn check_mirror(attributes: &Attributes<'_>) -> Result<(), StatusError> {
 }
 
 async fn find(attributes: &Attributes<'_>, name: &str) -> Result<Option<Arc<Entry>>, StatusError> {
+    if let Some(entry) = assumed::get("", "serviceaccounts", attributes.namespace, name) {
+        return Ok(Some(entry));
+    }
     // A pod that follows a change of its account at once would otherwise lack the pull secrets for good.
     if let Some(accounts) = attributes.cluster.registry().served_resource("", "serviceaccounts") {
         attributes.cluster.cache().shows_own_writes(&accounts).await?;

@@ -1,29 +1,33 @@
-//! Whether new objects would be let in: by a dry run of the real request, and by copies of the quotas, since the real ones know
-//! nothing of what the plan has freed or taken.
+//! Whether writes would be let in: by a dry run of the real request, in which admission also sees what the plan has written before,
+//! and by copies of the quotas, since the real ones know nothing of what the plan has freed or taken.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use apiserver_admission::assumed::Assumed;
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use serde_json::{Value, json};
 
 use super::effects::Type;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{CLAIMS, PODS, Ref, Resource};
+use crate::objects::{PODS, Ref, Resource, group_and_kind};
 use crate::pipeline::{Request, conform};
-use crate::quota::charge::{Purchase, charge, count};
+use crate::quota::charge::{Purchase, charge, count, limits};
 use crate::registry::Kind;
 use crate::view::{Sender, View, parsed};
 
 /// The pods of a StatefulSet all differ, so remembering each is of no use.
 const KNOWN_BYTES: usize = 64 << 10;
+const ACCOUNTS: Resource = ("", "serviceaccounts");
 const QUOTAS: Resource = ("", "resourcequotas");
 
 pub struct Admission<'a> {
     view: &'a View,
-    /// What the plan's file creates. The real admission does not know them.
-    pub created: HashMap<Ref, Value>,
+    /// What the plan has created or changed, but for the pods of workloads.
+    pub written: HashMap<Ref, Value>,
+    /// Those of the plan's file, as the admission plugins read them.
+    pub assumed: Arc<Assumed>,
     /// By namespace.
     quotas: HashMap<String, Vec<Value>>,
     /// By the pod as its controller has made it: most of a workload's are equal.
@@ -34,51 +38,38 @@ pub type Rejection = (Type, String);
 
 impl<'a> Admission<'a> {
     pub fn new(view: &'a View) -> Admission<'a> {
-        Admission { view, created: HashMap::new(), quotas: HashMap::new(), known: HashMap::new() }
+        let (written, assumed, quotas, known) = Default::default();
+        Admission { view, written, assumed, quotas, known }
     }
 
-    /// The object as a dry run of the request leaves it. `object` stands in where the dry run needs what the plan itself creates.
-    pub fn dry_run(&self, sender: Sender, request: Request, object: &Value) -> Result<Value, StatusError> {
-        let kind = request.kind.clone();
-        let failure = match self.view.dry_run(sender, request) {
-            Ok(object) => return Ok(object),
-            Err(failure) => failure,
-        };
-        let message = &failure.status().message;
-        let is_lacking = |own: &&Ref| match own.kind.as_str() {
-            "Namespace" => message.contains(&format!("namespaces \"{}\" not found", own.name)),
-            "ServiceAccount" | "RuntimeClass" => message.contains(&format!("\"{}\" not found", own.name)),
-            "PriorityClass" => message.contains(&format!("with name {} was found", own.name)),
-            _ => false,
-        };
-        let Some(lacking) = self.created.keys().find(is_lacking) else { return Err(failure) };
-        self.view.note(format!("Admission and validation were not tried for what needs the new {lacking}."));
-        self.assumed(&kind, object.clone())
-    }
-
-    /// With its defaults, and what admission would add that the scheduler looks at.
-    fn assumed(&self, kind: &Kind, mut object: Value) -> Result<Value, StatusError> {
-        conform(kind, "", &mut object)?;
-        meta::set_text(&mut object, "uid", &uuid::Uuid::new_v4().to_string());
-        if kind.kind == "Pod" {
-            let name = object.sub("spec").text("priorityClassName");
-            let class = self.created.get(&Ref::new("PriorityClass", "", name)).cloned();
-            let class = class.or_else(|| self.view.outline(("scheduling.k8s.io", "priorityclasses"), "", name));
-            object.object("spec").put("priority", class.and_then(|class| class.int("value")));
+    /// An object of the plan's file that its dry run has returned. Later dry runs see it.
+    pub fn write(&mut self, kind: &Kind, object: Value) -> Result<(), StatusError> {
+        self.view.memory.take(&object, 1)?;
+        Arc::make_mut(&mut self.assumed).insert(kind, &object)?;
+        let this = Ref::of(&object);
+        self.written.insert(this.clone(), object.clone());
+        match group_and_kind(&object) {
+            ("", "ResourceQuota") => self.set_quota(object),
+            ("", "Namespace") if self.view.outline(ACCOUNTS, &this.name, "default").is_none() => {
+                // A controller creates it at once.
+                let account = json!({ "metadata": { "name": "default", "namespace": this.name } });
+                Arc::make_mut(&mut self.assumed).insert(&*self.view.kind(ACCOUNTS)?, &account)?;
+            }
+            _ => {}
         }
-        if kind.kind == "PersistentVolumeClaim" {
-            let mut classes = self.view.outlines(("storage.k8s.io", "storageclasses"), "");
-            let default =
-                classes.find(|class| meta::annotation(class, keelson_objects::storage::DEFAULT_CLASS) == Some("true"));
-            object.object("spec").put_if_absent("storageClassName", default.as_ref().map(meta::name));
-        }
-        Ok(object)
+        Ok(())
     }
 
-    /// A pod or a claim as it would be stored if a controller created it now.
+    /// An object as it would be stored if a controller created it now.
     pub fn admit(&mut self, object: &Value) -> Result<Value, Rejection> {
-        let resource = if meta::kind(object) == "Pod" { PODS } else { CLAIMS };
-        let kind = self.view.kind(resource).map_err(|error| (Type::Rejected, error.to_string()))?;
+        let (kind, admitted) = self.admit_uncharged(object)?;
+        self.charge(&kind, &admitted, None).map(|()| admitted)
+    }
+
+    /// The same without the quotas.
+    pub fn admit_uncharged(&mut self, object: &Value) -> Result<(Arc<Kind>, Value), Rejection> {
+        let unknown = || (Type::Rejected, format!("the cluster has no kind {}", meta::kind(object)));
+        let kind = self.view.kind_of(object).ok_or_else(unknown)?;
         let key = object.to_string();
         if !self.known.contains_key(&key) {
             if self.known.keys().map(String::len).sum::<usize>() > KNOWN_BYTES {
@@ -88,17 +79,17 @@ impl<'a> Admission<'a> {
             self.known.insert(key.clone(), admitted);
         }
         let admitted = self.known[&key].clone().map_err(|message| (Type::Rejected, message))?;
-        self.charge(&kind, &admitted).map(|()| admitted)
+        Ok((kind, admitted))
     }
 
     fn as_controller(&self, kind: &Arc<Kind>, object: &Value) -> Result<Value, StatusError> {
         let request = Request::to_create(kind, meta::namespace(object), "", object);
-        match self.dry_run(Sender::Controller, request.clone(), object) {
-            // Both are found out last, when all else is well, and both are the plan's own to decide.
-            Err(failure) if failure.is_already_exists() || failure.status().message.contains(" quota: ") => {
+        match self.view.dry_run(self.assumed.clone(), Sender::Controller, request.clone()) {
+            // It is found out last, when all else is well, and the plan may have deleted the object of that name.
+            Err(failure) if failure.is_already_exists() => {
                 let mut object = object.clone();
                 conform(kind, "", &mut object)?;
-                self.view.admitted(request, object)
+                self.view.admitted(self.assumed.clone(), request, object)
             }
             outcome => outcome,
         }
@@ -110,8 +101,11 @@ impl<'a> Admission<'a> {
             .or_insert_with(|| self.view.memory.keep(self.view.outlines(QUOTAS, namespace)))
     }
 
-    pub fn charge(&mut self, kind: &Kind, object: &Value) -> Result<(), Rejection> {
-        let (purchase, namespace) = (Purchase { kind, object, old: None, now: self.view.now }, meta::namespace(object));
+    pub fn charge(&mut self, kind: &Kind, object: &Value, old: Option<&Value>) -> Result<(), Rejection> {
+        let (purchase, namespace) = (Purchase { kind, object, old, now: self.view.now }, meta::namespace(object));
+        if !kind.namespaced() {
+            return Ok(());
+        }
         let is_visible = self.view.may_list(QUOTAS, namespace);
         let quotas = self.quotas(namespace);
         let charged: Result<Vec<_>, String> = quotas.iter().map(|quota| charge(quota, &purchase)).collect();
@@ -132,16 +126,23 @@ impl<'a> Admission<'a> {
         self.quotas(meta::namespace(pod)).iter_mut().for_each(|quota| count(quota, &purchase, false));
     }
 
-    /// A quota that is new or has changed, with its usage by the pods and claims that there are.
-    pub fn set_quota(&mut self, mut quota: Value) {
-        let (this, hard) = (Ref::of(&quota), quota.sub("spec").sub("hard").clone());
+    /// A quota that is new or has changed, with its usage by the objects that there are, and by those that the plan has written.
+    fn set_quota(&mut self, mut quota: Value) {
+        let (view, this, hard) = (self.view, Ref::of(&quota), quota.sub("spec").sub("hard").clone());
         let used: Value = quota.sub("spec").entries("hard").map(|(name, _)| (name.to_owned(), json!("0"))).collect();
         quota.put("status", json!({ "hard": hard, "used": used }));
-        for resource in [PODS, CLAIMS] {
-            let Ok(kind) = self.view.kind(resource) else { continue };
-            for object in parsed(&self.view.entries(resource, &this.namespace)) {
-                count(&mut quota, &Purchase { kind: &kind, object: &object, old: None, now: self.view.now }, true);
+        for kind in view.kinds() {
+            if !limits(&quota, &kind) {
+                continue;
             }
+            let mut add =
+                |object: &Value| count(&mut quota, &Purchase { kind: &kind, object, old: None, now: view.now }, true);
+            let stored = view.entries((&kind.group, &kind.resource), &this.namespace);
+            parsed(&stored).filter(|it| !self.written.contains_key(&Ref::of(it))).for_each(|it| add(&it));
+            let is_counted = |it: &&Value| {
+                meta::namespace(it) == this.namespace && group_and_kind(it) == (&*kind.group, &*kind.kind)
+            };
+            self.written.values().filter(is_counted).for_each(add);
         }
         let quotas = self.quotas(&this.namespace);
         quotas.retain(|other| meta::name(other) != this.name);

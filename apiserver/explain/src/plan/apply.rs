@@ -1,4 +1,5 @@
-//! `plan apply`: each object goes through a dry run with the caller's own rights, and then the workloads among them are rolled out.
+//! `plan apply`: each object goes through a dry run with the caller's own rights, and sees those before it. What they need of
+//! each other is checked when all are written, and then the workloads are rolled out.
 
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use serde_json::{Value, json};
 use super::effects::{Effect, Type};
 use super::workloads::{Tracked, is_workload};
 use super::world::World;
+use super::{configuration, references};
 use crate::fields::{Fields, FieldsMut, is_empty, same};
 use crate::objects::{Ref, group_and_kind};
 use crate::registry::{Kind, Verb};
@@ -17,13 +19,13 @@ use crate::view::Sender;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-pub fn apply(world: &mut World, namespace: &str, objects: Vec<Value>) {
-    let memory = &world.view.memory;
+pub fn apply(world: &mut World, namespace: &str, objects: Vec<Value>) -> Result<(), StatusError> {
+    let (memory, mut writes) = (&world.view.memory, Vec::new());
     for mut object in objects.into_iter().take_while(|_| memory.check().is_ok()) {
         let Some(kind) = world.view.kind_of(&object) else {
             let is_defined = world
                 .admission
-                .created
+                .written
                 .values()
                 .any(|own| own.at(&["spec", "names"]).text("kind") == meta::kind(&object));
             world.report(match is_defined {
@@ -43,18 +45,37 @@ pub fn apply(world: &mut World, namespace: &str, objects: Vec<Value>) {
             "" => meta::set_text(&mut object, "namespace", namespace),
             _ => {}
         }
-        if let Err(failure) = one(world, &kind, &object) {
-            let message = &failure.status().message;
-            world.report(Effect::of(
-                if message.contains(" quota: ") { Type::QuotaBlocks } else { Type::Rejected },
-                &object,
-                message,
-            ));
+        match one(world, &kind, &object) {
+            Ok(write) => writes.extend(write),
+            Err(failure) => world.report(Effect::of(Type::Rejected, &object, &failure.status().message)),
         }
     }
+    for Write { object, is_new, has_new_data } in writes {
+        let Some(object) = world.admission.written.get(&object).cloned() else { continue };
+        references::check(world, &object);
+        if has_new_data {
+            configuration::roll_users(world, &object, true);
+        }
+        if has_new_data && !is_new {
+            configuration::report_lost_keys(world, &object);
+        }
+        if is_new && group_and_kind(&object) == ("", "Pod") {
+            world.add_pod(object, None)?;
+        }
+    }
+    Ok(())
 }
 
-fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<(), StatusError> {
+/// Of an object that the file creates or changes.
+struct Write {
+    object: Ref,
+    is_new: bool,
+    /// It is a ConfigMap or a Secret, and more than its metadata has changed.
+    has_new_data: bool,
+}
+
+/// None: the object stays as it is.
+fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<Option<Write>, StatusError> {
     let (view, this) = (world.view, Ref::of(object));
     if this.name.is_empty()
         || this.name.contains('/')
@@ -77,40 +98,39 @@ fn one(world: &mut World, kind: &Arc<Kind>, object: &Value) -> Result<(), Status
     request.body = Body { bytes: body.to_string().into(), content_type: content_type.to_owned() };
     (request.options.field_manager, request.options.field_validation) = ("kubectl".to_owned(), "Strict".to_owned());
     request.options.force = content_type == APPLY;
-    let result = world.admission.dry_run(Sender::Caller, request, object)?;
-    view.memory.take(&result, 1)?;
+    let mut result = view.dry_run(world.admission.assumed.clone(), Sender::Caller, request)?;
     if stored.as_ref().is_some_and(|stored| same(&essence(stored), &essence(&result))) {
         world.report(Effect::new(Type::Unchanged, this, ""));
-        return Ok(());
+        return Ok(None);
     }
-    if group_and_kind(&result) == ("networking.k8s.io", "Ingress") {
-        world.report(Effect::new(Type::Unforeseen, this.clone(), "whether another namespace has one of its hosts"));
+    // A file may have an object twice.
+    let earlier =
+        world.admission.written.get(&this).filter(|it| group_and_kind(it) == group_and_kind(&result)).cloned();
+    let charged = references::take_node_ports(world, object)
+        .and_then(|()| world.admission.charge(kind, &result, earlier.as_ref().or(stored.as_ref())));
+    if let Err((r#type, why)) = charged {
+        world.report(Effect::new(r#type, this, why));
+        return Ok(None);
     }
-    if group_and_kind(&result) == ("", "Pod") && stored.is_none() {
-        if let Err((r#type, why)) = world.admission.charge(kind, &result) {
-            world.report(Effect::new(r#type, this, why));
-            return Ok(());
-        }
-        world.add_pod(result.clone(), None)?;
-    } else if is_workload(&result) {
-        let tracked = Tracked { is_rolling: true, ..Tracked::read(view, result.clone()) };
+    let is_new = stored.is_none() && earlier.is_none();
+    if is_workload(&result) {
+        earlier.iter().for_each(|earlier| drop(world.workloads.remove(meta::uid(earlier))));
+        let tracked = Tracked { is_rolling: true, is_applied: true, ..Tracked::read(view, result.clone()) };
         world.workloads.insert(meta::uid(&result).to_owned(), tracked);
-    } else if group_and_kind(&result) == ("", "ResourceQuota") {
-        world.admission.set_quota(result.clone());
     } else if kind.form.is_some() {
         world.report(Effect::new(Type::Unforeseen, this.clone(), "what its operator does about it"));
     } else if meta::kind(&result) != "Pod" {
-        let mut seen = result.clone();
-        if meta::kind(&seen) == "PersistentVolume" && stored.is_none() {
-            seen.put("status", json!({ "phase": "Available" }));
+        if meta::kind(&result) == "PersistentVolume" && stored.is_none() {
+            result.put("status", json!({ "phase": "Available" }));
         }
-        world.put(seen);
+        world.put(result.clone());
     }
-    world.report(Effect::new(if stored.is_some() { Type::Changed } else { Type::Created }, this.clone(), ""));
-    if stored.is_none() {
-        world.admission.created.insert(this, result);
-    }
-    Ok(())
+    world.report(Effect::new(if is_new { Type::Created } else { Type::Changed }, this.clone(), ""));
+    let differs = |field: &&str| stored.as_ref().is_none_or(|stored| !same(stored.sub(field), result.sub(field)));
+    let has_new_data =
+        matches!(group_and_kind(&result), ("", "ConfigMap" | "Secret")) && ["data", "binaryData"].iter().any(differs);
+    world.admission.write(kind, result)?;
+    Ok(Some(Write { object: this, is_new, has_new_data }))
 }
 
 /// Without what changes with every write.

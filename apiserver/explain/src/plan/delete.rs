@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 
 use super::effects::{Effect, Type};
 use super::world::{End, TIMEOUT, World};
-use super::{nodes, pods};
+use super::{configuration, nodes, pods, webhooks};
 use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
 use crate::objects::{
-    CLAIMS, EVENTS, PODS, Ref, VOLUMES, claims_of, group_and_kind, has_ended, listed, mentions, node_of, phase,
+    CLAIMS, EVENTS, NAMESPACES, Ref, VOLUMES, claims_of, condition, group_and_kind, listed, node_of, phase,
 };
-use crate::view::{Lookup, Sealed, View, parsed};
+use crate::request_info::RequestInfo;
+use crate::view::{Lookup, Sealed, Sender, View, parsed};
 
 const MOST_OBJECTS: usize = 50_000;
 /// The cluster's own controllers remove them.
@@ -31,6 +32,9 @@ const OWN_FINALIZERS: [&str; 7] = [
 
 pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
     let view = world.view;
+    if !is_admitted(world, &object) {
+        return Ok(());
+    }
     let mut deleted = vec![object.clone()];
     let content = match group_and_kind(&object) {
         ("", "Namespace") => everything(view, meta::name(&object)),
@@ -46,8 +50,18 @@ pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
         nodes::report_losses(world, &object);
     }
     let scope = if meta::kind(&object) == "Namespace" { meta::name(&object) } else { meta::namespace(&object) };
+    let mut refused: Vec<(Value, String)> = Vec::new();
+    for content in deleted.split_off(1) {
+        match world.refusal_to_delete(Sender::Controller, &content) {
+            Some(why) => refused.push((content, why)),
+            None => deleted.push(content),
+        }
+    }
+    let hindrance = hindrance(view, &object, !refused.is_empty());
     let first_collected = deleted.len();
-    deleted.extend(collected(view, scope, &deleted)?);
+    deleted.extend(collected(world, scope, &deleted, &mut refused)?);
+    report_refusals(world, &object, refused);
+    hindrance.iter().for_each(|why| world.report(Effect::of(Type::StaysTerminating, &object, why)));
     world.gone.extend(deleted.iter().map(|object| meta::uid(object).to_owned()));
     if let Some(tracked) = (meta::kind(&object) == "ReplicaSet").then(|| world.track_owner_of(&object)).flatten() {
         tracked.workload.parts.retain(|set| meta::uid(set) != meta::uid(&object));
@@ -61,13 +75,60 @@ pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
     }
     for (index, one) in deleted.iter().enumerate() {
         let message = match index {
+            0 if hindrance.is_some() => continue,
             0 => String::new(),
             _ if index < first_collected => format!("with {}", Ref::of(&object)),
             _ => "by the garbage collector".to_owned(),
         };
         remove(world, one, &message);
     }
+    webhooks::report_losses(world);
     Ok(())
+}
+
+/// Who may only read still learns what a deletion would take along.
+fn is_admitted(world: &mut World, object: &Value) -> bool {
+    let (this, Some(kind)) = (Ref::of(object), world.view.kind_of(object)) else { return true };
+    let access =
+        RequestInfo { verb: "delete", ..RequestInfo::get(&kind.group, &kind.resource, &this.namespace, &this.name) };
+    if world.view.require(access).is_err() {
+        world.report(Effect::new(
+            Type::Unforeseen,
+            this,
+            "whether admission lets it be deleted, since you may not delete it",
+        ));
+        return true;
+    }
+    let Some(why) = world.refusal_to_delete(Sender::Caller, object) else { return true };
+    world.report(Effect::new(Type::Rejected, this, why));
+    false
+}
+
+/// Why a Namespace or a CustomResourceDefinition is never emptied.
+fn hindrance(view: &View, object: &Value, has_refusals: bool) -> Option<String> {
+    match group_and_kind(object) {
+        ("", "Node") => None,
+        _ if has_refusals => Some("admission keeps some of its objects".to_owned()),
+        ("", "Namespace") => {
+            let services = view.entries_if_allowed(("apiregistration.k8s.io", "apiservices"), "");
+            let is_down = |it: &Value| condition(it, "Available").is_some_and(|it| it.text("status") == "False");
+            let down = listed(parsed(&services).filter(is_down).map(|it| Ref::of(&it)));
+            (!down.is_empty()).then(|| format!("its objects of {down} cannot be listed, since that is not available"))
+        }
+        _ => None,
+    }
+}
+
+fn report_refusals(world: &mut World, deleted: &Value, refused: Vec<(Value, String)>) {
+    let (visible, hidden): (Vec<_>, Vec<_>) = refused.into_iter().partition(|(it, _)| is_visible(world.view, it));
+    visible.into_iter().for_each(|(object, why)| world.report(Effect::of(Type::Rejected, &object, why)));
+    hidden.into_iter().take(1).for_each(|(_, why)| world.report(Effect::of(Type::Rejected, deleted, why)));
+}
+
+fn is_visible(view: &View, object: &Value) -> bool {
+    let (group, kind) = group_and_kind(object);
+    let kind = view.kind_named(group, kind);
+    kind.is_some_and(|kind| view.may_read((group, &kind.resource), meta::namespace(object), meta::name(object)))
 }
 
 fn within_limit<Item>(items: &[Item]) -> Result<&[Item], StatusError> {
@@ -79,7 +140,7 @@ fn within_limit<Item>(items: &[Item]) -> Result<&[Item], StatusError> {
 fn abridged(mut object: Value) -> Value {
     match meta::kind(&object) {
         "Pod" => pods::abridge(&mut object),
-        "PersistentVolumeClaim" | "PersistentVolume" | "StatefulSet" => {}
+        "PersistentVolumeClaim" | "PersistentVolume" | "StatefulSet" | "PriorityClass" => {}
         _ => {
             object =
                 json!({ "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": object["metadata"] })
@@ -99,8 +160,15 @@ fn everything(view: &View, namespace: &str) -> Vec<Sealed> {
     resources.filter(|resource| *resource != EVENTS).flat_map(|resource| view.sealed(resource, namespace)).collect()
 }
 
-/// Finds what names the deleted objects, directly or not, and lets the garbage collector decide about that.
-fn collected(view: &View, namespace: &str, deleted: &[Value]) -> Result<Vec<Value>, StatusError> {
+/// Finds what names the deleted objects, directly or not, and lets the garbage collector decide about that. What admission keeps is
+/// added to `refused`, and keeps its own dependents.
+fn collected(
+    world: &mut World,
+    namespace: &str,
+    deleted: &[Value],
+    refused: &mut Vec<(Value, String)>,
+) -> Result<Vec<Value>, StatusError> {
+    let view = world.view;
     let uids = |objects: &[Value]| objects.iter().map(|object| meta::uid(object).to_owned()).collect::<Vec<_>>();
     let mut others = everything(view, namespace);
     others.retain(Sealed::has_owners);
@@ -114,23 +182,32 @@ fn collected(view: &View, namespace: &str, deleted: &[Value]) -> Result<Vec<Valu
         let new = found.filter(|object| known.insert(meta::uid(object).to_owned()));
         candidates.extend(view.memory.keep(new.map(abridged)));
     }
-    if within_limit(&candidates)?.is_empty() {
-        return Ok(candidates);
+    let kept: HashSet<&str> = refused.iter().map(|(object, _)| meta::uid(object)).collect();
+    candidates.retain(|object| !kept.contains(meta::uid(object)));
+    let going = |mut candidates: Vec<Value>| -> Result<Vec<Value>, StatusError> {
+        if within_limit(&candidates)?.is_empty() {
+            return Ok(candidates);
+        }
+        let objects = candidates.iter().map(|object| json!({ "metadata": object.sub("metadata") })).collect();
+        let going: HashSet<String> =
+            view.ask(Adviser::Controllers, &Question::Collect { objects, deleted: uids(deleted) }, TIMEOUT)?;
+        candidates.retain(|object| going.contains(meta::uid(object)));
+        Ok(candidates)
+    };
+    let (mut admitted, refused_before) = (Vec::new(), refused.len());
+    for object in going(candidates)? {
+        match world.refusal_to_delete(Sender::Controller, &object) {
+            Some(why) => refused.push((object, why)),
+            None => admitted.push(object),
+        }
     }
-    let objects = candidates.iter().map(|object| json!({ "metadata": object.sub("metadata") })).collect();
-    let going: HashSet<String> =
-        view.ask(Adviser::Controllers, &Question::Collect { objects, deleted: uids(deleted) }, TIMEOUT)?;
-    candidates.retain(|object| going.contains(meta::uid(object)));
-    Ok(candidates)
+    if refused.len() == refused_before { Ok(admitted) } else { going(admitted) }
 }
 
 fn remove(world: &mut World, object: &Value, message: &str) {
     let (view, this, (group, kind)) = (world.view, Ref::of(object), group_and_kind(object));
-    let is_visible = view
-        .kind_named(group, kind)
-        .is_some_and(|kind| view.may_read((group, &kind.resource), &this.namespace, &this.name));
     let holders = if kind == "PersistentVolumeClaim" {
-        users(world, object, |pod| claims_of(pod).contains(&this.name))
+        world.users(object, |pod| claims_of(pod).contains(&this.name))
     } else {
         Vec::new()
     };
@@ -145,11 +222,19 @@ fn remove(world: &mut World, object: &Value, message: &str) {
             world.remove(object);
             world.report_pod(Type::PodEnds, object, node_of(object), message);
         }
-        "Pod" if group.is_empty() => world.end_pod(object, End::Deleted, message),
+        "Pod" if group.is_empty() => {
+            world.end_pod(object, End::Deleted, message);
+            nodes::report_unconfirmed(world, object);
+        }
+        "ConfigMap" | "Secret"
+            if group.is_empty() && world.outline(NAMESPACES, &Ref::new("Namespace", "", &this.namespace)).is_some() =>
+        {
+            configuration::roll_users(world, object, false)
+        }
         _ if is_held => {}
         _ => world.remove(object),
     }
-    if !is_visible {
+    if !is_visible(view, object) {
         return;
     }
     match (group, kind) {
@@ -165,8 +250,10 @@ fn remove(world: &mut World, object: &Value, message: &str) {
         ("", "PersistentVolume") if object.sub("spec").text("persistentVolumeReclaimPolicy") == "Delete" => {
             world.report(Effect::of(Type::DataLost, object, "its reclaim policy is Delete"));
         }
-        ("", "ConfigMap" | "Secret") => {
-            let users = users(world, object, |pod| pods::required(pod).iter().any(|(_, needed)| *needed == this));
+        ("", "ConfigMap" | "Secret" | "ServiceAccount")
+        | ("scheduling.k8s.io", "PriorityClass")
+        | ("node.k8s.io", "RuntimeClass") => {
+            let users = world.users(object, |pod| pods::needs(pod, object));
             if !users.is_empty() {
                 world.report(Effect::of(
                     Type::Warning,
@@ -196,15 +283,6 @@ fn remove(world: &mut World, object: &Value, message: &str) {
             format!("it stays Terminating until a controller removes its finalizer {foreign}"),
         ));
     }
-}
-
-/// The pods that stay, and use the object.
-fn users(world: &World, object: &Value, uses: impl Fn(&Value) -> bool) -> Vec<Ref> {
-    let mut pods = world.view.entries(PODS, meta::namespace(object));
-    pods.retain(|pod| mentions(pod, meta::name(object)));
-    let is_user =
-        |pod: &Value| !world.gone.contains(meta::uid(pod)) && !has_ended(pod) && !node_of(pod).is_empty() && uses(pod);
-    parsed(&pods).filter(is_user).map(|pod| Ref::of(&pod)).collect()
 }
 
 fn report_volume(world: &mut World, claim: &Value) {

@@ -21,12 +21,15 @@ pub enum Type {
     Warning,
     Unforeseen,
     // From here on, something is stuck.
+    ControlPlaneLost,
     NoRoom,
     BudgetBlocks,
     QuotaBlocks,
     Rejected,
     NotReplaced,
     CannotStart,
+    NotServed,
+    RolloutWaits,
     StaysTerminating,
     JobFails,
 }
@@ -49,7 +52,7 @@ impl Effect {
     pub fn new(r#type: Type, object: Ref, message: impl Into<String>) -> Effect {
         Effect {
             r#type,
-            stuck: r#type >= Type::NoRoom,
+            stuck: r#type >= Type::ControlPlaneLost,
             object,
             workload: None,
             node: String::new(),

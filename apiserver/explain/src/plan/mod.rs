@@ -5,10 +5,14 @@
 
 mod admission;
 mod apply;
+mod configuration;
 mod delete;
 mod effects;
 mod nodes;
 mod pods;
+mod quorum;
+mod references;
+mod webhooks;
 mod workloads;
 mod world;
 
@@ -74,9 +78,10 @@ pub async fn plan(caller: Caller, explain: &Explain, runtime: &Handle, body: Byt
             Action::Drain { surge, .. } => nodes::drain(&mut world, subject, surge)?,
             Action::Lose { .. } => nodes::lose(&mut world, subject)?,
             Action::Delete { .. } => delete::delete(&mut world, subject)?,
-            Action::Apply { namespace, objects } => apply::apply(&mut world, &namespace, objects),
+            Action::Apply { namespace, objects } => apply::apply(&mut world, &namespace, objects)?,
         }
         world.settle()?;
+        world.report_waiting_rollouts()?;
         let effects = world.finish();
         Ok(Report { stuck: effects.iter().any(|effect| effect.stuck), effects, notes: view.notes() })
     })

@@ -10,13 +10,16 @@ use serde_json::{Value, json};
 use super::effects::{Effect, Type};
 use super::workloads::owner_of;
 use super::world::{End, TIMEOUT, World};
+use super::{quorum, webhooks};
 use crate::advisers::Adviser;
 use crate::fields::{Fields, FieldsMut};
 use crate::objects::{
-    NODES, PODS, Ref, SERVER_LABEL, VOLUMES, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
+    NODES, PODS, Ref, VOLUMES, condition, duration, has_ended, is_leaving, is_ready, listed, mentions, node_of,
 };
+use crate::registry::Verb;
+use crate::request::{Body, Request};
 use crate::request_info::RequestInfo;
-use crate::view::parsed;
+use crate::view::{Sender, parsed};
 
 /// Those that would have to go elsewhere. A node's pods are everybody's, so the caller has to be allowed all pods.
 pub fn residents(world: &World, node: &Value) -> Result<Vec<Value>, StatusError> {
@@ -33,7 +36,12 @@ pub fn belongs_to_node(pod: &Value) -> bool {
 /// As `kubectl drain --ignore-daemonsets`, which repeats evictions until they succeed.
 pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), StatusError> {
     let (own, mut waiting): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
+    if let Err(refusal) = cordon(world, &node) {
+        world.report(Effect::of(Type::Rejected, &node, format!("it is not cordoned: {}", refusal.status().message)));
+        return Ok(());
+    }
     own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node"));
+    waiting = admitted_evictions(world, &node, waiting);
     node.object("spec").put("unschedulable", true);
     world.put(node);
     waiting = replace_first(world, waiting, surges)?;
@@ -44,6 +52,7 @@ pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), Sta
                 Ok(()) => {
                     world.end_pod(&pod, End::Evicted, "it is evicted");
                     report_scratch(world, &pod);
+                    report_unconfirmed(world, &pod);
                 }
                 Err(why) => blocked.push((pod, why.message)),
             }
@@ -54,6 +63,50 @@ pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), Sta
         }
         world.settle()?;
         waiting = blocked.into_iter().map(|(pod, _)| pod).filter(|pod| !world.gone.contains(meta::uid(pod))).collect();
+    }
+}
+
+/// A dry run, for a caller who may cordon the node.
+fn cordon(world: &World, node: &Value) -> Result<(), StatusError> {
+    let mut request = Request::own(Verb::Patch, &world.view.kind(NODES)?, "", meta::name(node));
+    let bytes = json!({ "spec": { "unschedulable": true } }).to_string().into();
+    request.body = Body { bytes, content_type: "application/merge-patch+json".to_owned() };
+    if node.sub("spec").flag("unschedulable") == Some(true) || world.view.require(RequestInfo::of(&request)).is_err() {
+        return Ok(());
+    }
+    world.view.dry_run(Default::default(), Sender::Caller, request).map(drop)
+}
+
+/// The pods whose eviction admission does not refuse.
+fn admitted_evictions(world: &mut World, node: &Value, mut pods: Vec<Value>) -> Vec<Value> {
+    let mut is_complete = true;
+    pods.retain(|pod| {
+        let of_pod = RequestInfo::get(PODS.0, PODS.1, meta::namespace(pod), meta::name(pod));
+        let may_evict = world.view.require(RequestInfo { verb: "create", subresource: "eviction", ..of_pod }).is_ok();
+        is_complete &= may_evict;
+        let refusal = may_evict.then(|| world.refusal_to_evict(pod)).flatten();
+        refusal.map(|why| world.report_pod(Type::Rejected, pod, node_of(pod), why)).is_none()
+    });
+    if !is_complete {
+        world.report(Effect::of(
+            Type::Unforeseen,
+            node,
+            "whether admission lets its pods be evicted, since you may not evict them",
+        ));
+    }
+    pods
+}
+
+/// Of a pod that is deleted. Only its node can say that it has stopped.
+pub fn report_unconfirmed(world: &mut World, pod: &Value) {
+    let is_silent = |node: Value| condition(&node, "Ready").is_some_and(|ready| ready.text("status") == "Unknown");
+    if !has_ended(pod) && world.outline(NODES, &Ref::new("Node", "", node_of(pod))).is_some_and(is_silent) {
+        world.report_pod(
+            Type::StaysTerminating,
+            pod,
+            "",
+            "its node does not respond, and cannot confirm that it has stopped",
+        );
     }
 }
 
@@ -109,6 +162,22 @@ fn report_scratch(world: &mut World, pod: &Value) {
 pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
     let (own, pods): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
     own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node, and is down"));
+    report_losses(world, &node);
+    if let Some(why) = quorum::loss(world.view, &node) {
+        let message =
+            format!("{why}. Pods on other nodes go on running, but the API stops, and no pod is started or moved");
+        world.report(Effect::of(Type::ControlPlaneLost, &node, message));
+        for pod in &pods {
+            world.report_pod(
+                Type::NotReplaced,
+                pod,
+                node_of(pod),
+                "it is down, and no control plane is left to replace it",
+            );
+            report_scratch(world, pod);
+        }
+        return Ok(());
+    }
     let mut taints = node.sub("spec").items("taints").to_vec();
     taints.extend(
         ["NoSchedule", "NoExecute"].map(|effect| json!({ "key": "node.kubernetes.io/unreachable", "effect": effect })),
@@ -116,6 +185,10 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
     let question = Question::Tolerate { pods: pods.clone(), taints: taints.clone().into() };
     let stays: Vec<Option<i64>> = world.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
     for (pod, stay) in pods.iter().zip(stays) {
+        if let Some(why) = stay.and_then(|_| world.refusal_to_delete(Sender::Controller, pod)) {
+            world.report_pod(Type::NotReplaced, pod, node_of(pod), format!("it is down, and is not deleted: {why}"));
+            continue;
+        }
         match stay {
             Some(seconds) => {
                 world.end_pod(
@@ -131,13 +204,13 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
             None => world.report_pod(Type::NotReplaced, pod, node_of(pod), "it tolerates an unreachable node for ever"),
         }
     }
-    report_losses(world, &node);
+    webhooks::report_losses(world);
     node.object("spec").put("taints", taints);
     world.put(node);
     Ok(())
 }
 
-/// What else goes with a machine: its volumes, and its part in the control plane.
+/// The volumes that go with a machine.
 pub fn report_losses(world: &mut World, node: &Value) {
     let (name, host) = (meta::name(node), meta::label(node, "kubernetes.io/hostname").unwrap_or_default());
     let mut volumes = world.view.entries(VOLUMES, "");
@@ -156,15 +229,5 @@ pub fn report_losses(world: &mut World, node: &Value) {
             };
             world.report(Effect::of(Type::DataLost, &volume, format!("it is on this node only{user}")));
         }
-    }
-    if meta::label(node, SERVER_LABEL).is_some() {
-        let mut servers = world.view.entries(NODES, "");
-        servers.retain(|other| other.name() != name && mentions(other, SERVER_LABEL));
-        let left =
-            parsed(&servers).filter(|other| meta::label(other, SERVER_LABEL).is_some() && is_ready(other)).count();
-        let message = format!(
-            "whether the store keeps its majority: this is a server, {left} others are ready, and the plan assumes so"
-        );
-        world.report(Effect::new(Type::Unforeseen, Ref::of(node), message));
     }
 }

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::admission::Rejection;
 use crate::cache::Entry;
-use crate::fields::Fields;
-use crate::objects::{NODES, PODS, REPLICA_SETS, Ref, group_and_kind, is_leaving};
+use crate::fields::{Fields, FieldsMut};
+use crate::objects::{NODES, PODS, REPLICA_SETS, Ref, group_and_kind, is_leaving, is_ready};
 use crate::view::{View, parsed};
 
 pub struct Tracked {
@@ -17,6 +17,8 @@ pub struct Tracked {
     pub is_due: bool,
     /// It has more to do than to replace pods, so each pod that becomes ready is news.
     pub is_rolling: bool,
+    /// The plan's file has changed it, or its configuration.
+    pub is_applied: bool,
     /// Of the last round.
     pub rejection: Option<Rejection>,
     pub failure: Option<String>,
@@ -48,10 +50,15 @@ macro_rules! fields {
 
 fields!(Metadata: name, namespace, uid, labels, annotations, owner_references, finalizers, creation_timestamp, deletion_timestamp);
 fields!(Spec: node_name, affinity);
-fields!(Status: phase, conditions, start_time);
+fields!(Status: phase, conditions, start_time, container_statuses);
 
 fn outline(entry: &Entry) -> Option<Value> {
-    serde_json::to_value(serde_json::from_slice::<Outline>(&entry.to_json()).ok()?).ok()
+    let mut pod = serde_json::to_value(serde_json::from_slice::<Outline>(&entry.to_json()).ok()?).ok()?;
+    // They are large, and tell only why a pod is not ready.
+    if is_ready(&pod) {
+        pod.object("status").remove_field("containerStatuses");
+    }
+    Some(pod)
 }
 
 pub fn is_workload(object: &Value) -> bool {
@@ -96,6 +103,7 @@ impl Tracked {
             workload,
             is_due: true,
             is_rolling,
+            is_applied: false,
             rejection: None,
             failure: None,
             unreplaced: Vec::new(),

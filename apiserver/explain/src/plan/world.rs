@@ -2,7 +2,11 @@
 //!
 //! Time is left out: a pod that ends is gone at once, and one that gets a node is ready at once.
 
+mod claims;
+mod needs;
 mod outcome;
+mod removals;
+mod rounds;
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -10,7 +14,6 @@ use std::time::Duration;
 use keelson_objects::status::StatusError;
 use keelson_objects::{meta, time};
 use keelson_questions::PodKey;
-use keelson_questions::controllers::{self, Step};
 use keelson_questions::scheduler::{self, Change, Decision, Outcome};
 use serde_json::{Value, json};
 
@@ -21,12 +24,12 @@ use super::workloads::{Tracked, owner_of};
 use crate::advisers::Adviser;
 use crate::budgets::Budgets;
 use crate::fields::{Fields, FieldsMut};
-use crate::objects::{CLAIMS, NODES, PODS, Ref, group_and_kind, has_ended, is_ready, node_of};
-use crate::view::View;
+use crate::objects::{NODES, PODS, Ref, group_and_kind, has_ended, is_ready, node_of};
+use crate::view::{Sender, View};
+pub use claims::Provision;
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 const MOST_ROUNDS: usize = 2000;
-const MOST_NEW_PODS: usize = 10_000;
 
 /// How a pod ends.
 #[derive(Clone, Copy, PartialEq)]
@@ -44,8 +47,8 @@ struct NewPod {
     /// The UID of its workload.
     owner: Option<String>,
     outcome: Option<Outcome>,
-    /// What it needs and does not have.
-    lacks: Option<Ref>,
+    /// Why it cannot start, wherever it is placed.
+    lacks: Option<String>,
 }
 
 pub struct World<'a> {
@@ -56,6 +59,11 @@ pub struct World<'a> {
     pub gone: HashSet<String>,
     /// By the owner's UID.
     pub workloads: BTreeMap<String, Tracked>,
+    /// Those that the Services of the plan's file ask for.
+    pub node_ports: BTreeMap<i64, Ref>,
+    volumes: claims::Volumes,
+    /// How long admission has taken for deletions and evictions. None: too long, and it is asked no more.
+    time_on_removals: Option<Duration>,
     effects: Vec<Effect>,
     new_pods: BTreeMap<PodKey, NewPod>,
     pods_made: usize,
@@ -94,6 +102,9 @@ impl<'a> World<'a> {
             budgets,
             gone,
             workloads,
+            node_ports: BTreeMap::new(),
+            volumes: Default::default(),
+            time_on_removals: Some(Duration::ZERO),
             effects,
             new_pods,
             pods_made: 0,
@@ -220,27 +231,7 @@ impl<'a> World<'a> {
         }
         meta::set_text(&mut pod, "uid", &format!("planned-{}", self.pods_made));
         meta::set_text(&mut pod, "creationTimestamp", &time::seconds(self.view.now));
-        for claim in pods::ephemeral_claims(&pod) {
-            let mut nameless = claim.clone();
-            meta::set_text(&mut nameless, "name", "planned");
-            let spec = self
-                .admission
-                .admit(&nameless)
-                .map_or_else(|_| claim.sub("spec").clone(), |admitted| admitted.sub("spec").clone());
-            let claim = json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": claim.sub("metadata"), "spec": spec });
-            self.view.memory.take(&claim, 1)?;
-            self.put(claim);
-        }
-        let is_absent = |(resource, object): &(_, Ref)| {
-            let is_there = self
-                .view
-                .outline(*resource, &object.namespace, &object.name)
-                .is_some_and(|it| !self.gone.contains(meta::uid(&it)));
-            !is_there
-                && !self.admission.created.contains_key(object)
-                && self.view.may_read(*resource, &object.namespace, &object.name)
-        };
-        let lacks = pods::required(&pod).into_iter().find(is_absent).map(|(_, object)| object);
+        let lacks = self.create_ephemeral_claims(&pod)?.or_else(|| self.lack_of(&pod));
         pods::abridge(&mut pod);
         // Here, in its workload, and in the scheduler.
         self.view.memory.take(&pod, 3)?;
@@ -272,71 +263,6 @@ impl<'a> World<'a> {
         Err(StatusError::bad_request(format!("the plan has not come to rest after {MOST_ROUNDS} rounds")))
     }
 
-    fn reconcile(&mut self) -> Result<(), StatusError> {
-        let due: Vec<String> =
-            self.workloads.iter().filter(|(_, tracked)| tracked.is_due).map(|(uid, _)| uid.clone()).collect();
-        // One at a time: each reply may have a mebibyte of new pods.
-        for uid in due {
-            let Some(tracked) = self.workloads.get_mut(&uid) else { continue };
-            // It is lent to the question, since it may have thousands of pods.
-            let question = controllers::Question::Reconcile(vec![std::mem::take(&mut tracked.workload)]);
-            let steps: Vec<Step> = self.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
-            if let controllers::Question::Reconcile(mut lent) = question {
-                (tracked.workload, tracked.is_due, tracked.rejection) = (lent.pop().unwrap_or_default(), false, None);
-            }
-            steps.into_iter().try_for_each(|step| self.carry_out(&uid, step))?;
-        }
-        Ok(())
-    }
-
-    fn carry_out(&mut self, uid: &str, step: Step) -> Result<(), StatusError> {
-        let Some(tracked) = self.workloads.get_mut(uid) else { return Ok(()) };
-        let owner = Ref::of(&tracked.workload.owner);
-        tracked.failure = step.failure.or(tracked.failure.take());
-        tracked.is_rolling |= step.parts.is_some();
-        tracked.is_due |= step.parts.is_some();
-        tracked.workload.parts = step.parts.unwrap_or(std::mem::take(&mut tracked.workload.parts));
-        for name in step.delete {
-            let new = self
-                .new_pods
-                .get(&PodKey { namespace: owner.namespace.clone(), name: name.clone() })
-                .map(|new| new.pod.clone());
-            if let Some(pod) = new.or_else(|| self.view.outline(PODS, &owner.namespace, &name)) {
-                self.end_pod(&pod, End::Deleted, "its controller deletes it");
-            }
-            self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.forget(&name));
-        }
-        let has_created = !step.create.is_empty();
-        for object in step.create {
-            if self.pods_made >= MOST_NEW_PODS {
-                return Err(StatusError::bad_request(format!("a plan follows at most {MOST_NEW_PODS} new pods")));
-            }
-            let (this, is_pod) = (Ref::of(&object), meta::kind(&object) == "Pod");
-            let stored = || {
-                self.view.outline(CLAIMS, &this.namespace, &this.name).filter(|it| !self.gone.contains(meta::uid(it)))
-            };
-            if !is_pod && (self.admission.created.contains_key(&this) || stored().is_some()) {
-                continue;
-            }
-            match self.admission.admit(&object) {
-                Ok(pod) if is_pod => self.add_pod(pod, Some(uid.to_owned()))?,
-                Ok(claim) => {
-                    self.report(Effect::new(Type::Created, this.clone(), format!("by {owner}")));
-                    self.view.memory.take(&claim, 2)?;
-                    self.admission.created.insert(this, claim.clone());
-                    self.put(claim);
-                }
-                Err(rejection) => {
-                    self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.rejection = Some(rejection));
-                    return Ok(());
-                }
-            }
-        }
-        // A controller creates only so many at a time.
-        self.workloads.entry(uid.to_owned()).and_modify(|tracked| tracked.is_due |= has_created);
-        Ok(())
-    }
-
     fn schedule(&mut self) -> Result<(), StatusError> {
         if self.changes.is_empty() {
             return Ok(());
@@ -362,8 +288,14 @@ impl<'a> World<'a> {
                 String::new()
             };
             for victim in victims {
-                self.pod(victim).into_iter().for_each(|victim| self.end_pod(&victim, End::Preempted, &reason));
+                let Some(victim) = self.pod(victim) else { continue };
+                if let Some(why) = self.refusal_to_delete(Sender::Scheduler, &victim).filter(|_| is_visible) {
+                    self.report_pod(Type::Rejected, &pod, "", format!("it cannot preempt another pod: {why}"));
+                }
+                self.end_pod(&victim, End::Preempted, &reason);
             }
+            let handler = self.lack_on_node(&pod, node);
+            self.new_pods.entry(key.clone()).and_modify(|new| new.lacks = new.lacks.take().or(handler));
             let now = time::seconds(self.view.now);
             pods::make_ready(&mut pod, node, &now);
             let owner = match self.new_pods.get_mut(&key) {

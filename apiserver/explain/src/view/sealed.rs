@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use keelson_objects::{meta, storage::DEFAULT_CLASS};
+use keelson_objects::meta;
 use serde_json::{Value, json};
 
 use super::View;
@@ -26,6 +26,11 @@ pub struct Sealed {
 impl Sealed {
     pub fn has_owners(&self) -> bool {
         mentions(&self.entry, r#""ownerReferences""#)
+    }
+
+    /// The text is fixed, so that no caller can guess at an object's content with it.
+    pub fn mentions(&self, text: &'static str) -> bool {
+        mentions(&self.entry, text)
     }
 
     /// Whether one of the UIDs in it is wanted.
@@ -97,12 +102,19 @@ impl View {
 fn outline(object: &Value) -> Value {
     let fields: &[&[&str]] = match group_and_kind(object) {
         ("", "Pod") => &[&["spec", "nodeName"], &["status", "phase"], &["status", "conditions"]],
-        ("", "Node") => &[&["spec", "taints"]],
+        ("", "Node") => &[&["spec", "taints"], &["status", "conditions"], &["status", "runtimeHandlers"]],
         ("", "Service") => &[&["spec", "clusterIP"]],
-        ("", "PersistentVolume") => &[&["status", "phase"]],
+        ("", "PersistentVolume") => &[
+            &["status", "phase"],
+            &["spec", "storageClassName"],
+            &["spec", "capacity"],
+            &["spec", "accessModes"],
+            &["spec", "volumeMode"],
+            &["spec", "claimRef"],
+        ],
         ("", "ResourceQuota") | ("policy", "PodDisruptionBudget") => &[&["spec"], &["status"]],
-        ("scheduling.k8s.io", "PriorityClass") => &[&["value"]],
-        ("storage.k8s.io", "StorageClass") => &[&["metadata", "annotations", DEFAULT_CLASS]],
+        ("node.k8s.io", "RuntimeClass") => &[&["handler"]],
+        ("storage.k8s.io", "StorageClass") => &[&["provisioner"], &["volumeBindingMode"]],
         _ => &[],
     };
     let mut outline = json!({ "apiVersion": meta::api_version(object), "kind": meta::kind(object), "spec": {} });

@@ -3,12 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_objects::status::StatusError;
-use serde_json::Value;
+use apiserver_admission::assumed::Assumed;
+use keelson_objects::{meta, status::StatusError, time};
+use serde_json::{Value, json};
 
 use super::View;
-use crate::objects::NODES;
-use crate::pipeline::{Content, Request};
+use crate::cache::converted;
+use crate::fields::Fields;
+use crate::objects::{NODES, PODS};
+use crate::pipeline::admission::{Subject, Warnings};
+use crate::pipeline::{Attributes, Content, Request};
+use crate::registry::{Kind, Verb};
 use crate::storage::{self, health::Health};
 use crate::subresources::eviction::surge::{self, Surge};
 use crate::user::User;
@@ -20,34 +25,88 @@ const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy)]
 pub enum Sender {
     Caller,
-    /// It only creates, so the response is the caller's own object again.
+    /// Of its requests only creates have a response, which is the caller's own object again.
     Controller,
+    Scheduler,
 }
 
 impl View {
     fn tried_by(&self, sender: Sender, mut request: Request) -> Request {
         request.options.dry_run = true;
-        request.user = self.caller.user.clone();
-        if let Sender::Controller = sender {
-            request.user = Arc::new(User::new("system:kube-controller-manager", &[User::AUTHENTICATED]));
-            request.verb = crate::registry::Verb::Create;
+        request.user = self.user_of(sender);
+        if !matches!(sender, Sender::Caller) {
+            request.verb = Verb::Create;
         }
         request
     }
 
-    /// The object as the write would leave it.
-    pub fn dry_run(&self, sender: Sender, request: Request) -> Result<Value, StatusError> {
+    fn user_of(&self, sender: Sender) -> Arc<User> {
+        match sender {
+            Sender::Caller => self.caller.user.clone(),
+            Sender::Controller => Arc::new(User::new("system:kube-controller-manager", &[User::AUTHENTICATED])),
+            Sender::Scheduler => Arc::new(User::new("system:kube-scheduler", &[User::AUTHENTICATED])),
+        }
+    }
+
+    /// The object as the write would leave it, after a plan's earlier writes.
+    pub fn dry_run(&self, assumed: Arc<Assumed>, sender: Sender, request: Request) -> Result<Value, StatusError> {
         let (cluster, request) = (self.caller.cluster.clone(), self.tried_by(sender, request));
-        match self.wait(DRY_RUN_TIMEOUT, async move { cluster.call(request).await })?.content {
+        match self.wait(DRY_RUN_TIMEOUT, assumed.during(async move { cluster.call(request).await }))?.content {
             Content::Object(json) => serde_json::from_slice(&json).map_err(StatusError::internal),
             _ => Err(StatusError::internal("the response to a write is no object")),
         }
     }
 
     /// A controller's new object as the admission plugins alone would leave it.
-    pub fn admitted(&self, request: Request, mut object: Value) -> Result<Value, StatusError> {
+    pub fn admitted(&self, assumed: Arc<Assumed>, request: Request, mut object: Value) -> Result<Value, StatusError> {
         let (cluster, request) = (self.caller.cluster.clone(), self.tried_by(Sender::Controller, request));
-        self.wait(DRY_RUN_TIMEOUT, async move { cluster.admit(&request, &mut object).await.map(|_| object) })
+        self.wait(
+            DRY_RUN_TIMEOUT,
+            assumed.during(async move { cluster.admit(&request, &mut object).await.map(|_| object) }),
+        )
+    }
+
+    /// Asks the admission plugins alone. An error may quote the stored object, so it is only for who may read that.
+    pub fn admit_deletion(
+        &self,
+        assumed: Arc<Assumed>,
+        sender: Sender,
+        kind: &Arc<Kind>,
+        object: &Value,
+    ) -> Result<(), StatusError> {
+        let (cluster, namespace, name) = (self.caller.cluster.clone(), meta::namespace(object), meta::name(object));
+        let Some(stored) = cluster.cache().get(kind, namespace, name) else { return Ok(()) };
+        let mut request = Request { user: self.user_of(sender), ..Request::own(Verb::Delete, kind, namespace, name) };
+        request.options.dry_run = true;
+        let admitting = async move {
+            let stored = converted::one(&request.kind, stored).await?.value()?;
+            let (mut nothing, warnings, now) = (Value::Null, Warnings::default(), time::now_seconds());
+            let subject = Subject::deleted(&request.name, &mut nothing, &stored);
+            let mut attributes = Attributes::new(&request, subject, &cluster, &warnings, &now);
+            cluster.admission().admit(&mut attributes).await?;
+            cluster.admission().validate(&attributes).await
+        };
+        self.wait(DRY_RUN_TIMEOUT, assumed.during(admitting))
+    }
+
+    /// Asks the admission plugins alone, in the caller's name.
+    pub fn admit_eviction(&self, pod: &Value) -> Result<(), StatusError> {
+        let (namespace, name) = (meta::namespace(pod), meta::name(pod));
+        let request = Request {
+            subresource: "eviction".to_owned(),
+            ..Request::own(Verb::Create, &self.kind(PODS)?, namespace, name)
+        };
+        let (cluster, request) = (self.caller.cluster.clone(), self.tried_by(Sender::Caller, request));
+        let mut eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
+        self.wait(DRY_RUN_TIMEOUT, async move { cluster.admit(&request, &mut eviction).await.map(drop) })
+    }
+
+    /// The store's voters by name, each with whether it responds. Empty if the store does not say.
+    pub fn voters(&self, limit: Duration) -> Vec<(String, bool)> {
+        let store = self.caller.cluster.store().clone();
+        let members = self.wait(limit, async move { Ok(json!(store.members().await?)) }).unwrap_or_default();
+        let voters = members.as_array().into_iter().flatten().filter(|member| member.text("role") != "learner");
+        voters.map(|voter| (voter.text("name").to_owned(), voter.text("role") != "unreachable")).collect()
     }
 
     /// Whether the pod's eviction would wait for a replacement.

@@ -18,7 +18,7 @@ use crate::remote::{self, Remote, keelson_path};
 const LARGEST_INPUT: u64 = 3 << 20;
 /// Lines under one heading. `-o json` has all.
 const MOST_LINES: usize = 40;
-const HEADINGS: [(&str, &str); 19] = [
+const HEADINGS: [(&str, &str); 22] = [
     ("Created", "Created"),
     ("Changed", "Changed"),
     ("Unchanged", "Unchanged"),
@@ -30,12 +30,15 @@ const HEADINGS: [(&str, &str); 19] = [
     ("DataLost", "Data that is lost"),
     ("Warning", "Warnings"),
     ("Unforeseen", "Cannot be foreseen"),
+    ("ControlPlaneLost", "Stuck: the control plane is lost"),
     ("NoRoom", "Stuck: pods that find no room"),
     ("BudgetBlocks", "Stuck: blocked by a PodDisruptionBudget"),
     ("QuotaBlocks", "Stuck: blocked by a ResourceQuota"),
     ("Rejected", "Stuck: rejected"),
     ("NotReplaced", "Stuck: pods that are not replaced"),
     ("CannotStart", "Stuck: pods that cannot start"),
+    ("NotServed", "Stuck: accepted, but without what it needs"),
+    ("RolloutWaits", "Stuck: rollouts that wait for a pod"),
     ("StaysTerminating", "Stuck: stays Terminating"),
     ("JobFails", "Stuck: Jobs that fail"),
 ];
@@ -182,6 +185,8 @@ fn lines(report: &Report, is_fine: bool) -> Vec<String> {
         );
     }
     lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
-    lines.extend(is_fine.then(|| "Everything would go through. Nothing was changed.".to_owned()));
+    let is_foreseen = report.effects.iter().all(|effect| effect.r#type != "Unforeseen");
+    let verdict = if is_foreseen { "Everything would go through" } else { "What can be foreseen would go through" };
+    lines.extend(is_fine.then(|| format!("{verdict}. Nothing was changed.")));
     lines
 }

@@ -100,6 +100,14 @@ fn plans([alpha, beta]: [&Machine; 2]) -> Result<()> {
     // Its controllers and scheduler go to the other server meanwhile, and have to come back.
     beta.keelson("restart", &["apiserver"])?;
     alpha.kubectl(r#"patch cronjob cronjob --patch={"spec":{"suspend":true}}"#)?;
+    let loses_quorum = |node: &str| {
+        let plan = eventually("a plan is made", || ask(beta, &format!("plan lose {node}")))?;
+        Result::Ok(items(&plan, "effects").iter().any(|effect| effect["type"] == "ControlPlaneLost"))
+    };
+    assert!(
+        loses_quorum("node-1")? && loses_quorum("beta")? && !loses_quorum("gamma")?,
+        "one of two servers is no majority"
+    );
     let names = |pods: &Value| -> BTreeSet<String> {
         items(pods, "items")
             .iter()

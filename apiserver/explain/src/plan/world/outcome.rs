@@ -11,12 +11,10 @@ impl World<'_> {
         for key in Vec::from_iter(self.new_pods.keys().cloned()) {
             let NewPod { pod, outcome, lacks, .. } = &self.new_pods[&key];
             let is_new_claim = |name: String| {
-                self.admission.created.contains_key(&Ref::new("PersistentVolumeClaim", &key.namespace, &name))
+                self.admission.written.contains_key(&Ref::new("PersistentVolumeClaim", &key.namespace, &name))
             };
             let (r#type, node, message) = match (outcome.clone(), lacks) {
-                (Some(Outcome::Placed { .. }), Some(lacks)) => {
-                    (Type::CannotStart, String::new(), format!("{lacks} does not exist"))
-                }
+                (_, Some(lacks)) => (Type::CannotStart, String::new(), lacks.clone()),
                 (Some(Outcome::Placed { node, equals: equals @ 1.., .. }), _) if self.view.may_list(NODES, "") => {
                     (Type::PodStarts, node, format!("or on {} with the same score", counted(equals, "other node")))
                 }
@@ -40,11 +38,7 @@ impl World<'_> {
         for tracked in std::mem::take(&mut self.workloads).into_values() {
             let owner = &tracked.workload.owner;
             let is_explained = tracked.rejection.is_some() || tracked.failure.is_some();
-            self.effects.extend(
-                tracked
-                    .rejection
-                    .map(|(r#type, why)| Effect::of(r#type, owner, format!("its pods are not created: {why}"))),
-            );
+            self.effects.extend(tracked.rejection.map(|(r#type, why)| Effect::of(r#type, owner, why)));
             self.effects.extend(tracked.failure.map(|why| Effect::of(Type::JobFails, owner, why)));
             let waits = format!("{} waits until the pod is known to have stopped: delete the node", Ref::of(owner));
             let unreplaced = tracked.unreplaced.into_iter().filter(|_| !is_explained);
@@ -55,6 +49,7 @@ impl World<'_> {
                 }),
             );
         }
+        self.report_unchecked_removals();
         if self.pods_made > 0 {
             self.view.note(
                 "New pods are taken to become ready. Images, probes, autoscalers and operators are not foreseen.",

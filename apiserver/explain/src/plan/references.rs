@@ -1,0 +1,115 @@
+//! What the objects of a file name, and whether that is there once all of the file is applied. The API server accepts them either way.
+
+use keelson_objects::meta;
+use serde_json::{Value, json};
+
+use super::admission::Rejection;
+use super::effects::{Effect, Type};
+use super::world::{Provision, World};
+use crate::fields::Fields;
+use crate::objects::{Ref, Resource, SERVICES, group_and_kind};
+use crate::view::Lookup;
+
+pub fn check(world: &mut World, object: &Value) {
+    let spec = object.sub("spec");
+    match group_and_kind(object) {
+        ("", "PersistentVolumeClaim") => match world.provide(object) {
+            Provision::Never(why) => world.report(Effect::of(Type::NotServed, object, why)),
+            Provision::Unknown(what) => world.report(Effect::of(Type::Unforeseen, object, what)),
+            Provision::Certain => {}
+        },
+        ("networking.k8s.io", "Ingress") => ingress(world, object),
+        ("gateway.networking.k8s.io", "Gateway") => {
+            let classes = ("gateway.networking.k8s.io", "gatewayclasses");
+            require_class(world, object, classes, "GatewayClass", spec.text("gatewayClassName"));
+        }
+        ("resource.k8s.io", kind @ ("ResourceClaim" | "ResourceClaimTemplate")) => {
+            let spec = if kind == "ResourceClaim" { spec } else { spec.sub("spec") };
+            for request in spec.sub("devices").items("requests") {
+                let name = request.sub("exactly").text("deviceClassName");
+                require_class(world, object, ("resource.k8s.io", "deviceclasses"), "DeviceClass", name);
+            }
+        }
+        ("batch", "CronJob") => cron_job(world, object),
+        ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration") => {
+            world.report(Effect::of(
+                Type::Unforeseen,
+                object,
+                "what its webhooks say about later objects and new pods",
+            ));
+        }
+        _ => {}
+    }
+}
+
+fn require_class(world: &mut World, object: &Value, resource: Resource, kind: &str, name: &str) {
+    let class = Ref::new(kind, "", name);
+    if !name.is_empty() && world.outline(resource, &class).is_none() {
+        world.report(Effect::of(Type::NotServed, object, format!("{class} does not exist")));
+    }
+}
+
+fn ingress(world: &mut World, ingress: &Value) {
+    let spec = ingress.sub("spec");
+    require_class(
+        world,
+        ingress,
+        ("networking.k8s.io", "ingressclasses"),
+        "IngressClass",
+        spec.text("ingressClassName"),
+    );
+    world.report(Effect::of(Type::Unforeseen, ingress, "whether another namespace has one of its hosts"));
+    let paths = spec.items("rules").iter().flat_map(|rule| rule.sub("http").items("paths"));
+    let backends =
+        paths.map(|path| path.sub("backend")).chain([spec.sub("defaultBackend")]).map(|it| it.sub("service"));
+    let lack = |backend: &Value| {
+        let (service, wanted) =
+            (Ref::new("Service", meta::namespace(ingress), backend.text("name")), backend.sub("port"));
+        let is_meant = |port: &Value| match wanted.int("number") {
+            Some(number) => port.int("port") == Some(number),
+            None => port.text("name") == wanted.text("name"),
+        };
+        match world.get(SERVICES, &service) {
+            Lookup::Missing => Some(format!("{service} does not exist")),
+            Lookup::Found(found) if found.sub("spec").text("type") == "ExternalName" => None,
+            Lookup::Found(found) if !found.sub("spec").items("ports").iter().any(is_meant) => {
+                let port = wanted.int("number").map_or_else(|| wanted.text("name").to_owned(), |it| it.to_string());
+                Some(format!("{service} has no port {port}"))
+            }
+            _ => None,
+        }
+    };
+    if let Some(why) = backends.filter(|backend| backend.is_object()).find_map(lack) {
+        world.report(Effect::of(Type::NotServed, ingress, why));
+    }
+}
+
+/// Its pods come later, when room and quotas are others. What they lack, and what admission has against them, will be the same.
+fn cron_job(world: &mut World, job: &Value) {
+    let template = job.at(&["spec", "jobTemplate", "spec", "template"]);
+    let metadata = json!({
+        "generateName": format!("{}-", meta::name(job)), "namespace": meta::namespace(job),
+        "labels": template.at(&["metadata", "labels"]), "annotations": template.at(&["metadata", "annotations"]),
+        "ownerReferences": [meta::controller_reference(job, "batch/v1", "Job")],
+    });
+    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template.sub("spec") });
+    let problem = match world.admission.admit_uncharged(&pod) {
+        Ok((_, pod)) => world.lack_of(&pod).map(|why| (Type::CannotStart, format!("its pods cannot start: {why}"))),
+        Err((r#type, why)) => Some((r#type, format!("its pods are not created: {why}"))),
+    };
+    if let Some((r#type, message)) = problem {
+        world.report(Effect::of(r#type, job, message));
+    }
+}
+
+/// A dry run allocates nothing, so it does not see that two Services of one file ask for the same port.
+pub fn take_node_ports(world: &mut World, service: &Value) -> Result<(), Rejection> {
+    let ports = service.sub("spec").items("ports").iter().filter(|_| group_and_kind(service) == ("", "Service"));
+    for port in ports.filter_map(|port| port.int("nodePort")).filter(|port| *port > 0) {
+        let holder = world.node_ports.entry(port).or_insert_with(|| Ref::of(service));
+        if *holder != Ref::of(service) {
+            return Err((Type::Rejected, format!("{holder} of this file has the node port {port} already")));
+        }
+    }
+    Ok(())
+}
