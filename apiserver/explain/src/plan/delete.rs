@@ -52,7 +52,7 @@ pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
     let scope = if meta::kind(&object) == "Namespace" { meta::name(&object) } else { meta::namespace(&object) };
     let mut refused: Vec<(Value, String)> = Vec::new();
     for content in deleted.split_off(1) {
-        match world.refusal_to_delete(Sender::Controller, &content) {
+        match world.rejection_of_deletion(Sender::Controller, &content) {
             Some(why) => refused.push((content, why)),
             None => deleted.push(content),
         }
@@ -60,7 +60,7 @@ pub fn delete(world: &mut World, object: Value) -> Result<(), StatusError> {
     let hindrance = hindrance(view, &object, !refused.is_empty());
     let first_collected = deleted.len();
     deleted.extend(collected(world, scope, &deleted, &mut refused)?);
-    report_refusals(world, &object, refused);
+    report_rejections(world, &object, refused);
     hindrance.iter().for_each(|why| world.report(Effect::of(Type::StaysTerminating, &object, why)));
     world.gone.extend(deleted.iter().map(|object| meta::uid(object).to_owned()));
     if let Some(tracked) = (meta::kind(&object) == "ReplicaSet").then(|| world.track_owner_of(&object)).flatten() {
@@ -99,16 +99,16 @@ fn is_admitted(world: &mut World, object: &Value) -> bool {
         ));
         return true;
     }
-    let Some(why) = world.refusal_to_delete(Sender::Caller, object) else { return true };
+    let Some(why) = world.rejection_of_deletion(Sender::Caller, object) else { return true };
     world.report(Effect::new(Type::Rejected, this, why));
     false
 }
 
 /// Why a Namespace or a CustomResourceDefinition is never emptied.
-fn hindrance(view: &View, object: &Value, has_refusals: bool) -> Option<String> {
+fn hindrance(view: &View, object: &Value, has_rejections: bool) -> Option<String> {
     match group_and_kind(object) {
         ("", "Node") => None,
-        _ if has_refusals => Some("admission keeps some of its objects".to_owned()),
+        _ if has_rejections => Some("admission keeps some of its objects".to_owned()),
         ("", "Namespace") => {
             let services = view.entries_if_allowed(("apiregistration.k8s.io", "apiservices"), "");
             let is_down = |it: &Value| condition(it, "Available").is_some_and(|it| it.text("status") == "False");
@@ -119,7 +119,7 @@ fn hindrance(view: &View, object: &Value, has_refusals: bool) -> Option<String> 
     }
 }
 
-fn report_refusals(world: &mut World, deleted: &Value, refused: Vec<(Value, String)>) {
+fn report_rejections(world: &mut World, deleted: &Value, refused: Vec<(Value, String)>) {
     let (visible, hidden): (Vec<_>, Vec<_>) = refused.into_iter().partition(|(it, _)| is_visible(world.view, it));
     visible.into_iter().for_each(|(object, why)| world.report(Effect::of(Type::Rejected, &object, why)));
     hidden.into_iter().take(1).for_each(|(_, why)| world.report(Effect::of(Type::Rejected, deleted, why)));
@@ -196,7 +196,7 @@ fn collected(
     };
     let (mut admitted, refused_before) = (Vec::new(), refused.len());
     for object in going(candidates)? {
-        match world.refusal_to_delete(Sender::Controller, &object) {
+        match world.rejection_of_deletion(Sender::Controller, &object) {
             Some(why) => refused.push((object, why)),
             None => admitted.push(object),
         }

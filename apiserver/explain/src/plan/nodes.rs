@@ -36,8 +36,8 @@ pub fn belongs_to_node(pod: &Value) -> bool {
 /// As `kubectl drain --ignore-daemonsets`, which repeats evictions until they succeed.
 pub fn drain(world: &mut World, mut node: Value, surges: bool) -> Result<(), StatusError> {
     let (own, mut waiting): (Vec<_>, Vec<_>) = residents(world, &node)?.into_iter().partition(belongs_to_node);
-    if let Err(refusal) = cordon(world, &node) {
-        world.report(Effect::of(Type::Rejected, &node, format!("it is not cordoned: {}", refusal.status().message)));
+    if let Err(rejection) = cordon(world, &node) {
+        world.report(Effect::of(Type::Rejected, &node, format!("it is not cordoned: {}", rejection.status().message)));
         return Ok(());
     }
     own.iter().for_each(|pod| world.report_pod(Type::Stays, pod, node_of(pod), "it belongs to the node"));
@@ -84,8 +84,8 @@ fn admitted_evictions(world: &mut World, node: &Value, mut pods: Vec<Value>) -> 
         let of_pod = RequestInfo::get(PODS.0, PODS.1, meta::namespace(pod), meta::name(pod));
         let may_evict = world.view.require(RequestInfo { verb: "create", subresource: "eviction", ..of_pod }).is_ok();
         is_complete &= may_evict;
-        let refusal = may_evict.then(|| world.refusal_to_evict(pod)).flatten();
-        refusal.map(|why| world.report_pod(Type::Rejected, pod, node_of(pod), why)).is_none()
+        let rejection = may_evict.then(|| world.rejection_of_eviction(pod)).flatten();
+        rejection.map(|why| world.report_pod(Type::Rejected, pod, node_of(pod), why)).is_none()
     });
     if !is_complete {
         world.report(Effect::of(
@@ -185,7 +185,7 @@ pub fn lose(world: &mut World, mut node: Value) -> Result<(), StatusError> {
     let question = Question::Tolerate { pods: pods.clone(), taints: taints.clone().into() };
     let stays: Vec<Option<i64>> = world.view.ask(Adviser::Controllers, &question, TIMEOUT)?;
     for (pod, stay) in pods.iter().zip(stays) {
-        if let Some(why) = stay.and_then(|_| world.refusal_to_delete(Sender::Controller, pod)) {
+        if let Some(why) = stay.and_then(|_| world.rejection_of_deletion(Sender::Controller, pod)) {
             world.report_pod(Type::NotReplaced, pod, node_of(pod), format!("it is down, and is not deleted: {why}"));
             continue;
         }

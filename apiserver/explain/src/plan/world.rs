@@ -289,7 +289,7 @@ impl<'a> World<'a> {
             };
             for victim in victims {
                 let Some(victim) = self.pod(victim) else { continue };
-                if let Some(why) = self.refusal_to_delete(Sender::Scheduler, &victim).filter(|_| is_visible) {
+                if let Some(why) = self.rejection_of_deletion(Sender::Scheduler, &victim).filter(|_| is_visible) {
                     self.report_pod(Type::Rejected, &pod, "", format!("it cannot preempt another pod: {why}"));
                 }
                 self.end_pod(&victim, End::Preempted, &reason);

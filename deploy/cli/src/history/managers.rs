@@ -31,7 +31,7 @@ pub async fn hand_back(
     mut present: Value,
     writer: Writer,
 ) -> Result<Option<String>> {
-    let (uid, mut refusal) = (meta::uid(&present).to_owned(), String::new());
+    let (uid, mut rejection) = (meta::uid(&present).to_owned(), String::new());
     for _ in 0..ATTEMPTS {
         let wanted = merged(entries(earlier), entries(&present), writer.manager);
         if meta::uid(&present) != uid || wanted == entries(&present) {
@@ -40,14 +40,14 @@ pub async fn hand_back(
         // A list without entries would count as left out.
         present["metadata"]["managedFields"] = if wanted.is_empty() { json!([{}]) } else { wanted.into() };
         let Err((code, error)) = named.send(remote, Method::PUT, &present, writer).await? else { return Ok(None) };
-        refusal = error.to_string();
+        rejection = error.to_string();
         match named.send(remote, Method::GET, &present, writer).await? {
             Ok(newer) if code == StatusCode::CONFLICT => present = newer,
             _ => break,
         }
     }
     Ok(Some(format!(
-        "its field managers do not come back, so the next server-side apply needs --force-conflicts: {refusal}"
+        "its field managers do not come back, so the next server-side apply needs --force-conflicts: {rejection}"
     )))
 }
 

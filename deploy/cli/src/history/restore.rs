@@ -55,7 +55,7 @@ impl Restorer<'_> {
     /// Finishes what this run has begun, or an earlier one that failed.
     pub async fn adopt(&self, outcome: &mut Outcome, earlier: &Value) -> Result<()> {
         let (Outcome { named, notes, .. }, mut earlier) = (outcome, earlier.clone());
-        let (mut lost_owners, mut refusal) = (Vec::new(), None);
+        let (mut lost_owners, mut rejection) = (Vec::new(), None);
         self.reown(named, &mut earlier, &mut lost_owners).await?;
         for _ in 0..ATTEMPTS {
             let present = named.send(self.remote, Method::GET, &earlier, self.writer).await?.ok();
@@ -73,14 +73,14 @@ impl Restorer<'_> {
                     return Ok(());
                 }
                 Err((code, error)) => {
-                    refusal = Some(format!("its owner references do not come back: {error}"));
+                    rejection = Some(format!("its owner references do not come back: {error}"));
                     if code != StatusCode::CONFLICT {
                         break;
                     }
                 }
             }
         }
-        notes.extend(refusal);
+        notes.extend(rejection);
         Ok(())
     }
 

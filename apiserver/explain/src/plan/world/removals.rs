@@ -16,27 +16,27 @@ const MOST_TIME: Duration = Duration::from_secs(10);
 
 impl World<'_> {
     /// Why the stored object cannot be deleted, as far as the caller may know.
-    pub fn refusal_to_delete(&mut self, sender: Sender, object: &Value) -> Option<String> {
+    pub fn rejection_of_deletion(&mut self, sender: Sender, object: &Value) -> Option<String> {
         let (view, assumed, (group, kind)) = (self.view, self.admission.assumed.clone(), group_and_kind(object));
         let kind = view.kind_named(group, kind).filter(|_| !meta::name(object).contains(NEW))?;
-        let refusal = self.within_time(|| view.admit_deletion(assumed, sender, &kind, object))?;
+        let rejection = self.within_time(|| view.admit_deletion(assumed, sender, &kind, object))?;
         Some(match view.may_read((group, &kind.resource), meta::namespace(object), meta::name(object)) {
-            true => refusal,
+            true => rejection,
             false => "admission refuses to delete an object that you may not read".to_owned(),
         })
     }
 
     /// For a caller who may read and evict the pod.
-    pub fn refusal_to_evict(&mut self, pod: &Value) -> Option<String> {
+    pub fn rejection_of_eviction(&mut self, pod: &Value) -> Option<String> {
         let view = self.view;
         self.within_time(|| view.admit_eviction(pod))
     }
 
     fn within_time(&mut self, admit: impl FnOnce() -> Result<(), StatusError>) -> Option<String> {
         let (before, began) = (self.time_on_removals?, Instant::now());
-        let refusal = admit().err().map(|error| error.status().message.clone());
+        let rejection = admit().err().map(|error| error.status().message.clone());
         self.time_on_removals = Some(before + began.elapsed()).filter(|spent| *spent < MOST_TIME);
-        refusal
+        rejection
     }
 
     pub(super) fn report_unchecked_removals(&mut self) {

@@ -56,7 +56,7 @@ impl World<'_> {
         tracked.workload.parts = step.parts.unwrap_or(std::mem::take(&mut tracked.workload.parts));
         for name in step.delete {
             if let Some(pod) = self.pod(&PodKey { namespace: owner.namespace.clone(), name: name.clone() }) {
-                if let Some(why) = self.refusal_to_delete(Sender::Controller, &pod) {
+                if let Some(why) = self.rejection_of_deletion(Sender::Controller, &pod) {
                     self.reject(uid, "its pods are not deleted", (Type::Rejected, why));
                     continue;
                 }
