@@ -22,6 +22,8 @@ pub mod cluster;
 pub mod defaults;
 pub mod expiring;
 pub mod metrics;
+#[doc(hidden)]
+pub mod observed;
 pub mod pipeline;
 pub mod port_range;
 pub mod query;

@@ -1,4 +1,4 @@
-//! The cluster explains itself: `keelson why`, `plan` and `trace`, with the rights of who asks. The listeners have the routes.
+//! The cluster explains itself: `keelson why`, `network flows`, `plan` and `trace`, with the rights of who asks. The listeners have the routes.
 //!
 //! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
 //! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `view::agent`).
@@ -7,9 +7,11 @@
 
 pub mod advisers;
 mod budgets;
+mod flows;
 mod memory;
 mod objects;
 mod plan;
+mod policies;
 mod trace;
 mod view;
 mod why;
@@ -27,12 +29,16 @@ pub use plan::plan;
 pub use trace::trace;
 pub use view::spans::for_server as spans;
 pub use why::why;
+#[doc(hidden)]
+pub use {flows::flows, view::servers::for_server as observed};
 
 /// What the handlers share.
 #[derive(Default)]
 pub struct Explain {
     /// Below it are the span files of this machine's processes.
     traces: Option<PathBuf>,
+    #[doc(hidden)]
+    pub history: Option<Arc<apiserver_history::History>>,
     pub advisers: Arc<advisers::Advisers>,
 }
 

@@ -85,6 +85,12 @@ pub fn is_leaving(object: &Value) -> bool {
     meta::deletion_timestamp(object).is_some()
 }
 
+/// Whether the Service sends connections to the pod.
+pub fn serves(service: &Value, pod: &Value) -> bool {
+    let counts_as_ready = is_ready(pod) || service.sub("spec").flag("publishNotReadyAddresses") == Some(true);
+    counts_as_ready && !is_leaving(pod) && !has_ended(pod) && pod.sub("status").present("podIP")
+}
+
 pub fn node_of(pod: &Value) -> &str {
     pod.sub("spec").text("nodeName")
 }
@@ -97,6 +103,32 @@ pub fn count(object: &Value, field: &str) -> i64 {
 /// Init containers first.
 pub fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     pod.sub("spec").items("initContainers").iter().chain(pod.sub("spec").items("containers"))
+}
+
+pub fn declared_ports<'a>(pod: &'a Value, protocol: &'a str) -> impl Iterator<Item = &'a Value> {
+    containers(pod).flat_map(|container| container.items("ports")).filter(move |port| port.text("protocol") == protocol)
+}
+
+/// The pod's port of this name.
+pub fn named_port(pod: &Value, protocol: &str, name: &str) -> Option<i64> {
+    declared_ports(pod, protocol).find(|port| port.text("name") == name)?.int("containerPort")
+}
+
+/// Those that people have given a pod, and not its controller or its node.
+pub fn given_labels<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> impl Iterator<Item = (&'a str, &'a str)> {
+    const ENDS: [&str; 7] =
+        ["-hash", "template-generation", "controller-uid", "job-name", "completion-index", "/pod-name", "/pod-index"];
+    labels.filter(|(key, _)| !ENDS.iter().any(|end| key.ends_with(end)) && !key.starts_with("topology.kubernetes.io/"))
+}
+
+pub fn labels_of(pod: &Value) -> String {
+    listed(given_labels(pod.sub("metadata").entries("labels")).map(|(key, value)| format!("{key}={value}")))
+}
+
+/// When somebody last wrote anything but its status.
+pub fn last_written(object: &Value) -> &str {
+    let managers = object.sub("metadata").items("managedFields").iter().filter(|it| it.text("subresource") != "status");
+    managers.map(|manager| manager.text("time")).fold(meta::creation_timestamp(object), Ord::max)
 }
 
 /// The names of the PersistentVolumeClaims behind a pod's volumes.
@@ -141,6 +173,11 @@ pub fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
         0 => shown,
         more => format!("{shown} and {more} more"),
     }
+}
+
+/// Whether `wanted` may be a typo of `name`.
+pub fn is_near(wanted: &str, name: &str) -> bool {
+    strsim::damerau_levenshtein(wanted, name) <= (wanted.len() / 4).clamp(1, 3)
 }
 
 /// What stands between two marks of a recorded message. An empty `end` is the message's own.

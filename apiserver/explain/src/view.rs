@@ -6,8 +6,12 @@
 //! decision needs of objects that the caller may not read, it gets from [`sealed`].
 
 pub mod agent;
+pub mod history;
+pub mod nodes;
+pub mod parties;
 mod reader;
 mod sealed;
+pub mod servers;
 mod services;
 pub mod spans;
 
@@ -133,6 +137,14 @@ impl View {
             || self.require(RequestInfo::get(resource.0, resource.1, namespace, name)).is_ok()
     }
 
+    /// What is observed of pods tells as much as their logs do, and takes the same right.
+    pub fn may_observe(&self, namespace: &str) -> bool {
+        let logs = RequestInfo { subresource: "log", ..RequestInfo::get("", "pods", namespace, "") };
+        let key = ["", "pods/log", namespace].map(str::to_owned);
+        let may_read_logs = *self.rights.borrow_mut().entry(key).or_insert_with(|| self.require(logs).is_ok());
+        may_read_logs && self.may_list(PODS, namespace)
+    }
+
     /// Something that the report says beside its findings.
     pub fn note(&self, text: impl Into<String>) {
         self.notes.borrow_mut().insert(text.into());
@@ -220,6 +232,12 @@ impl View {
         let (kinds, mut seen) = (self.caller.cluster.registry().present(), BTreeSet::new());
         let stored = kinds.iter().filter(|kind| kind.answered_by.is_none() && kind.translation.is_none());
         stored.filter(|kind| seen.insert(kind.storage_prefix.to_string())).cloned().collect()
+    }
+
+    /// Whether a CustomResourceDefinition defines it. Discovery tells everybody as much.
+    pub fn is_custom(&self, kind: &Kind) -> bool {
+        let name = format!("{}.{}", kind.resource, kind.group);
+        self.caller.cluster.cached("apiextensions.k8s.io", "customresourcedefinitions", "", &name).is_some()
     }
 
     pub fn kind_named(&self, group: &str, name: &str) -> Option<Arc<Kind>> {

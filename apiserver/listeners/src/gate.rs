@@ -144,7 +144,8 @@ impl Passage {
 
 impl Gate {
     pub fn new(pipeline: Arc<Pipeline>, config: Config) -> Arc<Gate> {
-        let Config { request_timeout, has_flow_control, streams_per_connection, audit, explain, history } = config;
+        let Config { request_timeout, has_flow_control, streams_per_connection, audit, mut explain, history } = config;
+        explain.history = history.clone();
         let mut metrics = Registry::default();
         audit.iter().for_each(|audit| audit.register_metrics(&mut metrics));
         let flow_control =
@@ -308,6 +309,7 @@ impl Gate {
 
     async fn authorize(&self, user: &User, info: &RequestInfo<'_>) -> Result<(), StatusError> {
         let decided = self.pipeline.authorize_request(user, info).await;
+        apiserver_core::observed::decided(user, info, decided.is_ok());
         audit::annotate("authorization.k8s.io/decision", || {
             if decided.is_ok() { "allow" } else { "forbid" }.to_owned()
         });

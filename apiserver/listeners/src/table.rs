@@ -52,6 +52,8 @@ pub(super) enum Handler {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Keelson {
     Why,
+    Flows,
+    Observed,
     Plan,
     Trace,
     Spans,
@@ -122,6 +124,8 @@ static ROUTES: &[Route] = {
         route(Any, Of(Owner::Extension), Handler::Extension, BY_SIZE),
         route(Any, Of(Owner::Resource), Handler::Resource, BY_SIZE),
         route(Get, Is("/keelson/v1/why"), Handler::Keelson(Keelson::Why), SEARCH),
+        route(Get, Is("/keelson/v1/why/observed"), Handler::Keelson(Keelson::Observed), LARGE),
+        route(Get, Is("/keelson/v1/flows"), Handler::Keelson(Keelson::Flows), SEARCH),
         route(Post, Is("/keelson/v1/plan"), Handler::Keelson(Keelson::Plan), SIMULATION),
         route(Get, Is("/keelson/v1/trace"), Handler::Keelson(Keelson::Trace), SEARCH),
         route(Get, Is("/keelson/v1/trace/spans"), Handler::Keelson(Keelson::Spans), LARGE),
@@ -131,7 +135,7 @@ static ROUTES: &[Route] = {
         route(Get, Is("/keelson/v1/history/object"), history(History::Object), SEARCH),
         route(Get, Is("/keelson/v1/history/deleted"), history(History::Deleted), SEARCH),
         route(Post, Is("/keelson/v1/history/forget"), history(History::Forget), SEARCH),
-        // Servers ask each other for these two, and for spans, so a turn could wait for itself.
+        // Servers ask each other for these two, for spans and for what they have observed, so a turn could wait for itself.
         route(Get, Is("/keelson/v1/history/files"), history(History::Files), LIGHT),
         route(Get, BeginsWith(HISTORY_FILE), history(History::File), LARGE),
         route(Any, BeginsWith(crate::caller::PREFIX), Handler::NotFound, LIGHT),

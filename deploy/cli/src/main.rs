@@ -4,7 +4,7 @@
 
 use clap::Parser;
 use keelson_cli::command::{self, Nested, With};
-use keelson_cli::explain::{plan, why};
+use keelson_cli::explain::{network, plan, why};
 use keelson_cli::remote::Options as Remote;
 use keelson_cli::{history, trace, ui};
 
@@ -13,6 +13,7 @@ use keelson_cli::{history, trace, ui};
 enum Command {
     Why(With<Remote, why::Options>),
     Plan(With<Remote, Nested<plan::Action>>),
+    Network(With<Remote, Nested<network::Action>>),
     Trace(With<Remote, trace::Options>),
     History(With<Remote, history::Options>),
     At(With<Remote, history::AtOptions>),
@@ -26,6 +27,7 @@ fn main() -> std::process::ExitCode {
         match Command::parse() {
             Command::Why(it) => why::show(&why::fetch(&it.cluster, &it.options).await?, it.cluster.output),
             Command::Plan(it) => plan::plan(&it.cluster, it.options.action).await,
+            Command::Network(it) => network::network(&it.cluster, it.options.action).await,
             Command::Trace(it) => trace::trace(&it.cluster, &it.options.object).await,
             Command::History(it) => history::history(&it.cluster, &it.options).await,
             Command::At(it) => history::at(&it.cluster, &it.options).await,

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use keelson_cli::command::{self, Nested, With};
-use keelson_cli::explain::{plan, why};
+use keelson_cli::explain::{network, plan, why};
 use keelson_cli::{Error, Format, Result, history, output, trace, ui};
 use keelson_supervisor::cluster::Layout;
 use keelson_supervisor::{daemon, duplicate, machine};
@@ -89,6 +89,7 @@ enum Action {
     Check(With<Root, check::Options>),
     Why(With<Target, why::Options>),
     Plan(With<Target, Nested<plan::Action>>),
+    Network(With<Target, Nested<network::Action>>),
     /// Write one archive for a bug report: versions, status, configuration, logs and `keelson why`, without Secrets or keys
     Support {
         #[command(flatten)]
@@ -193,6 +194,7 @@ async fn act(action: Action) -> Result<()> {
         Action::Check(it) => check::check(&layout(it.cluster)?, &it.options).await,
         Action::Why(it) => remote::why(&it.cluster, &it.options).await,
         Action::Plan(it) => plan::plan(&it.cluster.remote(), it.options.action).await,
+        Action::Network(it) => network::network(&it.cluster.remote(), it.options.action).await,
         Action::Support { target, file } => remote::support(&target, file).await,
         Action::Trace(it) => remote::trace_here(&it.cluster, &it.options.object).await,
         Action::History(it) => history::history(&it.cluster.remote(), &it.options).await,

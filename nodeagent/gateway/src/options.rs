@@ -49,6 +49,9 @@ pub struct Options {
     /// Most MiB of buffered bodies. One namespace may have half of them.
     #[arg(long, default_value_t = 2048)]
     pub(crate) buffer_mib: u32,
+    /// Directory shared with the node's agent, which asks for recent errors there: `gateway` below the agent's --runtime-dir.
+    #[arg(long)]
+    pub(crate) runtime_dir: Option<PathBuf>,
     /// Most connections from clients. It is lowered to a third of the limit of open files.
     #[arg(long, default_value_t = 20_000)]
     pub(crate) max_connections: usize,

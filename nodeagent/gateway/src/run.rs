@@ -1,10 +1,13 @@
 //! Puts the gateway together and runs it until the process stops.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use keelson_client::Client;
-use keelson_process::Process;
+use keelson_process::{Process, local_socket, supervised};
+use keelson_wire::observation::{Observations, ObserveRequest, SOCKET};
+use prost::Message as _;
 
 use crate::serve::Server;
 use crate::{Options, sync};
@@ -33,10 +36,22 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     }
     let client = Client::from_kubeconfig(&options.kubeconfig, concat!("gateway/", env!("CARGO_PKG_VERSION")))?;
     let server = Server::new(&options, &process.metrics, process.shutdown.clone());
+    let directory = options.runtime_dir.clone();
     tokio::select! {
+        () = async { supervised!("observations", tell_errors(directory.as_deref(), &server)).await } => {}
         () = sync::run(&process, client, options, server.clone(), ready) => {}
         () = process.shutdown.begun() => {}
     }
     server.drain(DRAIN).await;
     Ok(())
+}
+
+/// For `keelson why`. It never ends.
+async fn tell_errors(directory: Option<&Path>, server: &Server) {
+    let Some(directory) = directory else { return std::future::pending().await };
+    let respond = async |request: Vec<u8>| {
+        let namespace = ObserveRequest::decode(&request[..]).unwrap_or_default().namespace;
+        Observations { responses: server.observer.errors(&namespace), ..Observations::default() }.encode_to_vec()
+    };
+    local_socket::serve(&directory.join(SOCKET), respond).await;
 }

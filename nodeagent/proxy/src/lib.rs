@@ -8,6 +8,7 @@ mod dns;
 mod domain;
 mod firewall;
 mod listeners;
+mod observations;
 #[doc(hidden)]
 pub mod options;
 mod parts;

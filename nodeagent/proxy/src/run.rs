@@ -1,13 +1,14 @@
 //! Puts the proxy together and runs it until the process stops.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use keelson_client::Client;
 use keelson_process::{BoxError, Process, supervised};
 
 use crate::context::Parts;
 use crate::options::{Options, Part};
-use crate::{dns, firewall, policies, scraping, services};
+use crate::{dns, firewall, observations, policies, scraping, services};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -39,6 +40,9 @@ pub async fn run(mut options: Options, process: Process) -> Result<(), Error> {
     keelson_process::spawn(async move {
         keelson_process::supervised!("metrics-ports", scraping::run(scraped.clone())).await;
     });
+    let failures = Arc::new(dns::Failures::default());
+    let (options, observed) = (context.options.clone(), failures.clone());
+    keelson_process::spawn(async move { supervised!("observations", observations::serve(&options, &observed)).await });
     let part = |part| move |source| Error::Part { part, source };
     tokio::try_join!(
         async {
@@ -54,7 +58,7 @@ pub async fn run(mut options: Options, process: Process) -> Result<(), Error> {
             }
             supervised!("services", services::run(context.clone())).await.map_err(part("the addresses of Services"))
         },
-        async { dns::run(context.clone()).await.map_err(part("the cluster DNS")) },
+        async { dns::run(context.clone(), failures).await.map_err(part("the cluster DNS")) },
         async {
             supervised!("firewall", firewall::keep_open(context.clone())).await.map_err(part("the way past firewalls"))
         },

@@ -323,7 +323,11 @@ impl Runtime {
         Ok(())
     }
 
-    pub(super) fn shared_memory(&self, id: &str) -> PathBuf {
+    pub(crate) fn state_dir(&self) -> &std::path::Path {
+        &self.inner.options.state_dir
+    }
+
+    pub(crate) fn shared_memory(&self, id: &str) -> PathBuf {
         self.inner.options.state_dir.join("shm").join(id)
     }
 

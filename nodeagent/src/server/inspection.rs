@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::quota::Kind;
 use super::service::NodeService;
+use crate::runtime::Sandbox;
 use crate::runtime::handlers::{Handler, RUNC};
 
 /// Each table with its protocol, and the state of a socket that waits.
@@ -22,18 +23,22 @@ const MOST_SOCKETS: usize = 4096;
 #[tonic::async_trait]
 impl Inspection for NodeService {
     async fn listeners(&self, request: Request<ListenersRequest>) -> Result<Response<ListenersResponse>, Status> {
-        let uid = request.into_inner().pod_uid;
-        let sandboxes = self.context.runtime.sandboxes().await.map_err(|error| Status::internal(error.to_string()))?;
-        // The node's own sockets are not the pod's to show, and those of a runtime with its own kernel are not in these tables.
-        let sandbox = sandboxes.into_iter().find(|it| {
-            it.pod.uid == uid && it.ready && !it.host_network && Handler::of_record(&it.runtime).shim == RUNC
-        });
-        let sandbox =
-            sandbox.ok_or_else(|| Status::failed_precondition("the pod has no network namespace to inspect"))?;
+        let sandbox = self.inspected(&request.into_inner().pod_uid).await?;
         let permit = self.quota.take(&sandbox.pod.namespace, Kind::Log)?;
         let reading = tokio::task::spawn_blocking(move || (read(sandbox.pid), permit).0);
         let listeners = reading.await.map_err(|error| Status::internal(error.to_string()))??;
         Ok(Response::new(ListenersResponse { listeners }))
+    }
+}
+
+impl NodeService {
+    /// The node's own network is not the pod's to show, and a runtime with its own kernel keeps the pod's to itself.
+    pub(super) async fn inspected(&self, uid: &str) -> Result<Sandbox, Status> {
+        let sandboxes = self.context.runtime.sandboxes().await.map_err(|error| Status::internal(error.to_string()))?;
+        let sandbox = sandboxes.into_iter().find(|it| {
+            it.pod.uid == uid && it.ready && !it.host_network && Handler::of_record(&it.runtime).shim == RUNC
+        });
+        sandbox.ok_or_else(|| Status::failed_precondition("the pod has no network namespace to inspect"))
     }
 }
 

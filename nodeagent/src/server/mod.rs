@@ -7,6 +7,7 @@ mod inspection;
 mod log_format;
 mod log_tail;
 mod logs;
+mod observer;
 mod pages;
 mod port_forward;
 mod quota;

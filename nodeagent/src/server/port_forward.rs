@@ -34,6 +34,7 @@ struct Target {
     /// Tried in this order; the loopback if there are none.
     addresses: Vec<IpAddr>,
     port: u16,
+    timeout: Duration,
 }
 
 type Sink = mpsc::Sender<Result<PortForwardOutput, Status>>;
@@ -77,7 +78,8 @@ async fn serve(
                 };
                 let (data, pieces) = mpsc::channel(PIECES);
                 connections.insert(number, data);
-                let target = Target { netns: sandbox.netns.clone(), addresses: addresses.clone(), port };
+                let target =
+                    Target { netns: sandbox.netns.clone(), addresses: addresses.clone(), port, timeout: TIMEOUT };
                 let sink = sink.clone();
                 tokio::spawn(async move {
                     let _permit = permit;
@@ -149,6 +151,11 @@ async fn forward(target: Target, number: u32, mut pieces: mpsc::Receiver<Bytes>,
     }
 }
 
+/// From the network namespace to any address.
+pub async fn dial(netns: PathBuf, to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    connect(Target { netns: Some(netns), addresses: vec![to.ip()], port: to.port(), timeout }).await
+}
+
 async fn connect(target: Target) -> io::Result<TcpStream> {
     // A thread of its own: it changes its network namespace and must never be given other work.
     let (done, connected) = tokio::sync::oneshot::channel();
@@ -166,6 +173,7 @@ fn connect_within(target: &Target) -> io::Result<BlockingStream> {
         setns(File::open(netns)?, CloneFlags::CLONE_NEWNET)?;
     }
     let addresses = if target.addresses.is_empty() { &LOOPBACK[..] } else { &target.addresses };
-    let connect = |address: &IpAddr| BlockingStream::connect_timeout(&SocketAddr::new(*address, target.port), TIMEOUT);
+    let connect =
+        |address: &IpAddr| BlockingStream::connect_timeout(&SocketAddr::new(*address, target.port), target.timeout);
     connect(&addresses[0]).or_else(|error| addresses[1..].iter().find_map(|next| connect(next).ok()).ok_or(error))
 }

@@ -78,6 +78,16 @@ pub fn forget(family: Family, which: Which, mut stale: impl FnMut(&Flow) -> bool
     Ok(found.len())
 }
 
+/// Shows each connection, and changes nothing. Internal.
+#[doc(hidden)]
+pub fn visit(family: Family, which: Which, mut visitor: impl FnMut(&Flow)) -> Result<(), Error> {
+    let keep = |flow: &Flow| {
+        visitor(flow);
+        false
+    };
+    forget(family, which, keep).map(drop)
+}
+
 /// Finds out where datagrams were sent to before NAT. `SO_ORIGINAL_DST` does that for TCP only. Internal.
 #[doc(hidden)]
 pub struct Destinations(Netlink);

@@ -75,10 +75,14 @@ pub fn rules(table: &Table) -> Result<Vec<RuleInfo>, Error> {
 
 /// What a set holds, none if there is no such set. Of ranges in a set of single values only their beginnings are told.
 pub fn elements(table: &Table, set: &Set) -> Result<Vec<Element>, Error> {
+    entries(table, set, Element::read)
+}
+
+pub(crate) fn entries<T>(table: &Table, set: &Set, read: impl Fn(&[u8]) -> Option<T>) -> Result<Vec<T>, Error> {
     let attributes = Attributes::default().text(1, &table.name).text(2, &set.name);
     let lists = socket::dump(GET_ELEMENTS, table.family.number(), &attributes, |message| {
         let list = wire::attribute(message.attributes(), 3)?;
-        Some(wire::attributes(list).filter_map(|(_, entry)| Element::read(entry)).collect::<Vec<_>>())
+        Some(wire::attributes(list).filter_map(|(_, entry)| read(entry)).collect::<Vec<_>>())
     })?;
     Ok(lists.into_iter().flatten().collect())
 }

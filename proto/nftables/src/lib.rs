@@ -43,6 +43,8 @@ mod monitor;
 mod rule;
 mod set;
 mod socket;
+#[doc(hidden)]
+pub mod tally;
 mod typeof_data;
 mod wire;
 

@@ -17,6 +17,8 @@ pub struct Set {
     dynamic: bool,
     timeout: Option<Duration>,
     size: u32,
+    /// How often the kernel frees expired elements. By default it wakes for that once a second.
+    pub(crate) collection: Option<Duration>,
     comment: String,
 }
 
@@ -37,6 +39,7 @@ impl Set {
             dynamic: false,
             timeout: None,
             size: 0,
+            collection: None,
             comment: String::new(),
         }
     }
@@ -118,6 +121,9 @@ impl Set {
         attributes = attributes.number(10, id);
         if let Some(timeout) = self.timeout.filter(|timeout| !timeout.is_zero()) {
             attributes = attributes.long(11, timeout.as_millis() as u64);
+        }
+        if let Some(interval) = self.collection {
+            attributes = attributes.number(12, interval.as_millis() as u32);
         }
         let user_data = self.user_data();
         if user_data.is_empty() { attributes } else { attributes.bytes(13, &user_data) }

@@ -15,9 +15,13 @@ mod eager;
 mod file_stream;
 pub mod health;
 pub mod identity;
+#[doc(hidden)]
+pub mod local_socket;
 pub mod metrics;
 mod polling;
 mod process;
+#[doc(hidden)]
+pub mod recent;
 pub mod scraping;
 mod shutdown;
 mod socket_store;

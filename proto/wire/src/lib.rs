@@ -23,6 +23,15 @@ pub mod node {
     tonic::include_proto!("keelson.node.v1");
 }
 
+/// Internal to Keelson: what a node has lately seen go wrong.
+#[doc(hidden)]
+pub mod observation {
+    tonic::include_proto!("keelson.observation.v1");
+
+    /// Where the node proxy and the gateway are asked, in the runtime directory of each.
+    pub const SOCKET: &str = "seen.sock";
+}
+
 /// Metadata of a call of PortForward, once for each address of the pod: connections go there, and not to its loopback.
 #[doc(hidden)]
 pub const POD_ADDRESS: &str = "keelson-pod-address";

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apiserver_core::observed::{self, Call, Outcome};
 use keelson_objects::status::StatusError;
 
 use super::hook::Hook;
@@ -11,6 +12,8 @@ use crate::pipeline::Attributes;
 use crate::registry::Kind;
 
 const USER_AGENT: &str = "kube-apiserver-admission";
+/// From so long on, `keelson why` hears of a call.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// Why there is no response to go by.
 pub enum Failure {
@@ -45,6 +48,7 @@ pub async fn call(
     let is_rejected =
         response.as_ref().map_or(!hook.fails_open, |response| matches!(response.verdict, review::Verdict::Denied(_)));
     crate::metrics::admission::webhook(&hook.name, attributes.operation.name(), may_change, is_rejected, began);
+    observe(hook, attributes, may_change, &response, began.elapsed());
     let response = response.map_err(Failure::Unanswered)?;
     for warning in &response.warnings {
         attributes.warnings.push(warning);
@@ -53,4 +57,24 @@ pub async fn call(
         annotate(&hook.name, key, || value.clone());
     }
     Ok(response)
+}
+
+fn observe(hook: &Hook, attributes: &Attributes<'_>, is_mutating: bool, reply: &Result<Reply, String>, took: Duration) {
+    let (outcome, message) = match reply.as_ref().map(|reply| &reply.verdict) {
+        _ if attributes.dry_run => return,
+        Err(why) => (if hook.fails_open { Outcome::Ignored } else { Outcome::Failed }, why.clone()),
+        Ok(review::Verdict::Denied(error)) => (Outcome::Denied, error.status().message.clone()),
+        Ok(_) if took >= SLOW => (Outcome::Slow, format!("{:.1} s", took.as_secs_f32())),
+        Ok(_) => return,
+    };
+    let call = Call {
+        webhook: hook.name.clone(),
+        configuration: hook.configuration.clone(),
+        is_mutating,
+        outcome,
+        group: attributes.kind.group.to_string(),
+        resource: attributes.kind.resource.to_string(),
+        name: attributes.name.chars().take(if outcome == Outcome::Denied { 253 } else { 0 }).collect(),
+    };
+    observed::webhook(attributes.namespace, &call, &message);
 }

@@ -15,6 +15,11 @@ impl Parameters {
         Parameters(url::form_urlencoded::parse(query.as_bytes()).into_owned().collect())
     }
 
+    #[doc(hidden)]
+    pub fn of(pairs: &[(&str, &str)]) -> Parameters {
+        Parameters(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+    }
+
     /// Empty if it is not given.
     pub fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)

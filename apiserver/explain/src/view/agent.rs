@@ -1,5 +1,6 @@
-//! What only a pod's node knows. Both are for callers who may read the pod's log.
+//! What only a pod's node knows, for callers who may read the pod's log; and what only it can do, for those who may exec in the pod.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -8,6 +9,8 @@ use keelson_objects::status::StatusError;
 use keelson_wire::node::inspection_client::InspectionClient;
 use keelson_wire::node::listeners_response::Listener;
 use keelson_wire::node::{ListenersRequest, LogsRequest};
+use keelson_wire::observation::DialRequest;
+use keelson_wire::observation::observer_client::ObserverClient;
 use serde_json::Value;
 
 use super::View;
@@ -20,7 +23,7 @@ const LINES: i64 = 5;
 const MOST_BYTES: usize = 16 << 10;
 const LONGEST_LINE: usize = 300;
 
-fn may_exec(view: &View, pod: &Value) -> bool {
+fn may_read_log(view: &View, pod: &Value) -> bool {
     view.require(RequestInfo {
         subresource: "log",
         ..RequestInfo::get("", "pods", meta::namespace(pod), meta::name(pod))
@@ -30,7 +33,7 @@ fn may_exec(view: &View, pod: &Value) -> bool {
 
 /// The last lines of a container's log, or of that of its instance before.
 pub fn last_lines(view: &View, pod: &Value, container: &str, previous: bool) -> Option<Vec<String>> {
-    if !may_exec(view, pod) {
+    if !may_read_log(view, pod) {
         return None;
     }
     let request = LogsRequest {
@@ -59,7 +62,7 @@ pub fn last_lines(view: &View, pod: &Value, container: &str, previous: bool) -> 
 
 /// None where it cannot be known.
 pub fn listeners(view: &View, pod: &Value) -> Option<Vec<Listener>> {
-    if !may_exec(view, pod) {
+    if !may_read_log(view, pod) {
         return None;
     }
     let request = ListenersRequest { pod_uid: meta::uid(pod).to_owned() };
@@ -69,4 +72,17 @@ pub fn listeners(view: &View, pod: &Value) -> Option<Vec<Listener>> {
         agent.listeners(request).await.map_err(StatusError::internal)
     });
     response.ok().map(|response| response.into_inner().listeners)
+}
+
+/// Opens a TCP connection from the pod's network. Returns why it did not come about.
+pub fn dial(view: &View, pod: &Value, to: SocketAddr) -> Result<Option<String>, StatusError> {
+    let of_pod = RequestInfo::get("", "pods", meta::namespace(pod), meta::name(pod));
+    view.require(RequestInfo { verb: "create", subresource: "exec", ..of_pod })?;
+    let request = DialRequest { pod_uid: meta::uid(pod).to_owned(), address: to.to_string() };
+    let (cluster, node) = (view.caller.cluster.clone(), agents::node_name(pod)?.to_owned());
+    let response = view.wait(3 * TIMEOUT, async move {
+        let mut agent = ObserverClient::new(agents::channel(&cluster, &node).await?);
+        agent.dial(request).await.map_err(|status| agents::rejection(&status))
+    })?;
+    Ok(Some(response.into_inner().error).filter(|error| !error.is_empty()))
 }

@@ -18,8 +18,19 @@ pub fn missing(inquiry: &Inquiry, resource: Resource, object: Ref, user: &str) -
     let there = Some(listed(names))
         .filter(|names| !names.is_empty())
         .map(|names| format!("{} in {location}: {names}", resource.1));
+    let everywhere = if inquiry.is_direct && !object.namespace.is_empty() {
+        inquiry.mentioning(resource, "", &[])
+    } else {
+        Vec::new()
+    };
+    let elsewhere =
+        listed(everywhere.iter().filter(|entry| entry.name() == object.name).map(|entry| entry.namespace()));
+    let elsewhere = (!elsewhere.is_empty())
+        .then(|| format!("it is looked for in {location}; there is one of that name in namespace {elsewhere}"));
     let message = format!("{object} does not exist, and {user} needs it");
-    Cause::new("NotFound", object, message, format!("create it in {location}, or correct the name")).detail(there)
+    Cause::new("NotFound", object, message, format!("create it in {location}, or correct the name"))
+        .detail(there)
+        .detail(elsewhere)
 }
 
 /// Reads the agent's message about a pod's environment or volumes. None: it is about something else. No cause: what was missing is

@@ -1,45 +1,25 @@
-//! `keelson why --from POD --to SERVICE:PORT`: whether NetworkPolicies let a connection pass, by the rules that the node proxy enforces.
+//! `keelson why --from POD --to SERVICE:PORT`: whether NetworkPolicies let a connection pass, and with `--try` whether it comes about.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use keelson_objects::meta;
-use keelson_objects::network_policy::{Admission, Direction, Namespaces, Peer, Port, Protocol, Rules};
+use keelson_objects::network_policy::Direction;
 use keelson_objects::status::{GroupResource, StatusError};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
-use super::network::{self, named_port, port_of, serves, target_port};
+use super::network::port_of;
+use super::ports::{self, target_port};
 use crate::caller::Parameters;
 use crate::fields::Fields;
-use crate::objects::{NAMESPACES, PODS, Ref, Resource, SERVICES, listed, node_of};
+use crate::objects::{NAMESPACES, PODS, Ref, SERVICES, labels_of, listed, serves};
+use crate::policies::{Connection, End, POLICIES, Verdict};
 use crate::request_info::RequestInfo;
-use crate::view::{parsed, selector_of};
+use crate::view::{agent, parsed, selector_of};
 
-const POLICIES: Resource = ("networking.k8s.io", "networkpolicies");
 const MOST_BACKENDS: usize = 100;
-
-struct End {
-    pod: Value,
-    /// None if the caller may not read it.
-    namespace: Option<Value>,
-}
-
-struct Connection<'a> {
-    source: &'a End,
-    target: &'a End,
-    protocol: Protocol,
-    protocol_name: &'a str,
-    port: i64,
-}
-
-enum Verdict {
-    /// With the reason.
-    Allowed(String),
-    /// By these, which select the pod.
-    Denied(Vec<Ref>),
-}
 
 pub fn between(
     inquiry: &Inquiry,
@@ -71,28 +51,23 @@ pub fn between(
         inquiry.note("Without a ready pod behind the Service there is nothing for NetworkPolicies to decide about.");
         return Ok((Finding::new(format!("{title}, which {}", finding.state), finding.causes), None));
     };
-    let end = |pod: &Value| {
-        let namespace = inquiry.get(NAMESPACES, "", meta::namespace(pod)).found();
-        End { pod: pod.clone(), namespace }
-    };
-    let (source, protocol_name) = (end(pod), port.text("protocol"));
-    let protocol = Protocol::parse(Some(protocol_name)).unwrap_or(Protocol::Tcp);
+    let (source, protocol) = (End::of_pod(inquiry, pod), port.text("protocol"));
     let (mut causes, mut reasons) = (Vec::new(), BTreeSet::new());
     for backend in &backends {
-        let (target, port) = (&end(backend), target_port(port, backend).unwrap_or(0));
-        let connection = Connection { source: &source, target, protocol, protocol_name, port };
+        let (target, port) = (&End::of_pod(inquiry, backend), target_port(port, backend).unwrap_or(0));
+        let connection = Connection { source: &source, target, protocol, port };
         for direction in [Direction::Egress, Direction::Ingress] {
             match connection.verdict(inquiry, direction)? {
                 Verdict::Allowed(reason) => drop(reasons.insert(reason)),
-                Verdict::Denied(policies) => causes.push(connection.denied(direction, &policies)),
+                Verdict::Denied(policies) => causes.push(denied(inquiry, &connection, direction, &policies)),
             }
         }
     }
     let is_allowed = causes.is_empty();
-    causes.extend(network::ports(inquiry, &service, std::slice::from_ref(port), first));
+    causes.extend(ports::causes(inquiry, &service, std::slice::from_ref(port), &backends));
     causes.extend(name_resolution(inquiry, &source)?);
     causes.extend([pod, first].into_iter().find_map(|pod| super::node::blocked_traffic(inquiry, pod)));
-    let state = match is_allowed {
+    let mut state = match is_allowed {
         true => format!(
             "is allowed to connect to {} on port {}: {}",
             Ref::of(&service),
@@ -101,131 +76,79 @@ pub fn between(
         ),
         false => title,
     };
+    if parameters.get("try") == "true" {
+        match attempt(inquiry, pod, (&service, port, first))? {
+            (to, None) if is_allowed => state.push_str(&format!("; a connection to {to} came about")),
+            (to, None) => inquiry.note(format!("A connection to {to} came about, so not all of its pods deny it.")),
+            (to, Some(error)) => {
+                let failed = format!("a connection from {} to {to} was tried, and failed: {error}", Ref::of(pod));
+                let next = "check the firewalls and routes between the two nodes: keelson doctor, on each of them";
+                match causes.first_mut() {
+                    Some(cause) => cause.details.push(failed),
+                    None => causes.push(Cause::new("ConnectionFailed", Ref::of(&service), failed, next)),
+                }
+            }
+        }
+    }
     Ok((Finding::new(state, causes), Some(is_allowed)))
 }
 
-/// To policies, the node's DNS server is a pod in kube-system with the label and the ports that upstream's has.
 fn name_resolution(inquiry: &Inquiry, source: &End) -> Result<Option<Cause>, StatusError> {
-    let ports = json!([{ "name": "dns", "protocol": "UDP", "containerPort": 53 }]);
-    let address = inquiry
-        .outline(SERVICES, "kube-system", "kube-dns")
-        .map(|service| service.sub("spec").sub("clusterIP").clone());
-    let pod = json!({
-        "metadata": { "namespace": "kube-system", "labels": { "k8s-app": "kube-dns" } },
-        "spec": { "containers": [{ "ports": ports }] }, "status": { "podIP": address },
-    });
-    let namespace = inquiry.outline(NAMESPACES, "", "kube-system");
-    let target = End { pod, namespace: Some(namespace.unwrap_or_default()) };
-    let connection = Connection { source, target: &target, protocol: Protocol::Udp, protocol_name: "UDP", port: 53 };
+    let connection = Connection { source, target: &End::name_server(inquiry), protocol: "UDP", port: 53 };
     let Verdict::Denied(policies) = connection.verdict(inquiry, Direction::Egress)? else { return Ok(None) };
-    let message =
-        format!("{} cannot look up names: its egress to DNS is denied by {}", Ref::of(&source.pod), listed(&policies));
-    Ok(Some(Cause::new(
-        "DnsDenied",
-        policies[0].clone(),
-        message,
-        "add an egress rule for UDP and TCP port 53 to namespace kube-system",
-    )))
+    Ok(Some(dns_denied(&source.pod, &policies)))
 }
 
-fn is_on_host(pod: &Value) -> bool {
-    pod.sub("spec").flag("hostNetwork") == Some(true)
+pub fn dns_denied(pod: &Value, policies: &[Ref]) -> Cause {
+    let message = format!("{} cannot look up names: its egress to DNS is denied by {}", Ref::of(pod), listed(policies));
+    let next = "add an egress rule for UDP and TCP port 53 to namespace kube-system";
+    Cause::new("DnsDenied", policies[0].clone(), message, next)
 }
 
-impl Connection<'_> {
-    /// The pod that the policies select, and its peer.
-    fn ends(&self, direction: Direction) -> (&End, &End) {
-        if direction == Direction::Egress { (self.source, self.target) } else { (self.target, self.source) }
-    }
+/// To the Service's address, or for a headless one to a pod's. Returns the address, and why the connection did not come about.
+fn attempt(
+    inquiry: &Inquiry,
+    pod: &Value,
+    (service, port, backend): (&Value, &Value, &Value),
+) -> Result<(SocketAddr, Option<String>), StatusError> {
+    let address =
+        |address: &str, port: Option<i64>| Some(SocketAddr::new(address.parse().ok()?, port?.try_into().ok()?));
+    let to = address(service.sub("spec").text("clusterIP"), port.int("port"))
+        .or_else(|| address(backend.sub("status").text("podIP"), target_port(port, backend)))
+        .filter(|_| port.text("protocol") == "TCP")
+        .ok_or_else(|| StatusError::bad_request("only a connection to a TCP port can be tried"))?;
+    Ok((to, agent::dial(inquiry, pod, to)?))
+}
 
-    fn verdict(&self, inquiry: &Inquiry, direction: Direction) -> Result<Verdict, StatusError> {
-        let (End { pod, .. }, peer) = self.ends(direction);
-        let name = direction.name();
-        if meta::uid(pod) == meta::uid(&peer.pod)
-            || is_on_host(pod)
-            || (is_on_host(&peer.pod) && node_of(pod) == node_of(&peer.pod))
-        {
-            return Ok(Verdict::Allowed(format!(
-                "{name} is not subject to policies between a pod and itself or its node's network"
-            )));
-        }
-        let mut isolating = Vec::new();
-        for policy in inquiry.list(POLICIES, meta::namespace(pod)) {
-            let rules = Rules::new(meta::namespace(pod), policy.sub("spec"));
-            let Some(admissions) = rules.admissions(direction).filter(|_| rules.pods.matches(pod)) else {
-                continue;
-            };
-            for (number, admission) in (1..).zip(admissions) {
-                if self.is_admitted(inquiry, admission, peer)? {
-                    return Ok(Verdict::Allowed(format!("{name} by rule {number} of {}", Ref::of(&policy))));
-                }
-            }
-            isolating.push(Ref::of(&policy));
-        }
-        Ok(if isolating.is_empty() {
-            Verdict::Allowed(format!("no NetworkPolicy restricts {name}"))
-        } else {
-            Verdict::Denied(isolating)
-        })
-    }
+fn denied(inquiry: &Inquiry, connection: &Connection, direction: Direction, policies: &[Ref]) -> Cause {
+    let (End { pod, .. }, End { pod: peer, .. }) = connection.ends(direction);
+    let (name, port) = (direction.name(), format!("{} port {}", connection.protocol, connection.port));
+    let toward = if direction == Direction::Egress { "to" } else { "from" };
+    let message = format!(
+        "the connection is denied by {}: no {name} rule for {} allows {port} {toward} {}",
+        listed(policies),
+        Ref::of(pod),
+        Ref::of(peer)
+    );
+    denied_by(policies, direction, &port, message).detail(whereabouts(inquiry, peer))
+}
 
-    fn is_admitted(&self, inquiry: &Inquiry, admission: &Admission, peer: &End) -> Result<bool, StatusError> {
-        let is_port = |port: &Port| match port {
-            Port::Any(protocol) => *protocol == self.protocol,
-            Port::Range(protocol, first, last) => {
-                *protocol == self.protocol && (i64::from(*first)..=i64::from(*last)).contains(&self.port)
-            }
-            Port::Named(protocol, name) => {
-                *protocol == self.protocol && named_port(&self.target.pod, self.protocol_name, name) == Some(self.port)
-            }
-        };
-        if admission.ports.as_ref().is_some_and(|ports| !ports.iter().any(is_port)) {
-            return Ok(false);
-        }
-        let Some(peers) = &admission.peers else { return Ok(true) };
-        let (namespace, address) =
-            (meta::namespace(&peer.pod), peer.pod.sub("status").text("podIP").parse::<IpAddr>().ok());
-        for admitted in peers {
-            let is_meant = match admitted {
-                Peer::Block(block) => {
-                    address.is_some_and(|it| block.ranges().iter().any(|(first, last)| (*first..=*last).contains(&it)))
-                }
-                Peer::Pods { pods, .. } if is_on_host(&peer.pod) || !pods.matches(&peer.pod) => false,
-                Peer::Pods { namespaces: Namespaces::One(own), .. } => **own == *namespace,
-                Peer::Pods { namespaces: Namespaces::Selected(selector), .. } => match &peer.namespace {
-                    Some(namespace) => selector.matches(namespace),
-                    None => inquiry.require(RequestInfo::get("", NAMESPACES.1, "", namespace)).map(|()| false)?,
-                },
-            };
-            if is_meant {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
+/// `port` is with its protocol.
+pub fn denied_by(policies: &[Ref], direction: Direction, port: &str, message: String) -> Cause {
+    let (name, namespace) = (direction.name(), &policies[0].namespace);
+    let next = format!("add an {name} rule for {port} (the pod's port, not the Service's) in namespace {namespace}");
+    let reason = if direction == Direction::Egress { "EgressDenied" } else { "IngressDenied" };
+    Cause::new(reason, policies[0].clone(), message, next)
+}
 
-    fn denied(&self, direction: Direction, policies: &[Ref]) -> Cause {
-        let (End { pod, .. }, End { pod: peer, .. }) = self.ends(direction);
-        let (name, port) = (direction.name(), format!("{} port {}", self.protocol_name, self.port));
-        let toward = if direction == Direction::Egress { "to" } else { "from" };
-        let message = format!(
-            "the connection is denied by {}: no {name} rule for {} allows {port} {toward} {}",
-            listed(policies),
-            Ref::of(pod),
-            Ref::of(peer)
-        );
-        let labels = peer
-            .sub("metadata")
-            .entries("labels")
-            .filter(|(key, _)| !key.ends_with("-hash"))
-            .map(|(key, value)| format!("{key}={value}"));
-        let next = format!(
-            "add an {name} rule for {port} (the pod's port, not the Service's) in namespace {}",
-            meta::namespace(pod)
-        );
-        let reason = if direction == Direction::Egress { "EgressDenied" } else { "IngressDenied" };
-        let detail =
-            format!("{} is in namespace {}, with the labels: {}", Ref::of(peer), meta::namespace(peer), listed(labels));
-        Cause::new(reason, policies[0].clone(), message, next).detail(detail)
-    }
+/// What a rule has to select.
+pub fn whereabouts(inquiry: &Inquiry, peer: &Value) -> String {
+    let namespace = inquiry.get(NAMESPACES, "", meta::namespace(peer)).found();
+    let of_namespace = namespace.map(|it| format!(". That namespace has: {}", labels_of(&it))).unwrap_or_default();
+    format!(
+        "{} is in namespace {}, with the labels: {}{of_namespace}",
+        Ref::of(peer),
+        meta::namespace(peer),
+        labels_of(peer)
+    )
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::configuration;
 use super::finding::{Cause, Evidence};
 use super::inquiry::Inquiry;
+use super::ports;
 use crate::fields::Fields;
 use crate::objects::{Ref, between, containers, counted, duration, is_ready};
 
@@ -36,6 +37,23 @@ fn all<'a>(inquiry: &'a Inquiry, pod: &'a Value) -> impl Iterator<Item = Contain
 
 pub fn causes(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {
     all(inquiry, pod).filter_map(|container| container.cause()).collect()
+}
+
+/// A container that keeps a Job from completing after another has done the work.
+pub fn outlasting(inquiry: &Inquiry, pod: &Value) -> Option<Cause> {
+    meta::controller(pod).filter(|owner| owner.text("kind") == "Job")?;
+    let is_plain = |it: &Container| pod.sub("spec").items("containers").iter().any(|own| own.text("name") == it.name());
+    let done = all(inquiry, pod).filter(is_plain).find(|it| it.state("terminated").int("exitCode") == Some(0))?;
+    let running = all(inquiry, pod).filter(is_plain).find(|it| it.state("running").is_object())?;
+    let since = inquiry.age(done.state("terminated").text("finishedAt"));
+    let message = format!(
+        "{} still runs {} after {} has completed, so its Job does not",
+        running.of_pod(),
+        duration(since),
+        done.title()
+    );
+    let next = "if it is a sidecar, move it to initContainers with restartPolicy: Always";
+    (since >= 10).then(|| running.own("SidecarRuns", message, next).advisory(true))
 }
 
 pub fn state(inquiry: &Inquiry, pod: &Value) -> String {
@@ -91,6 +109,10 @@ impl Container<'_> {
         self.inquiry.events(self.pod).into_iter().find(is_meant)
     }
 
+    fn has_volume_in_memory(&self) -> bool {
+        self.pod.sub("spec").items("volumes").iter().any(|volume| volume.sub("emptyDir").text("medium") == "Memory")
+    }
+
     fn log(&self, previous: bool) -> Evidence {
         Evidence::Log { pod: self.pod.clone(), container: self.name().to_owned(), previous }
     }
@@ -143,6 +165,12 @@ impl Container<'_> {
                 "set runAsUser to a number other than 0, or use an image with such a user"
             }
             _ if error.contains("PostStartHook") => "correct the container's postStart hook",
+            _ if error.contains("exec") && error.contains("permission denied") => {
+                "make that file executable: in the image, or for one from a ConfigMap with defaultMode: 0755"
+            }
+            _ if error.contains("exec") && self.spec.strings("command").next().is_some_and(|it| it.contains(' ')) => {
+                "write the command as a list, with the program and each argument apart, or run it with sh -c"
+            }
             _ if error.contains("exec") => {
                 "correct the container's command: it has to be an executable file in the image"
             }
@@ -216,7 +244,11 @@ impl Container<'_> {
         let colon = if error.is_empty() { "" } else { ": " };
         let message =
             format!("{} {verb} its {} probe ({target}){colon}{error}", self.of_pod(), field.trim_end_matches("Probe"));
+        let listeners =
+            (error.contains("refused") && self.inquiry.is_direct).then(|| self.inquiry.sources.listeners(self.pod));
+        let listening = listeners.flatten().filter(|all| !all.is_empty()).map(|all| ports::listening(self.pod, &all));
         self.own(reason, message, format!("correct the {field}, or give the application more time if it is only slow"))
+            .detail(listening)
     }
 
     fn ended(&self, end: &Value, is_previous: bool) -> Option<Cause> {
@@ -242,12 +274,21 @@ impl Container<'_> {
             let bound = if limit.is_empty() {
                 "ran out of memory".to_owned()
             } else {
-                format!("exceeded its memory limit of {limit}")
+                let defaults = meta::annotation(self.pod, "kubernetes.io/limit-ranger").unwrap_or_default();
+                let is_default = defaults.split(';').any(|it| it.contains("memory") && it.contains(" limit for"));
+                format!(
+                    "exceeded its memory limit of {limit}{}",
+                    if is_default { ", the default of a LimitRange," } else { "" }
+                )
             };
             self.own(
                 "OOMKilled",
                 format!("{} {bound} and was killed (OOMKilled){again}", self.of_pod()),
                 "raise resources.limits.memory, or make it use less",
+            )
+            .detail(
+                self.has_volume_in_memory()
+                    .then(|| "files in its emptyDir with medium: Memory count as its memory".to_owned()),
             )
         } else if let Some(cause) = self.killed_by_probe(since) {
             cause

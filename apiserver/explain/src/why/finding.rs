@@ -119,6 +119,7 @@ pub fn merged(causes: Vec<Cause>) -> Vec<Cause> {
     let (mut all, mut indices): (Vec<Cause>, HashMap<_, usize>) = Default::default();
     for cause in causes {
         match indices.get(&(cause.reason, cause.key.clone())) {
+            Some(&index) if all[index].is_advisory && !cause.is_advisory => all[index] = cause,
             Some(&index) => all[index].affected.extend(cause.affected),
             None => {
                 indices.insert((cause.reason, cause.key.clone()), all.len());

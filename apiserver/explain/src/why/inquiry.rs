@@ -8,6 +8,7 @@ use keelson_objects::meta;
 use serde_json::Value;
 
 use super::finding::{Cause, Finding, Link};
+use super::sources::Sources;
 use crate::cache::Entry;
 use crate::objects::Ref;
 use crate::view::{View, parsed};
@@ -15,15 +16,19 @@ use crate::view::{View, parsed};
 const LONGEST_CHAIN: usize = 12;
 /// Of one workload or Service. The pods of one template fail in a few ways at most.
 const MOST_PODS: usize = 200;
-/// Pods whose agents are asked what they listen on.
-const MOST_INSPECTIONS: usize = 30;
+/// Of those whose status is well.
+const MOST_WELL_PODS: usize = 20;
 
 pub struct Inquiry<'a> {
     view: &'a View,
+    pub sources: Sources<'a>,
+    /// It is about one object, and so has time for what only a closer look finds.
+    pub is_direct: bool,
     diagnose: fn(&Inquiry, &Value) -> Finding,
     /// The UIDs of the chain so far. Owner references can form a circle.
     path: RefCell<Vec<String>>,
-    inspections: Cell<usize>,
+    /// The chain has passed from a client to its server.
+    has_crossed: Cell<bool>,
 }
 
 impl Deref for Inquiry<'_> {
@@ -35,8 +40,13 @@ impl Deref for Inquiry<'_> {
 }
 
 impl<'a> Inquiry<'a> {
-    pub fn new(view: &'a View, diagnose: fn(&Inquiry, &Value) -> Finding) -> Inquiry<'a> {
-        Inquiry { view, diagnose, path: RefCell::default(), inspections: Cell::new(0) }
+    pub fn new(
+        view: &'a View,
+        sources: Sources<'a>,
+        is_direct: bool,
+        diagnose: fn(&Inquiry, &Value) -> Finding,
+    ) -> Inquiry<'a> {
+        Inquiry { view, sources, is_direct, diagnose, path: RefCell::default(), has_crossed: Cell::new(false) }
     }
 
     /// What is wrong with an object that the caller may read. It becomes the first link of each cause's chain.
@@ -67,19 +77,26 @@ impl<'a> Inquiry<'a> {
 
     /// Those of the pods with which something may be wrong, the newest first.
     pub fn suspects(&self, mut pods: Vec<Arc<Entry>>) -> Vec<Value> {
-        pods.retain(|pod| is_suspect(pod));
+        let mut well: Vec<_> = pods.extract_if(.., |pod| !is_suspect(pod)).collect();
+        well.retain(|_| !self.has_crossed());
+        let noticed: Vec<_> = well.extract_if(.., |pod| self.sources.may_know_of(pod)).collect();
         pods.truncate(MOST_PODS);
+        pods.extend(noticed.into_iter().chain(well.into_iter().filter(|_| self.is_direct)).take(MOST_WELL_PODS));
         let mut pods = self.memory.hold(parsed(&pods));
         pods.sort_by(|one, other| meta::creation_timestamp(other).cmp(meta::creation_timestamp(one)));
         pods
     }
 
-    pub fn may_inspect(&self) -> bool {
-        let before = self.inspections.replace(self.inspections.get() + 1);
-        if before == MOST_INSPECTIONS {
-            self.note(format!("The listening ports of pods were checked for {MOST_INSPECTIONS} Services only."));
-        }
-        before < MOST_INSPECTIONS
+    /// What is wrong with something that a pod needs, without what that in turn was seen to need: all of a cluster is connected.
+    pub fn follow_server(&self, server: &Value) -> Vec<Cause> {
+        let before = self.has_crossed.replace(true);
+        let causes = self.follow(server).causes;
+        self.has_crossed.set(before);
+        causes
+    }
+
+    pub fn has_crossed(&self) -> bool {
+        self.has_crossed.get()
     }
 }
 

@@ -2,29 +2,44 @@
 //!
 //! Each file reads what the components have recorded about some kinds: status, conditions and events. It hands on to the objects
 //! behind them through [`Inquiry::follow`]. A state that passes by itself, such as an image being pulled, is not a cause.
+//! What no status says comes from the [`sources`], and is read in [`observed`], [`changes`] and [`stale`].
 
 mod backups;
 mod batch;
+mod certificates;
+mod changes;
 mod claims;
 mod configuration;
 mod connection;
 mod containers;
+mod environment;
 mod finding;
 mod inquiry;
+mod logs;
+mod mounts;
 mod network;
 mod node;
+mod observed;
 mod other;
 mod overview;
 mod pod;
+mod ports;
+mod references;
 mod rejection;
+mod routes;
+mod sources;
+mod stale;
 mod storage;
 mod store;
 mod terminating;
+mod uses;
+mod warnings;
 mod workloads;
 
 use std::time::Duration;
 
 use apiserver_core::turns::Turns;
+use keelson_objects::meta;
 use keelson_objects::status::StatusError;
 use keelson_questions::PodKey;
 use keelson_questions::scheduler::{Question, Verdicts};
@@ -39,11 +54,15 @@ use super::view::{self, View, agent};
 use crate::caller::{Caller, Parameters};
 use finding::{Cause, Evidence, Finding, merged};
 use inquiry::Inquiry;
+use observed::{denials, responses, webhooks};
+use sources::Sources;
 
 const MOST_CAUSES: usize = 200;
 const MOST_AFFECTED: usize = 100;
 /// Other components are asked about the first so many causes.
 const WITH_EVIDENCE: usize = 3;
+/// The history is searched for the first so many.
+const WITH_CHANGES: usize = 10;
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Serialize)]
@@ -73,11 +92,21 @@ pub async fn why(
         "" => None,
         _ => Some(parameters.object(&caller).await?.1.value()?),
     };
+    let history = explain.history.clone();
     view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
-        let inquiry = Inquiry::new(view, diagnose);
+        let (namespace, is_direct) = match &object {
+            None => (overview::scope(view, &parameters)?, false),
+            Some(object) if group_and_kind(object) == ("", "Namespace") => (meta::name(object), false),
+            Some(object) => (meta::namespace(object), true),
+        };
+        let inquiry = Inquiry::new(view, Sources::new(view, history, namespace), is_direct, diagnose);
         let (finding, allowed) = match (&object, parameters.get("to")) {
-            (None, _) => (overview::everything(&inquiry, &parameters)?, None),
-            (Some(object), "") => (inquiry.follow(object), None),
+            (None, _) => (overview::within(&inquiry, namespace), None),
+            (Some(object), "") => {
+                let mut finding = inquiry.follow(object);
+                finding.causes.extend(webhooks::of_object(&inquiry, object));
+                (finding, None)
+            }
             (Some(object), _) => connection::between(&inquiry, object, &parameters)?,
         };
         let of_store = store::causes(view, object.is_none());
@@ -92,6 +121,7 @@ pub async fn why(
                 gather(view, cause);
             }
         }
+        changes::add_to(&inquiry, causes.iter_mut().take(WITH_CHANGES));
         let (object, healthy) = (object.as_ref().map(Ref::of), causes.is_empty());
         Ok(Report { object, state: finding.state, healthy, allowed, causes, notes: view.notes() })
     })
@@ -102,6 +132,21 @@ fn diagnose(inquiry: &Inquiry, object: &Value) -> Finding {
     if is_leaving(object) {
         return terminating::object(inquiry, object);
     }
+    let mut finding = by_kind(inquiry, object);
+    if inquiry.is_direct && !inquiry.has_crossed() {
+        finding.causes.splice(..0, changes::conflicts(inquiry, Some(object)));
+        finding.causes.extend(warnings::of(inquiry, object, &finding.causes));
+    }
+    finding
+}
+
+/// Adds what the gateway has responded for an Ingress or a route.
+fn with_responses(inquiry: &Inquiry, route: &Value, mut finding: Finding) -> Finding {
+    finding.causes.extend(responses::of_route(inquiry, route, !finding.causes.is_empty()));
+    finding
+}
+
+fn by_kind(inquiry: &Inquiry, object: &Value) -> Finding {
     match group_and_kind(object) {
         ("", "Pod") => pod::pod(inquiry, object),
         ("apps", "Deployment") => workloads::deployment(inquiry, object),
@@ -110,8 +155,30 @@ fn diagnose(inquiry: &Inquiry, object: &Value) -> Finding {
         }
         ("batch", "Job") => batch::job(inquiry, object),
         ("batch", "CronJob") => batch::cron_job(inquiry, object),
-        ("", "Service") => claims::of_service(object, network::service(inquiry, object)),
-        ("networking.k8s.io", "Ingress") => claims::of_ingress(inquiry, object, network::ingress(inquiry, object)),
+        ("", "Service") => {
+            let mut finding = claims::of_service(object, network::service(inquiry, object));
+            finding.causes.extend(observed::to_service(inquiry, object));
+            finding
+        }
+        ("networking.k8s.io", "Ingress") => {
+            with_responses(inquiry, object, claims::of_ingress(inquiry, object, routes::ingress(inquiry, object)))
+        }
+        (routes::GATEWAY_API, _) => {
+            let mut finding = other::by_conditions(inquiry, object);
+            for next in [routes::of_parents, routes::of_backend_references] {
+                if finding.causes.is_empty() {
+                    finding.causes = next(inquiry, object);
+                }
+            }
+            if meta::kind(object).ends_with("Route") { with_responses(inquiry, object, finding) } else { finding }
+        }
+        ("networking.k8s.io", "NetworkPolicy") => references::network_policy(inquiry, object),
+        ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => references::binding(inquiry, object),
+        ("admissionregistration.k8s.io", kind) if kind.ends_with("WebhookConfiguration") => {
+            references::webhook_configuration(inquiry, object)
+        }
+        ("", "ConfigMap" | "Secret") => references::configuration(inquiry, object),
+        ("", "ServiceAccount") => Finding::new("exists", denials::of_account(inquiry, object)),
         ("", "PersistentVolumeClaim") => storage::claim(inquiry, object),
         ("", "PersistentVolume") => storage::volume(inquiry, object),
         ("", "Node") => node::node(inquiry, object),
@@ -126,6 +193,9 @@ fn gather(view: &View, cause: &mut Cause) {
     match cause.evidence.take() {
         Some(Evidence::Log { pod, container, previous }) => {
             cause.log = agent::last_lines(view, &pod, &container, previous).unwrap_or_default();
+            if cause.reason == "Crashed" {
+                logs::interpret(cause, &pod, &container);
+            }
         }
         // What is free on a node tells of everybody's pods.
         Some(Evidence::Nodes(Ref { namespace, name, .. })) if view.may_list(NODES, "") && view.may_list(PODS, "") => {

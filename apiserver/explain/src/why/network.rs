@@ -1,56 +1,61 @@
-//! Services and Ingresses: selectors and ports that match nothing, and pods that are not ready.
+//! Services: selectors that match nothing or too much, pods that are not ready, and policies that leave nodes out.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use keelson_objects::meta;
 use keelson_objects::selector::label::{Labels, Selector};
 use serde_json::{Value, json};
 
-use super::configuration::missing;
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
+use super::ports;
 use crate::fields::Fields;
 use crate::objects::{
-    DAEMON_SETS, DEPLOYMENTS, PODS, Ref, SECRETS, SERVICES, STATEFUL_SETS, containers, has_ended, is_leaving, is_ready,
-    listed,
+    DAEMON_SETS, DEPLOYMENTS, NODES, PODS, Ref, STATEFUL_SETS, has_ended, is_ready, labels_of, listed, node_of, serves,
 };
-use crate::view::agent;
-use crate::view::{Lookup, parsed, selector_of};
+use crate::view::{parsed, selector_of};
 
 /// Seconds in which a load balancer has an address.
-const ADDRESS: i64 = 30;
-
-/// Whether the Service sends connections to the pod.
-pub fn serves(service: &Value, pod: &Value) -> bool {
-    let counts_as_ready = is_ready(pod) || service.sub("spec").flag("publishNotReadyAddresses") == Some(true);
-    counts_as_ready && !is_leaving(pod) && !has_ended(pod) && pod.sub("status").present("podIP")
-}
+pub const ADDRESS: i64 = 30;
 
 pub fn service(inquiry: &Inquiry, service: &Value) -> Finding {
     let (this, spec) = (Ref::of(service), service.sub("spec"));
     if spec.text("type") == "ExternalName" {
-        return Finding::fine(format!("is a DNS alias for {}", spec.text("externalName")));
+        let name = spec.text("externalName");
+        let message = format!("{this} is a DNS alias for {name}, which is an address and no name");
+        let next = "use a Service without a selector, and an EndpointSlice with that address";
+        let cause =
+            name.parse::<std::net::IpAddr>().is_ok().then(|| Cause::new("AliasForAddress", this, message, next));
+        return Finding::new(format!("is a DNS alias for {name}"), cause);
     }
     if (this.namespace.as_str(), this.name.as_str()) == ("kube-system", "kube-dns") {
         return Finding::fine("is served by the DNS server of each node");
     }
     if spec.entries("selector").next().is_none() {
-        return without_selector(inquiry, this);
+        return without_selector(inquiry, service);
     }
     if !inquiry.may_list_or_note(PODS, &this.namespace) {
         return Finding::fine("selects pods");
     }
     let selected = inquiry.selected(PODS, &this.namespace, &selector_of(service));
-    let Some(ready) = parsed(&selected).find(|pod| serves(service, pod)) else {
+    let ready = ports::backends(inquiry, service);
+    if ready.is_empty() {
         if parsed(&selected).all(|pod| has_ended(&pod)) {
             return Finding::new("selects no pod", selects_nothing(inquiry, service));
         }
         let mut pods = inquiry.suspects(selected);
         pods.retain(|pod| !has_ended(pod));
         return Finding::new("has no ready pod", inquiry.causes_of(pods));
-    };
-    let mut causes = ports(inquiry, service, spec.items("ports"), &ready);
+    }
+    let mut causes = ports::causes(inquiry, service, spec.items("ports"), &ready);
+    if inquiry.is_direct {
+        causes.extend(local_policy(inquiry, service, parsed(&selected)));
+        // What was observed of the pods that get its connections. The others do its clients no harm.
+        causes.extend(inquiry.causes_of(inquiry.suspects(selected).into_iter().filter(is_ready)));
+        if causes.is_empty() {
+            causes.extend(mixed(inquiry, service, &ready));
+        }
+    }
     if spec.text("type") == "LoadBalancer" && service.at(&["status", "loadBalancer"]).items("ingress").is_empty() {
         let events = inquiry.events(service);
         let warning = events.iter().find(|event| event.text("type") == "Warning").map(|event| event.text("message"));
@@ -68,8 +73,55 @@ pub fn service(inquiry: &Inquiry, service: &Value) -> Finding {
     Finding::new("has ready pods", causes)
 }
 
-fn without_selector(inquiry: &Inquiry, this: Ref) -> Finding {
+/// With a traffic policy of Local, a node without a pod of the Service drops its connections. A load balancer avoids such nodes.
+fn local_policy(inquiry: &Inquiry, service: &Value, pods: impl Iterator<Item = Value>) -> Option<Cause> {
+    let (this, spec) = (Ref::of(service), service.sub("spec"));
+    let fields = ["internalTrafficPolicy"]
+        .into_iter()
+        .chain((spec.text("type") == "NodePort").then_some("externalTrafficPolicy"));
+    let field = fields.into_iter().find(|field| spec.text(field) == "Local")?;
+    let used: BTreeSet<String> = pods.filter(|pod| serves(service, pod)).map(|pod| node_of(&pod).to_owned()).collect();
+    let nodes = inquiry.entries_if_allowed(NODES, "");
+    let others = Some(listed(nodes.iter().map(|node| node.name()).filter(|name| !used.contains(*name))))
+        .filter(|it| !it.is_empty())?;
+    let message = format!(
+        "{this} has {field}: Local, so its connections are dropped on the nodes without one of its pods: {others}"
+    );
+    let next = format!(
+        "connect on a node that has one ({}), run one on each node, or set the policy to Cluster",
+        listed(used)
+    );
+    Some(Cause::new("NoLocalEndpoints", this, message, next).advisory(true))
+}
+
+/// Pods of several workloads that no label marks as versions of one application.
+fn mixed(inquiry: &Inquiry, service: &Value, pods: &[Value]) -> Option<Cause> {
+    const OF_VERSIONS: [&str; 6] = ["track", "version", "canary", "color", "slot", "role"];
+    let is_marked = |pod: &Value| {
+        pod.sub("metadata").entries("labels").any(|(key, _)| OF_VERSIONS.iter().any(|it| key.ends_with(it)))
+    };
+    let managed = pods.iter().filter(|pod| meta::controller(pod).is_some());
+    let workloads: std::collections::BTreeMap<Ref, &Value> =
+        managed.map(|pod| (inquiry.workload_of(pod), pod)).collect();
+    if workloads.len() < 2 || pods.iter().any(is_marked) || service.sub("spec").text("clusterIP") == "None" {
+        return None;
+    }
+    let this = Ref::of(service);
+    let message =
+        format!("{this} spreads its connections over the pods of different workloads: {}", listed(workloads.keys()));
+    let labels = workloads.iter().map(|(workload, pod)| format!("{workload} has: {}", labels_of(pod))).take(5);
+    let cause = Cause::new(
+        "SelectsOtherPods",
+        this,
+        message,
+        "unless that is meant, add a label to the selector that only one has",
+    );
+    Some(cause.detail(Vec::from_iter(labels).join("; ")).advisory(true))
+}
+
+fn without_selector(inquiry: &Inquiry, service: &Value) -> Finding {
     const SLICES: (&str, &str) = ("discovery.k8s.io", "endpointslices");
+    let this = Ref::of(service);
     let label = Selector::from_value(&json!({ "matchLabels": { "kubernetes.io/service-name": this.name } }));
     let slices = inquiry.selected(SLICES, &this.namespace, &label.unwrap_or_else(|_| Selector::nothing()));
     let is_built_in = this.namespace == "default" && this.name == "kubernetes";
@@ -77,7 +129,24 @@ fn without_selector(inquiry: &Inquiry, this: Ref) -> Finding {
         || !inquiry.may_list(SLICES, &this.namespace)
         || parsed(&slices).any(|slice| !slice.items("endpoints").is_empty())
     {
-        return Finding::fine("has no selector: its EndpointSlices are managed by hand or by another controller");
+        let named = |slice: Value| Vec::from_iter(slice.items("ports").iter().map(|port| port.text("name").to_owned()));
+        let names: BTreeSet<String> = parsed(&slices).flat_map(named).collect();
+        let unmatched = service
+            .sub("spec")
+            .items("ports")
+            .iter()
+            .find(|port| !names.is_empty() && !names.contains(port.text("name")));
+        let cause = unmatched.map(|port| {
+            let message =
+                format!("no endpoint of {this} has a port named {:?}; theirs are {names:?}", port.text("name"));
+            Cause::new(
+                "PortMatchesNothing",
+                this.clone(),
+                message,
+                "give the port the same name in the Service and in its endpoints",
+            )
+        });
+        return Finding::new("has no selector: its EndpointSlices are managed by hand or by another controller", cause);
     }
     let message = format!("{this} has neither a selector nor an EndpointSlice");
     Finding::new(
@@ -101,14 +170,16 @@ fn selects_nothing(inquiry: &Inquiry, service: &Value) -> Vec<Cause> {
     let nearness = |pod: &dyn Labels| {
         wanted.iter().map(|(key, value)| pod.label(key).map_or(0, |own| 1 + usize::from(own == *value))).sum::<usize>()
     };
-    let nearest = pods.iter().max_by_key(|pod| nearness(pod.as_ref())).and_then(|pod| pod.value().ok()).map(|pod| {
-        let labels = pod.sub("metadata").entries("labels").filter(|(key, _)| !key.ends_with("-hash"));
-        format!(
-            "the nearest is {}, with: {}",
-            Ref::of(&pod),
-            listed(labels.map(|(key, value)| format!("{key}={value}")))
-        )
-    });
+    let nearest = pods
+        .iter()
+        .max_by_key(|pod| nearness(pod.as_ref()))
+        .and_then(|pod| pod.value().ok())
+        .map(|pod| format!("the nearest is {}, with: {}", Ref::of(&pod), labels_of(&pod)));
+    let is_selected = |pod: &&std::sync::Arc<crate::cache::Entry>| selector.matches(pod.as_ref());
+    let everywhere = if inquiry.is_direct { inquiry.mentioning(PODS, "", &[]) } else { Vec::new() };
+    let elsewhere: BTreeSet<&str> =
+        everywhere.iter().filter(is_selected).map(|pod| pod.namespace()).filter(|it| *it != this.namespace).collect();
+    let elsewhere = (!elsewhere.is_empty()).then(|| format!("it would match pods in namespace {}", listed(elsewhere)));
     let message = format!(
         "the selector {} of {this} matches no pod",
         listed(wanted.iter().map(|(key, value)| format!("{key}={value}")))
@@ -120,72 +191,9 @@ fn selects_nothing(inquiry: &Inquiry, service: &Value) -> Vec<Cause> {
             message,
             "make the selector and the pods' labels agree; both have to be in one namespace",
         )
-        .detail(nearest),
+        .detail(nearest)
+        .detail(elsewhere),
     ]
-}
-
-fn declared<'a>(pod: &'a Value, protocol: &'a str) -> impl Iterator<Item = &'a Value> {
-    containers(pod).flat_map(|container| container.items("ports")).filter(move |port| port.text("protocol") == protocol)
-}
-
-/// The pod's port of this name.
-pub fn named_port(pod: &Value, protocol: &str, name: &str) -> Option<i64> {
-    declared(pod, protocol).find(|port| port.text("name") == name)?.int("containerPort")
-}
-
-/// Where a port of a Service leads in this pod.
-pub fn target_port(port: &Value, pod: &Value) -> Option<i64> {
-    port.int("targetPort").or_else(|| named_port(pod, port.text("protocol"), port.text("targetPort")))
-}
-
-/// A container may listen on a port that it does not declare, and the other way round, so the pod's node is asked.
-pub fn ports(inquiry: &Inquiry, service: &Value, ports: &[Value], pod: &Value) -> Vec<Cause> {
-    let (this, backend) = (Ref::of(service), Ref::of(pod));
-    let listeners = (!ports.is_empty() && inquiry.may_inspect()).then(|| agent::listeners(inquiry, pod)).flatten();
-    let mut causes = Vec::new();
-    for port in ports.iter().filter(|port| port.text("protocol") != "SCTP") {
-        let (protocol, from) = (port.text("protocol"), format!("{this} sends port {} to", port.sub("port")));
-        let own = |reason, message, next: &str| {
-            Cause::new(reason, this.clone(), message, next).keyed(format!("{this} {}", port.sub("port")))
-        };
-        let numbers: BTreeSet<i64> = declared(pod, protocol).filter_map(|port| port.int("containerPort")).collect();
-        let Some(target) = target_port(port, pod) else {
-            let names = listed(declared(pod, protocol).map(|port| port.text("name")).filter(|name| !name.is_empty()));
-            let message =
-                format!("{from} the targetPort {}, and {backend} has no port of that name", port.sub("targetPort"));
-            let cause =
-                own("PortMatchesNothing", message, "name the container's port so, or set targetPort to its number");
-            causes.push(cause.detail((!names.is_empty()).then(|| format!("its named ports: {names}"))));
-            continue;
-        };
-        let open = listeners.iter().flatten().filter(|listener| listener.protocol == protocol);
-        let is_local = |address: &str| address.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-        let on_target: Vec<&str> =
-            open.clone().filter(|it| i64::from(it.port) == target).map(|it| it.address.as_str()).collect();
-        let others: BTreeSet<u32> = open.filter(|it| !is_local(&it.address)).map(|it| it.port).collect();
-        if let Some(address) = on_target.first().filter(|_| on_target.iter().all(|address| is_local(address))) {
-            let message = format!("{from} targetPort {target}, where {backend} listens on {address} only");
-            causes.push(own("ListensOnLoopback", message, "make the application listen on 0.0.0.0"));
-        } else if !on_target.is_empty() {
-            continue;
-        } else if !others.is_empty() {
-            let message = format!("{from} targetPort {target}, but {backend} listens on {}", listed(&others));
-            causes.push(own(
-                "PortMatchesNothing",
-                message,
-                "set targetPort to the port on which the application listens",
-            ));
-        } else if !numbers.is_empty() && !numbers.contains(&target) {
-            let message = format!("{from} targetPort {target}, but {backend} declares only {}", listed(&numbers));
-            causes.push(
-                own("PortMatchesNothing", message, "set targetPort to the port on which the application listens")
-                    .advisory(listeners.is_none()),
-            );
-        } else if listeners.is_some() {
-            inquiry.note(format!("{backend} behind {this} listens on no {protocol} port at the moment."));
-        }
-    }
-    causes
 }
 
 /// The port of a Service that has this number or name.
@@ -200,47 +208,4 @@ pub fn port_of<'a>(service: &'a Value, port: &str) -> Result<&'a Value, Box<Caus
         let message = format!("{this} has no port {port}; it has {shown}");
         Box::new(Cause::new("NoSuchPort", this, message, "use one of the Service's ports, not the targetPort"))
     })
-}
-
-pub fn ingress(inquiry: &Inquiry, ingress: &Value) -> Finding {
-    let (this, spec) = (Ref::of(ingress), ingress.sub("spec"));
-    let absent = |resource, kind, namespace: &str, name: &str| {
-        missing(inquiry, resource, Ref::new(kind, namespace, name), &this.to_string())
-    };
-    let paths = spec.items("rules").iter().flat_map(|rule| rule.sub("http").items("paths"));
-    let backends =
-        paths.map(|path| path.sub("backend")).chain([spec.sub("defaultBackend")]).map(|backend| backend.sub("service"));
-    let port = |backend: &Value| {
-        backend
-            .sub("port")
-            .int("number")
-            .map_or_else(|| backend.sub("port").text("name").to_owned(), |number| number.to_string())
-    };
-    let backends: BTreeSet<(&str, String)> =
-        backends.filter(|it| it.is_object()).map(|it| (it.text("name"), port(it))).collect();
-    let mut causes = Vec::new();
-    for (name, port) in backends {
-        match inquiry.get(SERVICES, &this.namespace, name) {
-            Lookup::Found(service) => match port_of(&service, &port) {
-                Err(cause) if service.sub("spec").text("type") != "ExternalName" => causes.push(*cause),
-                _ => causes.extend(inquiry.follow(&service).causes),
-            },
-            Lookup::Missing => causes.push(absent(SERVICES, "Service", &this.namespace, name)),
-            Lookup::Hidden => drop(inquiry.may_list_or_note(SERVICES, &this.namespace)),
-        }
-    }
-    for name in spec.items("tls").iter().map(|tls| tls.text("secretName")).filter(|name| !name.is_empty()) {
-        causes.extend(
-            matches!(inquiry.get(SECRETS, &this.namespace, name), Lookup::Missing)
-                .then(|| absent(SECRETS, "Secret", &this.namespace, name)),
-        );
-    }
-    if !ingress.at(&["status", "loadBalancer"]).items("ingress").is_empty() {
-        return Finding::new("has an address", causes);
-    }
-    let (classes, class) = (("networking.k8s.io", "ingressclasses"), spec.text("ingressClassName"));
-    if !class.is_empty() && matches!(inquiry.get(classes, "", class), Lookup::Missing) {
-        causes.push(absent(classes, "IngressClass", "", class));
-    }
-    Finding::new("has no address from an ingress controller", causes)
 }

@@ -6,8 +6,13 @@ use serde_json::Value;
 use super::configuration::missing;
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
+use super::observed::watchers;
+use super::routes::GATEWAY_API;
+use crate::cache::Entry;
 use crate::fields::Fields;
-use crate::objects::{DAEMON_SETS, DEPLOYMENTS, JOBS, PODS, Ref, STATEFUL_SETS, condition_if, count, mentions};
+use crate::objects::{
+    DAEMON_SETS, DEPLOYMENTS, JOBS, PODS, Ref, STATEFUL_SETS, condition_if, count, group_and_kind, mentions,
+};
 use crate::view::{Lookup, parsed};
 
 /// Seconds until new pods have been measured.
@@ -74,6 +79,11 @@ pub fn autoscaler(inquiry: &Inquiry, autoscaler: &Value) -> Finding {
     Finding::new(state, causes)
 }
 
+/// False only for an object in which [`by_conditions`] finds no condition to report. It is not parsed for that.
+pub fn may_report_trouble(entry: &Entry) -> bool {
+    mentions(entry, r#""status":"False""#) || BAD.iter().any(|kind| mentions(entry, &format!(r#""type":"{kind}""#)))
+}
+
 pub fn by_conditions(inquiry: &Inquiry, object: &Value) -> Finding {
     let (this, status) = (Ref::of(object), object.sub("status"));
     // An operator's object is mostly unwell because the workloads that it has made are.
@@ -85,6 +95,10 @@ pub fn by_conditions(inquiry: &Inquiry, object: &Value) -> Finding {
     };
     owned.retain(|entry| mentions(entry, meta::uid(object)));
     let mut causes = inquiry.causes_of(parsed(&owned));
+    // The cluster's own controllers serve these, and only those of their class.
+    if group_and_kind(object).0 != GATEWAY_API {
+        causes.extend(watchers::unattended(inquiry, object, !owned.is_empty()));
+    }
     // The Gateway API has them for each parent and listener.
     let nested = ["parents", "ancestors", "listeners"].into_iter().flat_map(|list| status.items(list));
     let conditions: Vec<&Value> = nested.chain([status]).flat_map(|status| status.items("conditions")).collect();

@@ -3,16 +3,20 @@
 //! Objects that are plainly well are recognized without being parsed, so that a large cluster takes little longer than its trouble.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use keelson_objects::meta;
 use keelson_objects::status::StatusError;
+use keelson_objects::storage::damage::DATA_LOST;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::finding::Finding;
 use super::inquiry::{Inquiry, is_suspect};
-use super::{terminating, workloads};
+use super::observed::{watchers, webhooks};
+use super::routes::GATEWAY_API;
+use super::{changes, other, terminating, workloads};
 use crate::cache::Entry;
 use crate::caller::Parameters;
 use crate::fields::Fields;
@@ -21,7 +25,7 @@ use crate::objects::{
     VOLUMES, counted, is_leaving, mentions, phase,
 };
 use crate::request_info::RequestInfo;
-use crate::view::parsed;
+use crate::view::{View, parsed};
 
 /// Pods that are followed. Those of one ReplicaSet or Job beyond [`SIBLINGS`] are not.
 const MOST_PODS: usize = 5000;
@@ -29,10 +33,12 @@ const SIBLINGS: usize = 20;
 
 type IsSuspect = fn(&Entry) -> bool;
 
-const CLUSTER_SCOPED: [(Resource, IsSuspect); 3] = [
+const CLUSTER_SCOPED: [(Resource, IsSuspect); 5] = [
     (NODES, node_is_suspect),
     (("apiregistration.k8s.io", "apiservices"), |entry| mentions(entry, r#""status":"False""#)),
     (VOLUMES, |entry| mentions(entry, r#""phase":"Failed""#)),
+    (("admissionregistration.k8s.io", "mutatingwebhookconfigurations"), |_| true),
+    (("admissionregistration.k8s.io", "validatingwebhookconfigurations"), |_| true),
 ];
 const NAMESPACED: [(Resource, IsSuspect); 11] = [
     (DEPLOYMENTS, lacks_pods),
@@ -48,17 +54,8 @@ const NAMESPACED: [(Resource, IsSuspect); 11] = [
     (("autoscaling", "horizontalpodautoscalers"), |entry| mentions(entry, r#""status":"False""#)),
 ];
 
-/// Of Gateway API. A team's roles often lack them, which is not worth a note.
-const ROUTING: [&str; 8] = [
-    "gateways",
-    "listenersets",
-    "httproutes",
-    "grpcroutes",
-    "tlsroutes",
-    "tcproutes",
-    "udproutes",
-    "backendtlspolicies",
-];
+/// Of one custom kind.
+const MOST_CUSTOM: usize = 200;
 
 /// The little that tells whether a node or a workload is well.
 #[derive(Default, Deserialize)]
@@ -112,21 +109,20 @@ fn lacks_pods(entry: &Entry) -> bool {
     counts != [wanted; 3] || status.observed_generation == 0 || is_held
 }
 
-/// Of `namespace`; without it, of the cluster, or of `fallbackNamespace` for who may not list the pods of all.
-pub fn everything(inquiry: &Inquiry, parameters: &Parameters) -> Result<Finding, StatusError> {
+/// `namespace`; without it the cluster, or `fallbackNamespace` for who may not list the pods of all.
+pub fn scope<'a>(view: &View, parameters: &'a Parameters) -> Result<&'a str, StatusError> {
     let namespace = match parameters.get("namespace") {
-        "" if !inquiry.may_list(PODS, "") => parameters.get("fallbackNamespace"),
+        "" if !view.may_list(PODS, "") => parameters.get("fallbackNamespace"),
         namespace => namespace,
     };
-    inquiry.require(RequestInfo::list(PODS.0, PODS.1, namespace))?;
-    Ok(within(inquiry, namespace))
+    view.require(RequestInfo::list(PODS.0, PODS.1, namespace)).map(|()| namespace)
 }
 
 pub fn namespace(inquiry: &Inquiry, namespace: &Value) -> Finding {
     Finding::new("is active", within(inquiry, meta::name(namespace)).causes)
 }
 
-fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
+pub fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
     let mut causes = Vec::new();
     let mut follow = |object: &Value| {
         let found = inquiry.follow(object).causes.into_iter().filter(|cause| !cause.is_advisory);
@@ -142,14 +138,16 @@ fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
             followed.insert(Ref::of(&object));
         }
     }
-    for resource in ROUTING {
-        let mut entries = inquiry.entries_if_allowed(("gateway.networking.k8s.io", resource), namespace);
-        entries.retain(|entry| mentions(entry, r#""status":"False""#));
-        parsed(&entries).filter(|object| !is_leaving(object)).for_each(|object| follow(&object));
+    parsed(&custom_suspects(inquiry, namespace)).filter(|object| !is_leaving(object)).for_each(|it| follow(&it));
+    // A claim stays Bound when its data is gone.
+    for event in parsed(&inquiry.mentioning(EVENTS, namespace, &[DATA_LOST, "PersistentVolumeClaim"])).take(MOST_CUSTOM)
+    {
+        let claim = event.sub("involvedObject");
+        inquiry.get(CLAIMS, claim.text("namespace"), claim.text("name")).found().iter().for_each(&mut follow);
     }
     let mut pods = inquiry.entries(PODS, namespace);
     let all_pods = pods.len();
-    pods.retain(|pod| is_suspect(pod));
+    pods.retain(|pod| is_suspect(pod) || inquiry.sources.may_know_of(pod));
     // Siblings have names with the same beginning, and come one after the other.
     let family = |pod: &Entry| pod.key().rsplit_once('-').map_or("", |(start, _)| start).to_owned();
     let pods: Vec<_> = pods
@@ -173,6 +171,11 @@ fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
     terminating::leaving(inquiry, namespace, |resource| resource != PODS && resource != EVENTS, "")
         .iter()
         .for_each(follow);
+    let observed = webhooks::within(inquiry, namespace).into_iter().chain(changes::conflicts(inquiry, None));
+    causes.extend(observed.filter(|cause| !cause.is_advisory).map(|cause| {
+        let object = cause.object.clone();
+        cause.affecting(object)
+    }));
     if namespace.is_empty() {
         causes.extend(super::backups::failing(inquiry));
         causes.extend(super::claims::of_reservations(inquiry));
@@ -184,4 +187,26 @@ fn within(inquiry: &Inquiry, namespace: &str) -> Finding {
         _ => format!("namespace {namespace} ({})", counted(all_pods, "pod")),
     };
     Finding::new(state, causes)
+}
+
+/// A team's roles often lack custom kinds, which is not worth a note.
+fn custom_suspects(inquiry: &Inquiry, namespace: &str) -> Vec<Arc<Entry>> {
+    let mut suspects = Vec::new();
+    for kind in
+        inquiry.kinds().iter().filter(|kind| (kind.namespaced() || namespace.is_empty()) && inquiry.is_custom(kind))
+    {
+        let is_route = kind.group == GATEWAY_API && (kind.kind.ends_with("Route") || kind.kind == "Gateway");
+        let is_suspect = |entry: &Arc<Entry>| {
+            is_route
+                || other::may_report_trouble(entry)
+                || (watchers::expects_status(kind) && !mentions(entry, r#""status":{""#))
+        };
+        let entries = inquiry.entries_if_allowed((&kind.group, &kind.resource), namespace);
+        let mut entries = entries.into_iter().filter(is_suspect);
+        suspects.extend(entries.by_ref().take(MOST_CUSTOM));
+        if entries.next().is_some() {
+            inquiry.note(format!("Only {MOST_CUSTOM} {} were checked.", kind.resource));
+        }
+    }
+    suspects
 }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::finding::{Cause, Evidence, Finding};
 use super::inquiry::Inquiry;
-use super::{configuration, containers};
+use super::{configuration, containers, observed, workloads};
 use crate::fields::Fields;
 use crate::objects::{
     CLAIMS, NODES, Ref, between, claims_of, condition, condition_if, duration, is_ready, listed, node_of, phase,
@@ -16,9 +16,9 @@ use crate::view::{Lookup, parsed};
 const SILENCE: i64 = 20;
 
 pub fn pod(inquiry: &Inquiry, pod: &Value) -> Finding {
-    match (phase(pod), node_of(pod)) {
+    let mut finding = match (phase(pod), node_of(pod)) {
         ("Succeeded", _) => Finding::fine("has completed"),
-        ("Failed", _) => Finding::new("has failed", failure(inquiry, pod)),
+        ("Failed", _) => Finding::new("has failed", observed::of_pod(inquiry, pod, failure(inquiry, pod))),
         (_, "") => Finding::new("waits for a node", unscheduled(inquiry, pod)),
         (_, node) => {
             let mut causes = of_node(inquiry, pod, node);
@@ -32,9 +32,12 @@ pub fn pod(inquiry: &Inquiry, pod: &Value) -> Finding {
                 causes.extend(not_started(inquiry, pod));
             }
             causes.extend(super::node::blocked_traffic(inquiry, pod));
-            Finding::new(containers::state(inquiry, pod), causes)
+            causes.extend(containers::outlasting(inquiry, pod));
+            Finding::new(containers::state(inquiry, pod), observed::of_pod(inquiry, pod, causes))
         }
-    }
+    };
+    finding.causes = workloads::of_outdated_pod(inquiry, pod, finding.causes);
+    finding
 }
 
 fn failure(inquiry: &Inquiry, pod: &Value) -> Vec<Cause> {

@@ -1,6 +1,7 @@
 //! A controller could not create an object: which part of admission has rejected it, by the error that the controller recorded.
 
 use keelson_objects::meta;
+use keelson_objects::quantity::Quantity;
 use keelson_process::terminal::quoted;
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ use crate::fields::Fields;
 use crate::objects::{Ref, SERVICES, between};
 use crate::view::{Lookup, parsed};
 
-const WEBHOOKS: [&str; 2] = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
+pub const WEBHOOKS: [&str; 2] = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
 
 /// The error of the owner's last attempt to create something, if that failed.
 pub fn last_failure(inquiry: &Inquiry, owner: &Value) -> Vec<Cause> {
@@ -36,6 +37,9 @@ pub fn causes(inquiry: &Inquiry, owner: &Value, recorded: &str) -> Vec<Cause> {
         between(error, "exceeded quota: ", "").and_then(|rest| rest.split_once(", "))
     {
         let quota = Ref::new("ResourceQuota", namespace, name);
+        if was_raised(inquiry, &quota, amounts) {
+            return retried(inquiry, &quota, &workload);
+        }
         let message = format!("{quota} has no room for {pods}: exceeded quota, {amounts}");
         Cause::new(
             "QuotaExceeded",
@@ -95,7 +99,35 @@ pub fn causes(inquiry: &Inquiry, owner: &Value, recorded: &str) -> Vec<Cause> {
     } else {
         Cause::new("CreateFailed", workload, format!("{pods} cannot be created: {error}"), "correct the pod template")
     };
+    let Ref { kind, namespace, name } = &cause.object;
+    let group = ["", "scheduling.k8s.io", "node.k8s.io"].into_iter().filter(|_| cause.reason == "NotFound");
+    let mut kinds = group.filter_map(|group| inquiry.kind_named(group, kind));
+    if kinds.any(|kind| inquiry.get((&kind.group, &kind.resource), namespace, name).found().is_some()) {
+        return retried(inquiry, &cause.object, &inquiry.workload_of(owner));
+    }
     vec![cause]
+}
+
+/// The advice has been followed, and the controller has not tried again yet.
+fn retried(inquiry: &Inquiry, object: &Ref, workload: &Ref) -> Vec<Cause> {
+    inquiry.note(format!("{object} has changed since it held up {workload}, whose controller tries again by itself."));
+    Vec::new()
+}
+
+/// `amounts` ends with what the quota allowed, as in `limited: pods=2,cpu=1`.
+fn was_raised(inquiry: &Inquiry, quota: &Ref, amounts: &str) -> bool {
+    let mut limits =
+        between(amounts, "limited: ", "").unwrap_or_default().split(',').filter_map(|it| it.split_once('='));
+    let parse = |text: &str| text.parse::<Quantity>().ok();
+    match inquiry.get(("", "resourcequotas"), &quota.namespace, &quota.name) {
+        Lookup::Found(found) => {
+            limits.all(|(name, then)| {
+                parse(found.at(&["spec", "hard"]).text(name))
+                    .is_none_or(|now| parse(then).is_some_and(|then| now > then))
+            }) && amounts.contains("limited: ")
+        }
+        lookup => matches!(lookup, Lookup::Missing),
+    }
 }
 
 fn unreachable_webhook(inquiry: &Inquiry, workload: Ref, name: &str, error: &str) -> Vec<Cause> {
@@ -103,30 +135,34 @@ fn unreachable_webhook(inquiry: &Inquiry, workload: Ref, name: &str, error: &str
         .iter()
         .flat_map(|resource| inquiry.entries_if_allowed(("admissionregistration.k8s.io", resource), ""))
         .collect();
-    let found = parsed(&entries).find_map(|configuration| {
-        let hook = configuration.items("webhooks").iter().find(|hook| hook.text("name") == name)?;
-        Some((Ref::of(&configuration), hook.sub("clientConfig").sub("service").clone()))
-    });
+    let found = parsed(&entries).find(|it| it.items("webhooks").iter().any(|hook| hook.text("name") == name));
     let message =
         format!("the admission webhook {name} cannot be reached, so no pod of {workload} is admitted: {error}");
-    let Some((configuration, service)) = found else {
+    let Some(configuration) = found else {
         return vec![
             Cause::new("WebhookUnreachable", workload, message, "tell the cluster's administrator").keyed(name),
         ];
     };
-    let next = format!("bring its server back, or if it was uninstalled: kubectl delete {configuration}");
-    let cause = Cause::new("WebhookUnreachable", configuration, message, next).keyed(name);
+    let this = Ref::of(&configuration);
+    let next = format!("bring its server back, or if it was uninstalled: kubectl delete {this}");
+    vec![Cause::new("WebhookUnreachable", this, message, next).keyed(name).detail(behind_webhook(
+        inquiry,
+        &configuration,
+        name,
+    ))]
+}
+
+/// What is wrong with the Service of a webhook.
+pub fn behind_webhook(inquiry: &Inquiry, configuration: &Value, name: &str) -> Option<String> {
+    let hook = configuration.items("webhooks").iter().find(|hook| hook.text("name") == name)?;
+    let service = Some(hook.at(&["clientConfig", "service"])).filter(|service| service.is_object())?;
     let named = Ref::new("Service", service.text("namespace"), service.text("name"));
-    vec![match inquiry.get(SERVICES, &named.namespace, &named.name) {
+    match inquiry.get(SERVICES, &named.namespace, &named.name) {
         Lookup::Found(service) => {
-            let behind = inquiry.follow(&service).causes.into_iter().next();
-            cause.detail(
-                behind.map(|behind| format!("behind its {named} in namespace {}: {}", named.namespace, behind.message)),
-            )
+            let behind = inquiry.follow_server(&service).into_iter().next()?;
+            Some(format!("behind its {named} in namespace {}: {}", named.namespace, behind.message))
         }
-        Lookup::Missing if service.is_object() => {
-            cause.detail(format!("its {named} does not exist in namespace {}", named.namespace))
-        }
-        _ => cause,
-    }]
+        Lookup::Missing => Some(format!("its {named} does not exist in namespace {}", named.namespace)),
+        Lookup::Hidden => None,
+    }
 }

@@ -1,6 +1,7 @@
 //! PersistentVolumeClaims and PersistentVolumes.
 
 use keelson_objects::meta;
+use keelson_objects::quantity::Quantity;
 use keelson_objects::storage::damage::{DATA_IS_GONE, DATA_LOST, DATA_PRESENT, RECOVER_VOLUME};
 use keelson_process::terminal::quoted;
 use serde_json::Value;
@@ -9,8 +10,8 @@ use super::configuration::missing;
 use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
 use crate::fields::Fields;
-use crate::objects::{Ref, Resource, VOLUMES, between, duration, phase};
-use crate::view::Lookup;
+use crate::objects::{Ref, Resource, VOLUMES, between, duration, listed, phase};
+use crate::view::{Lookup, parsed};
 
 const CLASSES: Resource = ("storage.k8s.io", "storageclasses");
 /// Seconds that a provisioner may take.
@@ -61,11 +62,35 @@ pub fn claim(inquiry: &Inquiry, claim: &Value) -> Finding {
             failed.map(|failed| not_provisioned(&this, failed)).or_else(|| (age >= 3).then(silent))
         }
         _ if event.text("type") == "Warning" || event.text("reason") == "FailedBinding" => {
-            Some(not_provisioned(&this, event))
+            let mut cause = not_provisioned(&this, event);
+            cause
+                .details
+                .extend(parsed(&inquiry.entries_if_allowed(VOLUMES, "")).filter_map(|it| misfit(&it, spec)).take(5));
+            Some(cause)
         }
         _ => None,
     };
     Finding::new(state, cause)
+}
+
+/// Why a volume that is not in use does not do for a claim with this spec.
+fn misfit(volume: &Value, claim: &Value) -> Option<String> {
+    let own = Some(volume.sub("spec")).filter(|_| phase(volume) != "Bound")?;
+    let (size, wanted) = (own.sub("capacity").text("storage"), claim.at(&["resources", "requests"]).text("storage"));
+    let why = if own.text("storageClassName") != claim.text("storageClassName") {
+        format!("has the class {:?}, and the claim {:?}", own.text("storageClassName"), claim.text("storageClassName"))
+    } else if phase(volume) == "Released" {
+        "is Released: it is kept for a claim that was deleted, until its spec.claimRef is removed".to_owned()
+    } else if size.parse::<Quantity>().ok() < wanted.parse().ok() {
+        format!("has {size}, and the claim asks for {wanted}")
+    } else if claim.strings("accessModes").any(|mode| own.strings("accessModes").all(|it| it != mode)) {
+        format!("has only the access modes {}", listed(own.strings("accessModes")))
+    } else if own.text("volumeMode") != claim.text("volumeMode") {
+        format!("has the volumeMode {}", own.text("volumeMode"))
+    } else {
+        format!("is reserved for the claim {}", own.sub("claimRef").sub("name").as_str()?)
+    };
+    Some(format!("{} {why}", Ref::of(volume)))
 }
 
 fn not_provisioned(claim: &Ref, event: &Value) -> Cause {

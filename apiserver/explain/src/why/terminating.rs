@@ -1,7 +1,7 @@
 //! An object that was deleted and is still there: its finalizers, who should remove them, and what they wait for.
 
 use keelson_objects::meta;
-use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
+use keelson_objects::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION, directories};
 use serde_json::Value;
 
 use super::finding::{Cause, Finding};
@@ -74,6 +74,13 @@ fn held_by(inquiry: &Inquiry, object: &Value, finalizer: &str, overdue: i64) -> 
             leaving(inquiry, "", |resource| resource == (group, plural), "")
         }
         VOLUME_PROTECTION | "orphan" | "batch.kubernetes.io/job-tracking" => Vec::new(),
+        directories::FINALIZER => {
+            let node = meta::label(object, directories::NODE).unwrap_or_default();
+            let message = format!("{this} is kept until the agent of node {node} has deleted its directory");
+            let next =
+                "start that node, or see its agent's log. Without the finalizer, the data would stay on its disk";
+            return vec![Cause::new("Finalizer", this, message, next).advisory(overdue < 12 * PROMPT)];
+        }
         _ => return vec![foreign(object, finalizer).advisory(overdue < PROMPT)],
     };
     if !behind.is_empty() || overdue < 12 * PROMPT {
@@ -100,13 +107,14 @@ fn foreign(object: &Value, finalizer: &str) -> Cause {
         this.arguments()
     );
     let message = format!("{this} is kept by its finalizer {finalizer}, {who}");
-    Cause::new(
-        "Finalizer",
-        this,
-        message,
-        format!("start that controller; if it is gone for good, skip its cleanup: {patch}"),
-    )
-    .keyed(finalizer)
+    let next = match this.kind.contains("Volume") {
+        true => "start that controller. Without the finalizer, the volume's data would stay behind in its storage"
+            .to_owned(),
+        false => {
+            format!("start that controller. Only if it is gone for good and has nothing left to clean up: {patch}")
+        }
+    };
+    Cause::new("Finalizer", this, message, next).keyed(finalizer)
 }
 
 /// The objects that are being deleted, of the chosen resources and with `text` in them, as far as the caller may list them.

@@ -1,5 +1,7 @@
 //! Deployments, and the kinds that keep up pods themselves.
 
+use std::collections::BTreeSet;
+
 use keelson_objects::meta;
 use serde_json::Value;
 
@@ -7,7 +9,7 @@ use super::finding::{Cause, Finding};
 use super::inquiry::Inquiry;
 use super::rejection;
 use crate::fields::Fields;
-use crate::objects::{PODS, REPLICA_SETS, Ref, condition_if, count, duration, listed, phase};
+use crate::objects::{NODES, PODS, REPLICA_SETS, Ref, condition_if, count, duration, is_ready, listed, node_of, phase};
 use crate::view::parsed;
 
 /// Seconds for which a pod that its node has ended, and that was replaced, still counts.
@@ -68,6 +70,7 @@ pub fn deployment(inquiry: &Inquiry, deployment: &Value) -> Finding {
         |set: &Value| meta::annotation(set, "deployment.kubernetes.io/revision").and_then(|it| it.parse::<i64>().ok());
     sets.sort_by_key(|set| std::cmp::Reverse(revision(set)));
     let mut causes = inquiry.causes_of(sets);
+    causes.iter_mut().for_each(|cause| waits_for_itself(deployment, cause));
     if causes.is_empty()
         && let Some(failure) = condition_if(deployment, "ReplicaFailure", "True")
     {
@@ -117,9 +120,92 @@ pub fn set(inquiry: &Inquiry, set: &Value) -> Finding {
     pods.sort_by_key(|pod| phase(pod) == "Failed");
     causes.extend(inquiry.causes_of(pods));
     if causes.is_empty() {
-        causes.extend(of_itself(inquiry, set));
+        causes.extend(of_itself(inquiry, set).or_else(|| held_update(set)).or_else(|| tainted_nodes(inquiry, set)));
     }
     Finding::new(state(set), causes)
+}
+
+/// Nodes that a DaemonSet selects, and leaves out for their taints.
+fn tainted_nodes(inquiry: &Inquiry, set: &Value) -> Option<Cause> {
+    let spec = Some(set.at(&["spec", "template", "spec"]))
+        .filter(|it| meta::kind(set) == "DaemonSet" && !it.present("affinity"))?;
+    let used: BTreeSet<String> = parsed(&inquiry.owned(PODS, set)).map(|pod| node_of(&pod).to_owned()).collect();
+    let is_tolerated =
+        |taint: &Value| spec.items("tolerations").iter().any(|it| [taint.text("key"), ""].contains(&it.text("key")));
+    let nodes = inquiry.entries_if_allowed(NODES, "");
+    let left_out = parsed(&nodes).filter(|node| !used.contains(meta::name(node))).filter_map(|node| {
+        let is_selected = spec.entries("nodeSelector").all(|(key, value)| meta::label(&node, key) == Some(value));
+        let mut taints =
+            node.sub("spec").items("taints").iter().filter(|it| is_selected && it.text("effect") != "PreferNoSchedule");
+        let taint = taints.find(|it| !is_tolerated(it) && !it.text("key").starts_with("node.kubernetes.io/"))?;
+        Some(format!("{} ({}:{})", meta::name(&node), taint.text("key"), taint.text("effect")))
+    });
+    let left_out = Some(listed(left_out)).filter(|nodes| !nodes.is_empty())?;
+    let message = format!("{} has no pod on the nodes whose taints it does not tolerate: {left_out}", Ref::of(set));
+    Some(
+        Cause::new("TaintNotTolerated", Ref::of(set), message, "if it should run there, give it these tolerations")
+            .advisory(true),
+    )
+}
+
+/// A rolling update that starts a pod before it ends the old one, which has what the new one needs.
+fn waits_for_itself(deployment: &Value, cause: &mut Cause) {
+    let is_exclusive =
+        ["free ports", "anti-affinity", "ReadWriteOncePod", "Multi-Attach"].iter().any(|it| cause.message.contains(it));
+    if is_exclusive && count(deployment, "replicas") > wanted(deployment) && count(deployment, "readyReplicas") > 0 {
+        cause.message.push_str(". The rollout keeps its old pod, which has that, until the new one is ready");
+        cause.next = "use the strategy Recreate, or maxSurge: 0 with maxUnavailable: 1".to_owned();
+        cause.evidence = None;
+    }
+}
+
+/// A StatefulSet or DaemonSet whose strategy keeps pods of an earlier template.
+fn held_update(set: &Value) -> Option<Cause> {
+    let (this, strategy) = (Ref::of(set), set.sub("spec").sub("updateStrategy"));
+    let (why, next) = match (strategy.text("type"), strategy.sub("rollingUpdate").int("partition")) {
+        ("OnDelete", _) => ("is OnDelete".to_owned(), "delete its pods one by one, or use the type RollingUpdate"),
+        (_, Some(partition @ 1..)) => (format!("has the partition {partition}"), "lower the partition to 0"),
+        _ => return None,
+    };
+    let present = count(set, "replicas") + count(set, "currentNumberScheduled");
+    let message = format!("pods of {this} keep an earlier template, because its updateStrategy {why}");
+    (count(set, "updatedReplicas") + count(set, "updatedNumberScheduled") < present)
+        .then(|| Cause::new("UpdateHeld", this, message, next).advisory(true))
+}
+
+/// A StatefulSet waits for a pod that is not ready even when its template has been corrected. Then the advice for the pod's own
+/// causes has been followed.
+pub fn of_outdated_pod(inquiry: &Inquiry, pod: &Value, causes: Vec<Cause>) -> Vec<Cause> {
+    const OF_TEMPLATE: [&str; 11] = [
+        "ImagePullFailed",
+        "StartFailed",
+        "Crashed",
+        "Exited",
+        "OOMKilled",
+        "NotReady",
+        "KilledByProbe",
+        "InitRunning",
+        "NotFound",
+        "KeyNotFound",
+        "Unschedulable",
+    ];
+    let Some(first) = causes.first().filter(|cause| OF_TEMPLATE.contains(&cause.reason) && !is_ready(pod)) else {
+        return causes;
+    };
+    let is_outdated = |set: &Value| {
+        let (revision, strategy) = (set.sub("status").text("updateRevision"), set.sub("spec").sub("updateStrategy"));
+        meta::kind(set) == "StatefulSet"
+            && strategy.sub("rollingUpdate").int("partition").unwrap_or(0) == 0
+            && meta::label(pod, "controller-revision-hash").is_some_and(|own| !revision.is_empty() && own != revision)
+    };
+    let Some(set) = inquiry.controller(pod).filter(is_outdated) else { return causes };
+    let (this, set) = (Ref::of(pod), Ref::of(&set));
+    let message = format!("{this} is of an earlier template of {set}, which does not replace a pod that is not ready");
+    let next = format!(
+        "kubectl delete {}, which keeps its PersistentVolumeClaims; the annotation keelson.dev/replace-stuck-pods=true does that by itself",
+        this.arguments()
+    );
+    vec![Cause::new("OutdatedPod", this, message, next).detail(format!("with that template: {}", first.message))]
 }
 
 /// Failed pods stay around after they were replaced. They matter while the same is likely to happen to their replacements.

@@ -32,6 +32,8 @@ pub(super) async fn respond(
         Keelson::Trace => json(&explain::trace(&caller, &gate.explain, &parameters).await?),
         Keelson::Spans => json(&explain::spans(&caller, &gate.explain, &parameters).await?),
         Keelson::Why => json(&explain::why(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Flows => json(&explain::flows(caller, &gate.explain, &gate.runtime, parameters).await?),
+        Keelson::Observed => json(&explain::observed(&caller)?),
         Keelson::Plan => {
             let payload = payload.ok_or_else(|| StatusError::internal("the route has no budget for a body"))?;
             let body = body::read(head, payload).await?;

@@ -1,6 +1,9 @@
-//! `keelson why` and `keelson plan`. The API server finds things out; these ask it and print its reports.
+//! `keelson why`, `keelson plan` and `keelson network flows`. The API server finds things out; these ask it and print its reports.
 
+#[doc(hidden)]
+pub mod network;
 pub mod plan;
+mod policies;
 pub mod why;
 
 use serde::Deserialize;
@@ -8,7 +11,7 @@ use serde::Deserialize;
 use crate::error::{Error, Result};
 
 /// An object as reports name it.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(default)]
 struct Ref {
     kind: String,

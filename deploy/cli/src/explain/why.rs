@@ -32,6 +32,10 @@ pub struct Options {
     #[arg(long, value_name = "SERVICE:PORT", requires = "from")]
     to: Option<String>,
 
+    /// Also open the connection from the pod's network, and close it again. It needs the right to exec in the pod
+    #[arg(long = "try", requires = "from")]
+    tries: bool,
+
     /// What is done anyway without an object and without -n
     #[arg(short = 'A', long, hide = true, conflicts_with = "object")]
     all_namespaces: bool,
@@ -87,7 +91,8 @@ pub async fn fetch(common: &remote::Options, options: &Options) -> Result<Value>
             let (to_namespace, service) =
                 named(service, ["service", "services", "svc"], domain.unwrap_or(&remote.namespace))?;
             let pod = [("resource", "pods"), ("namespace", namespace), ("name", pod)];
-            keelson_path("why", &[pod, [("to", service), ("toNamespace", to_namespace), ("port", port)]].concat())
+            let to = [("to", service), ("toNamespace", to_namespace), ("port", port)];
+            keelson_path("why", &[&pod[..], &to, if options.tries { &[("try", "true")] } else { &[] }].concat())
         }
         (None, None) => overview_path(&remote, common.namespace.as_deref().filter(|_| !options.all_namespaces)),
     };

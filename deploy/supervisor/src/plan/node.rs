@@ -57,6 +57,7 @@ pub fn gateway(cluster: &Cluster, layout: &Layout, facts: &Facts, index: usize) 
     let node = &cluster.node_names()[index];
     let flags = node_flags(cluster, layout, facts, index)
         .optional("cluster-domain", Some(cluster.domain()).filter(|domain| *domain != DOMAIN))
+        .path("runtime-dir", layout.node_runtime(node).join("gateway"))
         .set("healthz-port", cluster.ports().gateway_health);
     // Another CNI plugin may give a pod the address from which the gateway would connect.
     let flags = if cluster.networking.has(Part::Cni) { flags.set("cluster-cidr", cluster.ranges.pods) } else { flags };

@@ -154,10 +154,7 @@ async fn attempts(
         let Ok(Ok(mut lease)) = opened else {
             failure = match opened {
                 Err(_) => Failure(StatusCode::GATEWAY_TIMEOUT, "the backend did not accept a connection in time"),
-                Ok(opened) => {
-                    let untrusted = opened.err().and_then(|error| error.downcast::<Untrusted>().ok());
-                    Failure(StatusCode::BAD_GATEWAY, untrusted.map_or("cannot connect to the backend", |it| it.0))
-                }
+                Ok(opened) => Failure(StatusCode::BAD_GATEWAY, why_not_connected(opened.err())),
             };
             unreachable.push(endpoint.avoid());
             continue;
@@ -185,6 +182,15 @@ async fn attempts(
         failure = BROKEN;
     }
     Err(failure)
+}
+
+fn why_not_connected(error: Option<std::io::Error>) -> &'static str {
+    let cause = error.as_ref().and_then(std::io::Error::get_ref);
+    match (cause.and_then(|cause| cause.downcast_ref()), cause.and_then(|cause| cause.downcast_ref())) {
+        (Some(Untrusted(why)), _) => why,
+        (_, Some(rustls::Error::InvalidMessage(_))) => "the backend does not speak TLS",
+        _ => "cannot connect to the backend",
+    }
 }
 
 /// Makes a connection from the pool fail about as soon as a new one would, if the endpoint's machine is gone.

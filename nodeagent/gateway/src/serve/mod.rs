@@ -9,6 +9,7 @@ mod compress;
 mod connection;
 pub mod dial;
 mod download;
+mod errors;
 mod failure;
 mod forward;
 mod headers;

@@ -1,4 +1,4 @@
-//! The access log, metrics and trace spans of requests.
+//! The access log, metrics, trace spans and recent errors of requests.
 
 use std::collections::HashSet;
 use std::io::Write as _;
@@ -10,7 +10,9 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use keelson_process::metrics::Metrics;
 use keelson_process::{telemetry, traced};
 use keelson_routing::meta::Origin;
+use keelson_routing::rule::Protocol;
 use keelson_routing::table::Table;
+use keelson_wire::observation::Response;
 use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, LabelSetEncoder};
 use prometheus_client::metrics::counter::Counter;
@@ -21,6 +23,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tracing::Span;
 
+use super::errors::{self, Errors};
 use crate::Options;
 
 /// As nginx logs a request whose client left before the response.
@@ -39,6 +42,8 @@ pub struct Exchange {
     pub authority: Option<HeaderValue>,
     pub origin: Option<Arc<Origin>>,
     pub endpoint: Option<SocketAddr>,
+    /// What the endpoint is sent.
+    pub protocol: Protocol,
     pub retries: usize,
     pub status: Option<StatusCode>,
     /// Of the response's body.
@@ -58,6 +63,7 @@ impl Exchange {
             authority: None,
             origin: None,
             endpoint: None,
+            protocol: Protocol::default(),
             retries: 0,
             status: None,
             bytes: 0,
@@ -119,6 +125,7 @@ pub struct Observer {
     closed: Family<[(&'static str, &'static str); 1], Counter>,
     dropped: Family<[(&'static str, &'static str); 1], Counter>,
     dropped_lines: Counter,
+    errors: Errors,
     /// The objects in the table, and those that left with its last change: their requests may not have ended yet.
     origins: Mutex<[HashSet<Arc<Origin>>; 2]>,
     /// None if the access log is off.
@@ -170,6 +177,7 @@ impl Observer {
                 Family::default(),
             ),
             dropped_lines: metrics.register("access_log_dropped", "Number of requests not logged", Counter::default()),
+            errors: Errors::default(),
             origins: Mutex::default(),
             log: options.access_log.then(Mutex::default),
             trace_ratio: has_traces.then_some(options.trace_ratio),
@@ -187,6 +195,11 @@ impl Observer {
 
     pub fn dropped(&self, kind: &'static str) {
         self.dropped.get_or_create(&[("kind", kind)]).inc();
+    }
+
+    /// Of a namespace, or with the empty one of all.
+    pub fn errors(&self, namespace: &str) -> Vec<Response> {
+        self.errors.of(namespace, |origin| self.requests.get(&Labels(Some(origin.clone()), Some("2xx"))).is_some())
     }
 
     /// Removes the series of objects that are gone.
@@ -234,6 +247,12 @@ impl Observer {
         self.requests.get_or_create(&labels).inc();
         self.retries.inc_by(exchange.retries as u64);
         exchange.span.record("http.response.status_code", i64::from(status));
+        // A server that expects TLS responds to plain HTTP with 400.
+        if exchange.error.is_some() || matches!(status, 400 | 404) {
+            let Exchange { error, protocol, endpoint, .. } = *exchange;
+            let kind = errors::Kind { origin: labels.0, status, error, protocol };
+            self.errors.note(kind, (exchange.host(), exchange.uri.path()), endpoint);
+        }
         let Some(log) = &self.log else { return };
         let origin = exchange.origin.as_deref();
         let line = Line {

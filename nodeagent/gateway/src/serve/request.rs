@@ -201,6 +201,7 @@ async fn pass_on(
     let status = if is_http_route { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::SERVICE_UNAVAILABLE };
     let backend: &Arc<_> = routed.backend.as_ref().ok_or(Failure(status, super::backend::MISSING))?;
     let (protocol, may_loop) = backend.open(settings.timeouts.connect).await.map_err(|why| Failure(status, why))?;
+    record.exchange.protocol = protocol;
     let hops = may_loop.then(|| headers::next_hop(&parts.headers)).transpose()?;
     parts.uri = asked.uri(routed.rewritten.as_ref())?;
     for filters in routed.filters() {

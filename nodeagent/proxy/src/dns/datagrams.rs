@@ -99,7 +99,7 @@ fn serve_some(server: &Server, socket: &Arc<UdpSocket>) -> io::Result<()> {
     let mut out = Vec::with_capacity(LONGEST);
     for _ in 0..IN_A_ROW {
         let (length, client) = socket.try_recv_from(&mut packet)?;
-        match server.respond(&packet[..length], Transport::Datagram, &mut out) {
+        match server.respond(&packet[..length], client.ip(), Transport::Datagram, &mut out) {
             Step::Nothing => {}
             Step::Send => send(socket, &out, client),
             Step::Ask(open) => {

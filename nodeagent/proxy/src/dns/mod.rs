@@ -9,6 +9,7 @@
 mod address;
 mod cluster;
 mod datagrams;
+mod failures;
 mod follow;
 mod listening;
 mod metrics;
@@ -37,12 +38,13 @@ use others::{Others, Servers};
 use server::Server;
 
 pub use address::remove as remove_address;
+pub use failures::Failures;
 pub use rules::TABLE;
 
 pub const PORT: u16 = 53;
 
 /// Serves until the process stops.
-pub async fn run(context: Context) -> Result<(), BoxError> {
+pub async fn run(context: Context, failures: Arc<Failures>) -> Result<(), BoxError> {
     let options = &context.options;
     let addresses = options.cluster_dns.clone();
     if addresses.is_empty() {
@@ -57,7 +59,7 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let cached = others.clone();
     context.process.metrics.on_scrape(move || cached.measure_cache());
     let index = follow::load(&options.state_dir);
-    let server = Arc::new(Server::new(zone, index, others, &context.process.metrics));
+    let server = Arc::new(Server::new(zone, index, others, failures, &context.process.metrics));
     let following = async {
         keelson_process::supervised!("dns-records", follow::run(&context, &server)).await;
         Ok(())

@@ -14,6 +14,7 @@ use prometheus_client::metrics::counter::Counter;
 use super::cluster::alias::Alias;
 use super::cluster::index::Index;
 use super::cluster::zone::{Found, Zone};
+use super::failures::Failures;
 use super::metrics::{self, Query};
 use super::others::Others;
 use super::request::{Request, Unreadable};
@@ -23,6 +24,7 @@ pub struct Server {
     zone: Zone,
     pub index: RwLock<Index>,
     others: Arc<Others>,
+    failures: Arc<Failures>,
     /// Whose turn it is to be the first of several addresses.
     turn: AtomicUsize,
     counts: Counts,
@@ -60,7 +62,7 @@ pub struct Open {
 }
 
 impl Server {
-    pub fn new(zone: Zone, index: Index, others: Arc<Others>, metrics: &Metrics) -> Server {
+    pub fn new(zone: Zone, index: Index, others: Arc<Others>, failures: Arc<Failures>, metrics: &Metrics) -> Server {
         let count = |name, help| metrics.register(name, help, Counter::default());
         let counts = Counts {
             cluster: count("dns_cluster_answers", "DNS queries for names in the cluster domain"),
@@ -68,11 +70,11 @@ impl Server {
             asked: count("dns_asked_answers", "DNS queries that were forwarded to upstream name servers"),
             refused: count("dns_refusals", "DNS packets that hold no valid query"),
         };
-        Server { zone, index: RwLock::new(index), others, turn: AtomicUsize::new(0), counts }
+        Server { zone, index: RwLock::new(index), others, failures, turn: AtomicUsize::new(0), counts }
     }
 
     /// Responds to a packet into `out` if that takes nobody else.
-    pub fn respond(&self, packet: &[u8], transport: Transport, out: &mut Vec<u8>) -> Step {
+    pub fn respond(&self, packet: &[u8], client: IpAddr, transport: Transport, out: &mut Vec<u8>) -> Step {
         let request = match Request::read(packet) {
             Ok(request) => request,
             Err(rejection) => {
@@ -109,6 +111,7 @@ impl Server {
             },
             Found::Alias(alias) => return Step::Ask(Box::new(Open { request, transport, alias: Some(alias), query })),
         };
+        self.failures.note(client, &request, response.code);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let written = response.write(&request, transport.limit(&request), seconds(age), turn, out);
         query.end(response.code, out.len());
@@ -120,7 +123,9 @@ impl Server {
         self.counts.asked.inc();
         let Open { request, transport, alias, query } = open;
         let target = alias.as_ref().map_or(&request, |alias| &alias.target).clone();
+        let failures = self.failures.clone();
         let reply = move |response: &Response, age| {
+            failures.note(client, &request, response.code);
             let (limit, age) = (transport.limit(&request), seconds(age));
             let mut out = Vec::new();
             let written = match alias {

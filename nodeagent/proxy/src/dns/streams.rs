@@ -57,7 +57,7 @@ async fn converse(server: &Server, mut stream: TcpStream, client: IpAddr) -> io:
     let mut out = Vec::new();
     loop {
         let packet = timeout(IDLE, read(&mut stream)).await??;
-        match server.respond(&packet, Transport::Stream, &mut out) {
+        match server.respond(&packet, client, Transport::Stream, &mut out) {
             Step::Nothing => return Ok(()),
             Step::Send => {}
             Step::Ask(open) => {

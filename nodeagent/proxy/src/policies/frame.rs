@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use keelson_nftables::fields::{Base, Field, ct, icmp, ip6, meta, th};
+use keelson_nftables::tally::Tally;
 use keelson_nftables::{
     Batch, Chain, Comparison, DataType, Element, Family, Hook, IpVersion, Rule, Set, Table, Verdict, priority,
 };
@@ -33,6 +34,9 @@ const ECHO_REPLY_6: u8 = 129;
 const FRAGMENT_6: Field = Field::Payload { base: Base::Network, offset: 42, length: 2 };
 const FRAGMENT_OFFSET_6: u32 = u32::from_ne_bytes([0xff, 0xf8, 0, 0]);
 
+/// What policies have dropped. The chain of the same name counts a packet and drops it, so only such packets pay for that.
+pub const DROPPED: Tally = Tally { name: "dropped", size: 2048, timeout: keelson_process::recent::RETENTION };
+
 /// From the addresses of pods to the chains that filter their traffic.
 pub fn isolated(version: IpVersion, direction: Direction) -> Set {
     Set::new(format!("isolated-{}", direction.name()), &[version.address_type()]).to_verdicts()
@@ -41,6 +45,15 @@ pub fn isolated(version: IpVersion, direction: Direction) -> Set {
 pub fn write(batch: &mut Batch, table: &Table, version: IpVersion, name_servers: &[IpAddr]) {
     batch.add_table(table);
     Direction::BOTH.iter().for_each(|direction| batch.add_set(table, &isolated(version, *direction)));
+    batch.add_set(table, &DROPPED.set(version));
+    batch.add_chain(table, &Chain::regular(DROPPED.name));
+    let of_family = match table.family {
+        Family::Bridge => Rule::new().is(meta::PROTOCOL, version.ether_type()),
+        _ => Rule::new(),
+    };
+    for rule in [DROPPED.count(version, of_family), Rule::new().verdict(Verdict::Drop)] {
+        batch.add_rule(table, DROPPED.name, &rule);
+    }
     let (source, destination) = (version.source(), version.destination());
     let evaluated = |rule: Rule, direction, field| rule.verdict_by(&[field], &isolated(version, direction));
     let egress = evaluated(Rule::new(), Direction::Egress, source);

@@ -3,10 +3,9 @@
 //! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, gets another in response, `ready`. The socket is
 //! there while there are policies, and while it is not known whether there are any: who finds none need not ask.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +55,6 @@ impl Drop for Gate {
 impl Gate {
     /// Opens the gate in a directory of the process' own.
     pub fn open(directory: &Path) -> io::Result<Gate> {
-        fs::create_dir_all(directory)?;
         let (sender, requests) = mpsc::channel(REQUESTS);
         let mut gate = Gate { path: directory.join(SOCKET), sender, requests, listener: None };
         gate.ask_all()?;
@@ -68,12 +66,7 @@ impl Gate {
         if self.listener.is_some() {
             return Ok(());
         }
-        // In place of an earlier process' socket without a moment between them.
-        let new = self.path.with_extension("new");
-        remove(&new)?;
-        let listener = UnixListener::bind(&new)?;
-        fs::set_permissions(&new, Permissions::from_mode(0o600))?;
-        keelson_files::Volatile.rename(&new, &self.path)?;
+        let listener = keelson_process::local_socket::bind(&self.path)?;
         let requests = self.sender.clone();
         self.listener = Some(tokio::spawn(async move {
             keelson_process::supervised!("policy-listener", listen(&listener, &requests)).await

@@ -77,10 +77,8 @@ impl Kernel {
 
     fn write_whole(&self, ruleset: &Ruleset) -> Result<Vec<Table>, Error> {
         let mut batch = Batch::default();
-        let on_bridges = if self.version == IpVersion::V4 { TABLE } else { BRIDGE_TABLE_OF_IPV6 };
-        let known = [Table::new(self.version.family(), TABLE), Table::new(Family::Bridge, on_bridges)];
         let mut tables = Vec::new();
-        for table in known {
+        for table in tables_of(self.version) {
             if exists(&table)? {
                 batch.delete_table(&table);
             }
@@ -94,6 +92,11 @@ impl Kernel {
         batch.commit()?;
         Ok(tables)
     }
+}
+
+pub fn tables_of(version: IpVersion) -> [Table; 2] {
+    let on_bridges = if version == IpVersion::V4 { TABLE } else { BRIDGE_TABLE_OF_IPV6 };
+    [Table::new(version.family(), TABLE), Table::new(Family::Bridge, on_bridges)]
 }
 
 pub fn exists(table: &Table) -> Result<bool, Error> {

@@ -18,6 +18,9 @@ mod ruleset;
 mod translate;
 
 pub use enforcer::enforce;
+pub use frame::DROPPED;
 pub use gate::pass_all;
+pub use gateways::MARK as GATEWAY_MARK;
+pub use kernel::{exists, tables_of};
 
 pub const TABLES: [&str; 3] = [kernel::TABLE, kernel::BRIDGE_TABLE_OF_IPV6, bridge_ports::TABLE];

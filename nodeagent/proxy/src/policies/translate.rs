@@ -3,6 +3,7 @@
 use keelson_nftables::fields::{Field, meta, th};
 use keelson_nftables::{DataType, IpVersion, Verdict as Outcome};
 
+use super::frame::DROPPED;
 use super::ruleset::{Match, Rule, Set, Side, Verdict};
 
 pub fn set(version: IpVersion, name: &str, set: &Set) -> keelson_nftables::Set {
@@ -18,7 +19,7 @@ pub fn rule(version: IpVersion, rule: &Rule) -> keelson_nftables::Rule {
     let matches = rule.matches.iter().fold(keelson_nftables::Rule::new(), |rule, one| matching(version, rule, one));
     matches.verdict(match &rule.verdict {
         Verdict::Accept => Outcome::Accept,
-        Verdict::Drop => Outcome::Drop,
+        Verdict::Drop => Outcome::goto(DROPPED.name),
         Verdict::Jump(chain) => Outcome::jump(chain.clone()),
     })
 }

@@ -22,4 +22,4 @@ mod tables;
 mod virtual_ips;
 
 pub use proxy::run;
-pub use table::NAME as TABLE;
+pub use table::{NAME as TABLE, tallies};

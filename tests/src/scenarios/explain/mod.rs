@@ -2,6 +2,8 @@
 
 mod costs;
 mod machines;
+mod observed;
+mod promises;
 mod reality;
 mod rights;
 mod situations;
@@ -10,9 +12,12 @@ use serde_json::Value;
 
 use super::{World, life_cycle};
 use crate::harness::{Network, Output, Result, Scenario, Shape, program, run};
+use situations::{IN_STATUS, OBSERVED};
 
-pub const SCENARIOS: [Scenario<World>; 3] = [
+pub const SCENARIOS: [Scenario<World>; 5] = [
     Scenario::apart("explain", quick),
+    Scenario::apart("why-observes", observations),
+    Scenario::apart("why-all-observations", all_observations).slow(),
     Scenario::apart("explain-more-plans", more_plans).slow(),
     Scenario::apart("explain-on-several-machines", machines::run),
 ];
@@ -32,11 +37,20 @@ fn quick() -> Result<()> {
     on_a_cluster(|world| {
         let healthy = keelson(world, "why", None)?.stdout;
         assert_eq!(healthy, "Nothing is wrong in the cluster (1 node, 0 pods).\n");
-        situations::run(world, true)?;
+        situations::run(world, IN_STATUS, true)?;
         rights::run(world)?;
         reality::run(world, 2)?;
+        promises::run(world)?;
         costs::run(world)
     })
+}
+
+fn observations() -> Result<()> {
+    on_a_cluster(|world| situations::run(world, OBSERVED, true).and_then(|()| observed::run(world)))
+}
+
+fn all_observations() -> Result<()> {
+    on_a_cluster(|world| situations::run(world, OBSERVED, false))
 }
 
 /// Not the seeds that lose a node, which takes half a minute.
@@ -45,7 +59,7 @@ fn more_plans() -> Result<()> {
 }
 
 fn all_situations() -> Result<()> {
-    on_a_cluster(|world| situations::run(world, false).and_then(|()| situations::of_nodes(world)))
+    on_a_cluster(|world| situations::run(world, IN_STATUS, false).and_then(|()| situations::of_nodes(world)))
 }
 
 /// `PLAN_SEEDS=40..50` chooses others.

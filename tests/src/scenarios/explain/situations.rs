@@ -1,4 +1,4 @@
-//! The situations of `tests/data/situations.txt`: `keelson why` names the cause first, and finds nothing on the healthy twin.
+//! The situations in `tests/data`: `keelson why` names the cause first, and finds nothing on the healthy twin.
 
 use std::time::Duration;
 
@@ -9,8 +9,14 @@ use serde_json::Value;
 use super::{World, items, keelson, report};
 use crate::harness::{Result, eventually};
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/situations.txt");
-const SHORTHANDS: [(&str, &str); 3] = [
+pub const IN_STATUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/situations.txt");
+pub const OBSERVED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/observations.txt");
+const SHORTHANDS: [(&str, &str); 5] = [
+    ("VISIT", r#""timeout 3 wget -qO- --header 'Host: NAMESPACE.test' $NODE/hostname""#),
+    (
+        "REPEAT",
+        r#"IMAGE, env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}], command: [sh, -c, 'while sleep 0.5; do eval "$0"; done']"#,
+    ),
     ("IDLE", r#"IMAGE, command: [sleep, "9999"]"#),
     ("WEB", r#"IMAGE, command: [httpd, -f, -p, "80", -h, /etc]"#),
     ("IMAGE", r#"name: c, image: "REGISTRY/busybox:1""#),
@@ -54,8 +60,17 @@ impl Variant {
             }
             let ((kind, name), spec) =
                 line.split_once(": ").and_then(|(head, spec)| Some((head.split_once(' ')?, spec)))?;
-            let (labels, spec) = (format!("{{app: {name}}}"), format!("{{terminationGracePeriodSeconds: 0, {spec}}}"));
+            let (labels, given) = (format!("{{app: {name}}}"), spec);
+            let spec = format!("{{terminationGracePeriodSeconds: 0, {given}}}");
             Some(match kind {
+                "service" => format!(
+                    "{{apiVersion: v1, kind: Service, metadata: {{name: {name}}}, spec: {{selector: {labels}, ports: [{{{given}}}]}}}}"
+                ),
+                "ingress" => format!(
+                    "{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: {name}, {given}}}, spec: {{rules: [{{host: {}.test, \
+                     http: {{paths: [{{path: /, pathType: Prefix, backend: {{service: {{name: {name}, port: {{number: 80}}}}}}}}]}}}}]}}}}",
+                    self.namespace
+                ),
                 "pod" => {
                     format!("{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {labels}}}, spec: {spec}}}")
                 }
@@ -103,8 +118,8 @@ fn has_settled(state: &str, wanted: &str) -> bool {
     state.contains(wanted) && !state.contains("not ready")
 }
 
-pub fn run(world: &World, only_quick: bool) -> Result<()> {
-    let (file, registry) = (std::fs::read_to_string(FILE)?, world.registry()?.address());
+pub fn run(world: &World, file: &str, only_quick: bool) -> Result<()> {
+    let (file, registry) = (std::fs::read_to_string(file)?, world.registry()?.address());
     let situations = file.split("\n=== ").skip(1).filter_map(|block| block.split_once('\n'));
     let situations = situations.filter(|(_, text)| !only_quick || text.contains("quick:"));
     let mut variants: Vec<Variant> =
@@ -115,11 +130,22 @@ pub fn run(world: &World, only_quick: bool) -> Result<()> {
     }
     for variant in &variants {
         let kubectl = world.kubectl()?.within(&variant.namespace);
+        let apply = |object: &str| {
+            eventually(object, || kubectl.feed("apply --filename=-", &format!("---\n{object}")).map(drop))
+        };
+        variant.all("later").try_for_each(apply)?;
         variant.all("then").try_for_each(|words| eventually(words, || kubectl.run(words).map(drop)))?;
     }
     eventually("why names each cause", || {
         let mut failures = Vec::new();
-        variants.retain(|variant| variant.check(world).map_err(|failure| failures.push(failure.to_string())).is_err());
+        // A twin is silent by chance until there has been time to observe something. It comes right after its broken one.
+        let mut is_waiting = false;
+        variants.retain(|variant| {
+            let mut fails = || variant.check(world).map_err(|failure| failures.push(failure.to_string())).is_err();
+            let stays = (is_waiting && !variant.is_broken) || fails();
+            is_waiting = stays && variant.is_broken;
+            stays
+        });
         if failures.is_empty() {
             return Ok(());
         }

@@ -12,7 +12,7 @@
  *   subresource: string, fields: Field[], forgotten: boolean}} Change
  * @typedef {{since: string | null, until: string | null, gaps: {from: string, to: string}[], changes: Change[], truncated: boolean}} History
  * @typedef {{servers: string[], members: {name: string, role: string, bytes: number, alarms: string[]}[]}} Servers
- * @typedef {{from: Ref, to: Ref, service?: Ref, protocol: string, port: number, connections: number, dropped: boolean,
+ * @typedef {{from: Ref, to: Ref, protocol: string, port: number, connections: number, dropped: boolean,
  *   policies?: string[], secondsAgo: number}} Flow
  * @typedef {{columns: string[], rows: {namespace: string, name: string, cells: unknown[]}[], hasMore: boolean}} Table
  */

@@ -112,9 +112,9 @@ function drawing({ boxes, edges, selected, room }, open) {
 function row(flow, open) {
   const end = (/** @type {Ref} */ ref) =>
     ref.kind === "Address" ? nameIn(ref.name, "") : button("", () => open(ref), nameIn(title(ref), ref.namespace));
-  const { service, policies = [] } = flow;
+  const { policies = [] } = flow;
   const verdict = flow.dropped ? status("bad", `Dropped${policies.length ? ` by ${policies.join(", ")}` : ""}`) : status("good", "Allowed");
-  const cells = [end(flow.from), end(flow.to), service && button("link", () => open(service), service.name), port(flow), verdict];
+  const cells = [end(flow.from), end(flow.to), port(flow), verdict];
   const figures = [flow.connections.toLocaleString(), `${roughly(flow.secondsAgo * 1000)} ago`];
   return make("tr", "", ...cells.map((cell) => make("td", "", cell)), ...figures.map((it) => make("td", "faint number", it)));
 }
@@ -135,7 +135,7 @@ export function draw(view) {
   if (moment === null) observed.poll(namespace, ASK_EVERY, (signal) => get("/keelson/v1/flows", { namespace }, signal), redraw);
   const report = moment === null ? observed.value : null;
   const described = (report?.flows ?? []).map((flow) => {
-    const words = [flow.from, flow.to, flow.service ?? []].flat().map(idOf);
+    const words = [flow.from, flow.to].map(idOf);
     return { ...flow, id: [...words, port(flow), flow.dropped ? "dropped" : "allowed", ...(flow.policies ?? [])].join(" ") };
   });
   const flows = matching(described, filter, (flow) => flow.id);

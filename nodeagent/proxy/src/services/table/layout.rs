@@ -13,6 +13,8 @@
 //! - `cluster-ips`: addresses where a port without a Service is refused (at an address without a Service, all is dropped);
 //! - `hairpins`: endpoints of this node, each beside itself. One that is sent to itself sees the node's address instead, or it
 //!   would reply to itself.
+//!
+//! The other sets are [`tallies`].
 
 use std::time::Duration;
 
@@ -23,6 +25,8 @@ use keelson_nftables::{
 };
 
 use super::chains::Choice;
+use super::tallies::{self, FLOWS, NO_ENDPOINT, REFUSED};
+use crate::policies::GATEWAY_MARK;
 use crate::services::frontend::Protocol;
 
 /// Of our tables in all families.
@@ -109,6 +113,10 @@ impl Layout {
         for set in self.sets.iter().chain([&self.affinity]) {
             batch.add_set(&self.table, set);
         }
+        for tally in [NO_ENDPOINT, REFUSED].into_iter().chain(FLOWS) {
+            batch.add_set(&self.table, &tally.set(self.version));
+        }
+        let flows = self.pods.map(|pods| tallies::flows(self.version, pods, GATEWAY_MARK)).unwrap_or_default();
         // Services go before host ports, as upstream's do. A virtual IP is an address of its node, so a pod there would take it.
         let (nat, destination_nat) = (Chain::nat, priority::DESTINATION_NAT - 1);
         let source_nat = priority::SOURCE_NAT;
@@ -119,6 +127,8 @@ impl Layout {
             (Chain::filter("forward", Hook::Forward, priority::FILTER), self.forward()),
             (Chain::filter("leaving", Hook::Output, priority::FILTER), self.leaving()),
             (Chain::filter("remember", Hook::Postrouting, source_nat - 10), self.remember()),
+            (nat("count-leaving", Hook::Postrouting, source_nat - 20), flows.clone()),
+            (nat("count-arriving", Hook::Input, source_nat - 20), flows),
             (nat("postrouting", Hook::Postrouting, source_nat), self.postrouting()),
         ];
         for (chain, rules) in &chains {
@@ -165,7 +175,20 @@ impl Layout {
 
     fn services(&self) -> Vec<Rule> {
         let known = Rule::new().among(&[self.version.destination()], self.set(Map::ClusterIps));
-        vec![Rule::new().verdict_by(&self.frontend(), self.set(Map::Services)), known.reject(Reject::PortUnreachable)]
+        let served = Rule::new().verdict_by(&self.frontend(), self.set(Map::Services));
+        // These are dropped later, unless they are for the cluster DNS, which never comes here.
+        let strays = self.ranges.iter().map(|range| Rule::new().within(self.version.destination(), *range));
+        let strays = strays.filter_map(|stray| self.without_endpoint(stray));
+        [served].into_iter().chain(self.refuse(known)).chain(strays).collect()
+    }
+
+    fn refuse(&self, matching: Rule) -> Vec<Rule> {
+        self.without_endpoint(matching.clone()).into_iter().chain([matching.reject(Reject::PortUnreachable)]).collect()
+    }
+
+    /// Clients outside the cluster could fill the set.
+    fn without_endpoint(&self, matching: Rule) -> Option<Rule> {
+        Some(NO_ENDPOINT.count(self.version, matching.within(self.version.source(), self.pods?)))
     }
 
     /// What does not belong to a connection any more is not translated back: a client that hears so from its endpoint itself
@@ -173,7 +196,7 @@ impl Layout {
     fn forward(&self) -> Vec<Rule> {
         let pods = |pods: IpNet| Rule::new().within(self.version.source(), pods);
         let lost = self.pods.map(|all| pods(all).has(ct::STATE, ct::INVALID).verdict(Verdict::Drop));
-        lost.into_iter().chain(self.stray(&Rule::new())).collect()
+        [tallies::refused(self.version)].into_iter().chain(lost).chain(self.stray(&Rule::new())).collect()
     }
 
     /// Addresses that the node has itself (that of the cluster's DNS) are reached by its loopback.
@@ -222,7 +245,7 @@ impl Layout {
         // For the instant in which the endpoints are already others than the chain: the client asks again.
         let lost = || Rule::new().verdict(Verdict::Drop);
         match *choice {
-            Choice::Refuse => vec![Rule::new().reject(Reject::PortUnreachable)],
+            Choice::Refuse => self.refuse(Rule::new()),
             Choice::Pick { outside: false, sticky: false, count } => vec![mark(), any(Map::Endpoints, count), lost()],
             Choice::Pick { outside: false, sticky: true, count } => {
                 vec![mark(), known(), any(Map::Endpoints, count), lost()]

@@ -7,6 +7,7 @@ mod indices;
 mod installed;
 mod kernel;
 mod layout;
+pub mod tallies;
 
 pub use kernel::Kernel;
 pub use layout::{Layout, NAME};

@@ -1,0 +1,150 @@
+//! `GET /keelson/v1/flows`: who has talked to whom in the last hour, by workload, and what NetworkPolicies have dropped.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use apiserver_core::turns::Turns;
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_wire::observation::connection::Outcome;
+use serde::Serialize;
+use serde_json::Value;
+use tokio::runtime::Handle;
+
+use crate::Explain;
+use crate::caller::{Caller, Parameters};
+use crate::fields::Fields;
+use crate::objects::{Ref, given_labels};
+use crate::policies::{self, Fate, GATEWAY};
+use crate::request_info::RequestInfo;
+use crate::view::nodes::{self, Traffic};
+use crate::view::parties::{Identity, Party};
+use crate::view::{self, View};
+
+const MOST_FLOWS: usize = 2000;
+
+#[derive(Serialize)]
+pub struct Report {
+    flows: Vec<Flow>,
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Flow {
+    #[serde(flatten)]
+    key: Key,
+    /// Of what is dropped, packets.
+    connections: u64,
+    seconds_ago: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policies: Option<BTreeSet<String>>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Key {
+    from: End,
+    to: End,
+    protocol: &'static str,
+    port: i64,
+    dropped: bool,
+}
+
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct End {
+    #[serde(flatten)]
+    object: Ref,
+    /// By which a policy would select its pods.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    labels: BTreeMap<String, String>,
+    /// Of what is no pod.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    address: String,
+}
+
+pub async fn flows(
+    caller: Caller,
+    explain: &Explain,
+    runtime: &Handle,
+    parameters: Parameters,
+) -> Result<Report, StatusError> {
+    static TURNS: Turns = Turns::new(2);
+    let turn = TURNS.take(&caller.user).await;
+    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
+        let namespace = parameters.get("namespace");
+        if !namespace.is_empty() {
+            view.require(RequestInfo::list("", "pods", namespace))?;
+            view.require(RequestInfo { subresource: "log", ..RequestInfo::get("", "pods", namespace, "") })?;
+        } else if !view.may_observe("") {
+            view.note("Only namespaces in which you may list pods and read their logs are shown.");
+        }
+        let flows = by_workload(view, &nodes::observe(view, namespace, true).traffic);
+        Ok(Report { flows, notes: view.notes() })
+    })
+    .await
+}
+
+fn by_workload(view: &View, all: &[Traffic]) -> Vec<Flow> {
+    let key = |it: &Traffic, outcome| (it.client.address, it.server.address, it.protocol, it.port, outcome);
+    let seen: HashMap<_, _> = all.iter().map(|it| (key(it, it.outcome), it.seen)).collect();
+    let counts = |it: &&Traffic| {
+        let also = |outcome| seen.get(&key(it, outcome));
+        match it.outcome {
+            // The client's node lets pass what the server's node drops, or the server refuses.
+            Outcome::Accepted => {
+                also(Outcome::Open).is_some()
+                    || !(also(Outcome::Dropped).is_some_and(|other| other.seconds_ago <= it.seen.seconds_ago + 1)
+                        || also(Outcome::Refused).is_some_and(|other| other.count >= it.seen.count))
+            }
+            // Conntrack cannot tell probes from the gateway.
+            Outcome::Open => also(Outcome::Accepted).is_none() && !matches!(it.client.identity, Identity::Gateway),
+            outcome => outcome == Outcome::Dropped,
+        }
+    };
+    let (mut flows, mut workloads) = (BTreeMap::<Key, Flow>::new(), HashMap::new());
+    for traffic in all.iter().filter(counts) {
+        let [Some(from), Some(to)] = [&traffic.client, &traffic.server].map(|it| end(view, it, &mut workloads)) else {
+            continue;
+        };
+        let (dropped, seconds_ago) = (traffic.outcome == Outcome::Dropped, traffic.seen.seconds_ago);
+        let key = Key { from, to, protocol: traffic.protocol, port: traffic.port, dropped };
+        if flows.len() == MOST_FLOWS && !flows.contains_key(&key) {
+            view.note(format!("Only the newest {MOST_FLOWS} flows are shown."));
+            continue;
+        }
+        let policies = || match policies::fate(view, traffic) {
+            Fate::Dropped(_, policies) => policies.into_iter().map(|policy| policy.name).collect(),
+            Fate::Passes | Fate::Unknown => BTreeSet::new(),
+        };
+        let new = || Flow { key: key.clone(), connections: 0, seconds_ago, policies: dropped.then(policies) };
+        flows.entry(key.clone()).or_insert_with(new).connections += traffic.seen.count;
+    }
+    flows.into_values().collect()
+}
+
+/// None for a pod that is gone. `workloads` remembers by UID.
+fn end(view: &View, party: &Party, workloads: &mut HashMap<String, End>) -> Option<End> {
+    let address = party.address.to_string();
+    let component = |name: &str| End {
+        object: Ref::new("Component", "kube-system", name),
+        labels: [("k8s-app".to_owned(), name.to_owned())].into(),
+        ..End::default()
+    };
+    Some(match &party.identity {
+        Identity::Pod(pod) => workloads.entry(meta::uid(pod).to_owned()).or_insert_with(|| workload(view, pod)).clone(),
+        Identity::Gateway => component(GATEWAY),
+        Identity::NameServer => component("kube-dns"),
+        Identity::Node(name) => End { object: Ref::new("Node", "", name), address, ..End::default() },
+        Identity::Gone => return None,
+        _ => End { object: Ref::new("Address", "", &address), address, ..End::default() },
+    })
+}
+
+/// A selector stays when the version changes. A Job's has only labels that its controller made up.
+fn workload(view: &View, pod: &Value) -> End {
+    let given = |parent: &Value, field| -> BTreeMap<String, String> {
+        given_labels(parent.entries(field)).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    };
+    let selector = view.controller(pod).map(|owner| given(owner.at(&["spec", "selector"]), "matchLabels"));
+    let labels = selector.filter(|labels| !labels.is_empty()).unwrap_or_else(|| given(pod.sub("metadata"), "labels"));
+    End { object: view.workload_of(pod), labels, ..End::default() }
+}

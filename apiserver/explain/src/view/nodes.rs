@@ -1,0 +1,152 @@
+//! Asks the nodes what they have lately seen, and keeps what concerns pods that the caller may observe.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use keelson_objects::meta;
+use keelson_objects::status::StatusError;
+use keelson_wire::observation::connection::Outcome;
+use keelson_wire::observation::observer_client::ObserverClient;
+use keelson_wire::observation::{Lookup, Observations, ObserveRequest, Response, Seen, Strain};
+use serde_json::Value;
+
+use super::parties::{Directory, Party};
+use super::{View, parsed};
+use crate::objects::{NODES, PODS, counted, is_ready, listed, node_of};
+use crate::reach::agents;
+
+/// All are asked at once.
+const MOST_NODES: usize = 64;
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The newest are kept.
+const MOST_CONNECTIONS: usize = 20_000;
+
+pub struct Traffic {
+    pub outcome: Outcome,
+    pub client: Party,
+    pub server: Party,
+    pub protocol: &'static str,
+    pub port: i64,
+    pub seen: Seen,
+}
+
+#[derive(Default)]
+pub struct OfPod {
+    pub lookups: Vec<Lookup>,
+    pub strains: Vec<Strain>,
+}
+
+#[derive(Default)]
+pub struct OfNodes {
+    /// The newest first.
+    pub traffic: Vec<Traffic>,
+    /// Those that found no rule are of anybody's hosts.
+    pub responses: Vec<Response>,
+    /// By node and UID: a node is believed only about its own pods.
+    pods: HashMap<(String, String), OfPod>,
+}
+
+impl OfNodes {
+    pub fn of_pod(&self, view: &View, pod: &Value) -> Option<&OfPod> {
+        let found = self.pods.get(&(node_of(pod).to_owned(), meta::uid(pod).to_owned()));
+        found.filter(|_| view.may_observe(meta::namespace(pod)))
+    }
+
+    /// Of the pods of which something was seen.
+    pub fn uids(&self) -> impl Iterator<Item = &str> {
+        let parties = self.traffic.iter().flat_map(|traffic| [&traffic.client, &traffic.server]);
+        parties.filter_map(Party::pod).map(meta::uid).chain(self.pods.keys().map(|(_, uid)| uid.as_str()))
+    }
+}
+
+/// Of a namespace, or with the empty one of all. With `flows` it has connections alone, and also those that were accepted.
+pub fn observe(view: &View, namespace: &str, flows: bool) -> OfNodes {
+    let mut all = OfNodes::default();
+    // Both ends' nodes may have seen a connection.
+    let mut connections: HashMap<(Outcome, IpAddr, IpAddr, u32, u32), Seen> = HashMap::new();
+    let is_wanted = |own: &str| (namespace.is_empty() || own == namespace) && view.may_observe(own);
+    for (node, seen) in ask(view, ObserveRequest { namespace: namespace.to_owned(), flows }) {
+        for it in seen.connections {
+            let (Ok(client), Ok(server), Some(seen)) = (it.client.parse(), it.server.parse(), it.seen) else {
+                continue;
+            };
+            let known = connections.entry((it.outcome(), client, server, it.protocol, it.port)).or_insert(seen);
+            *known = Seen { count: known.count.max(seen.count), seconds_ago: known.seconds_ago.min(seen.seconds_ago) };
+        }
+        for lookup in seen.lookups {
+            all.pods.entry((node.clone(), lookup.client.clone())).or_default().lookups.push(lookup);
+        }
+        for strain in seen.strains {
+            all.pods.entry((node.clone(), strain.pod_uid.clone())).or_default().strains.push(strain);
+        }
+        all.responses
+            .extend(seen.responses.into_iter().filter(|it| it.namespace.is_empty() || is_wanted(&it.namespace)));
+    }
+    if connections.is_empty() {
+        return all;
+    }
+    let (mut directory, mut connections) = (Directory::new(view), Vec::from_iter(connections));
+    connections
+        .retain(|((_, client, server, ..), _)| [client, server].iter().any(|it| directory.may_be_of(**it, is_wanted)));
+    connections.sort_by_key(|(key, seen)| (seen.seconds_ago, *key));
+    if connections.len() > MOST_CONNECTIONS {
+        view.note(format!("Only the newest {MOST_CONNECTIONS} kinds of connections were checked."));
+    }
+    for ((outcome, client, server, protocol, port), seen) in connections.into_iter().take(MOST_CONNECTIONS) {
+        let protocol = match protocol {
+            6 => "TCP",
+            17 => "UDP",
+            132 => "SCTP",
+            _ => continue,
+        };
+        let [client, server] = [client, server].map(|address| directory.party(address, seen.seconds_ago));
+        if [&client, &server].into_iter().filter_map(Party::pod).any(|pod| is_wanted(meta::namespace(pod))) {
+            all.traffic.push(Traffic { outcome, client, server, protocol, port: port.into(), seen });
+        }
+    }
+    all
+}
+
+/// Where there are too many, those with pods of the namespace.
+fn chosen(view: &View, namespace: &str) -> Vec<Value> {
+    let mut nodes = view.entries_unchecked(NODES, "");
+    if nodes.len() > MOST_NODES {
+        let (pods, kind) = (view.entries_unchecked(PODS, namespace), view.kind(PODS));
+        let used = pods.iter().filter_map(|pod| pod.field(kind.as_ref().ok()?, "spec.nodeName"));
+        let used: std::collections::HashSet<&str> = used.collect();
+        nodes.sort_by_key(|node| !used.contains(node.name()));
+        view.note(format!("Only {MOST_NODES} of {} nodes were asked what they have seen.", nodes.len()));
+    }
+    parsed(&nodes).take(MOST_NODES).collect()
+}
+
+fn ask(view: &View, request: ObserveRequest) -> Vec<(String, Observations)> {
+    let asked = chosen(view, &request.namespace).into_iter().map(|node| {
+        let (cluster, request) = (view.caller.cluster.clone(), request.clone());
+        async move {
+            let observing = async {
+                let channel = agents::channel(&cluster, meta::name(&node)).await.ok()?;
+                Some(ObserverClient::new(channel).observe(request).await.ok()?.into_inner())
+            };
+            let seen =
+                if is_ready(&node) { tokio::time::timeout(TIMEOUT, observing).await.ok().flatten() } else { None };
+            (meta::name(&node).to_owned(), seen)
+        }
+    });
+    let asking = futures::future::join_all(asked);
+    let replies = view.wait(2 * TIMEOUT, async { Ok::<_, StatusError>(asking.await) }).unwrap_or_default();
+    let (mut all, mut unseen) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+    for (node, seen) in replies {
+        let silent = || vec!["DNS queries, connections and the gateway's errors (no response)".to_owned()];
+        for what in seen.as_ref().map_or_else(silent, |seen| seen.unseen.clone()) {
+            unseen.entry(what).or_default().push(node.clone());
+        }
+        all.extend(seen.map(|seen| (node, seen)));
+    }
+    for (what, nodes) in unseen {
+        let nodes = if view.may_list(NODES, "") { listed(nodes) } else { counted(nodes.len(), "node") };
+        view.note(format!("Not seen on {nodes}: {what}."));
+    }
+    all
+}

@@ -1,0 +1,111 @@
+//! Errors in a container's last log lines that its pod's spec brings about.
+
+use serde_json::Value;
+
+use super::finding::Cause;
+use super::inquiry::Inquiry;
+use crate::fields::Fields;
+use crate::objects::{Ref, containers, is_ready};
+use crate::view::agent;
+
+const MOST_CONTAINERS: usize = 3;
+
+/// Says so in a cause that only knew that the container fails.
+pub fn interpret(cause: &mut Cause, pod: &Value, name: &str) {
+    let Some(container) = containers(pod).find(|it| it.text("name") == name) else { return };
+    if let Some((why, next)) = explanation(&cause.log.join("\n").to_ascii_lowercase(), pod.sub("spec"), container) {
+        (cause.message, cause.next) = (format!("{}: by its log, {why}", cause.message), next.to_owned());
+    }
+}
+
+/// An application that reports such an error last, and goes on.
+pub fn of_running_pod(inquiry: &Inquiry, pod: &Value) -> Option<Cause> {
+    if !inquiry.is_direct || !is_ready(pod) || !inquiry.sources.may_read_log(inquiry.workload_of(pod)) {
+        return None;
+    }
+    pod.sub("spec").items("containers").iter().take(MOST_CONTAINERS).find_map(|container| {
+        let log = agent::last_lines(inquiry, pod, container.text("name"), false)?;
+        // A running server misses files whenever a client asks for one.
+        let last = log.iter().rev().take(2).map(|line| line.to_ascii_lowercase());
+        let mut errors = last.filter(|line| !["info", "no such file", "not found"].iter().any(|it| line.contains(it)));
+        let (why, next) = errors.find_map(|line| explanation(&line, pod.sub("spec"), container))?;
+        let message = format!("container {} of {} runs, but by its log {why}", container.text("name"), Ref::of(pod));
+        let mut cause = Cause::new("LogsError", Ref::of(pod), message, next).advisory(true);
+        cause.log = log;
+        Some(cause)
+    })
+}
+
+fn explanation(log: &str, spec: &Value, container: &Value) -> Option<(&'static str, &'static str)> {
+    let contexts = [container.sub("securityContext"), spec.sub("securityContext")];
+    let is_not_root = contexts
+        .iter()
+        .any(|it| it.int("runAsUser").is_some_and(|id| id != 0) || it.flag("runAsNonRoot") == Some(true));
+    let is_read_only = contexts[0].flag("readOnlyRootFilesystem") == Some(true);
+    let mounts = container.items("volumeMounts").iter().map(|mount| mount.text("mountPath").to_ascii_lowercase());
+    let names_volume = mounts.into_iter().any(|path| log.contains(&path));
+    let says = |texts: &[&str]| texts.iter().any(|text| log.contains(text));
+    Some(match () {
+        () if says(&["read-only file system"]) && names_volume => (
+            "it writes to a volume that is read-only, as those of ConfigMaps and Secrets always are",
+            "write elsewhere, or copy the files to an emptyDir",
+        ),
+        () if says(&["read-only file system"]) && is_read_only => {
+            ("it writes to its root file system, and has readOnlyRootFilesystem", "mount an emptyDir where it writes")
+        }
+        () if says(&["permission denied"]) && says(&["bind", "listen"]) && is_not_root => {
+            ("it may not open a port below 1024, as it does not run as root", "use a port from 1024 on")
+        }
+        () if says(&["operation not permitted"]) && contexts[0].sub("capabilities").present("drop") => {
+            ("it needs a capability that its securityContext drops", "add that one in securityContext.capabilities.add")
+        }
+        () if says(&["permission denied", "operation not permitted"]) && is_not_root => (
+            "it lacks a permission, and does not run as root",
+            "for a volume, set securityContext.fsGroup; otherwise run as the user who owns those files in the image",
+        ),
+        () if says(&["exec format error"]) => (
+            "its program is for another CPU architecture, or is a script without #!",
+            "build the image for the node's architecture",
+        ),
+        () if says(&["address already in use", "address in use"]) => (
+            "its port is taken: the containers of a pod share their ports, and with hostNetwork the node's",
+            "give it another port",
+        ),
+        () if says(&["serviceaccount/"]) && spec.flag("automountServiceAccountToken") == Some(false) => {
+            ("it needs its service account's token, which is not mounted", "set automountServiceAccountToken: true")
+        }
+        () if says(&["tcp://"])
+            && says(&["invalid", "parse", "number", "integer"])
+            && spec.flag("enableServiceLinks") != Some(false) =>
+        {
+            (
+                "it reads a variable NAME_PORT, which the Service NAME sets to tcp://…",
+                "set enableServiceLinks: false, or set that variable yourself",
+            )
+        }
+        () if says(&["refused"]) && says(&["localhost", "127.0.0.1"]) => {
+            ("it connects to localhost, which is the pod itself", "use the name of the server's Service")
+        }
+        () if says(&["no such file", "not found"]) && names_volume => (
+            "it misses a file below a volume, which hides what the image has there",
+            "mount single files with subPath, or mount the volume elsewhere",
+        ),
+        () => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_explained_only_by_what_the_spec_has() {
+        let (log, plain) = ("mkdir: /var/cache: read-only file system", json!({}));
+        assert_eq!(explanation(log, &plain, &plain), None);
+        let hardened = json!({ "securityContext": { "readOnlyRootFilesystem": true } });
+        assert!(explanation(log, &plain, &hardened).is_some_and(|(why, _)| why.contains("readOnlyRootFilesystem")));
+        assert_eq!(explanation("password: permission denied", &plain, &hardened), None);
+    }
+}

@@ -1,0 +1,78 @@
+//! What this node has lately seen go wrong, for `keelson why`. Nothing here runs until an API server asks.
+
+mod lookups;
+mod strains;
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use keelson_process::local_socket;
+use keelson_wire::observation::observer_server::Observer;
+use keelson_wire::observation::{DialRequest, DialResponse, Observations, ObserveRequest, SOCKET};
+use prost::Message as _;
+use tonic::{Request, Response, Status};
+
+use super::port_forward;
+use super::quota::Kind;
+use super::service::NodeService;
+use crate::pods::dns;
+use crate::spec;
+
+/// For the proxy and the gateway. The API server waits for three seconds.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Long enough for a SYN to be sent three times.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+#[tonic::async_trait]
+impl Observer for NodeService {
+    async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<Observations>, Status> {
+        let request = request.into_inner();
+        if request.flows {
+            return Ok(Response::new(self.ask("proxy", &request).await));
+        }
+        let mut pods = self.directory.all();
+        pods.retain(|pod| request.namespace.is_empty() || spec::namespace(pod) == request.namespace);
+        let (mut seen, of_gateway, strains) =
+            tokio::join!(self.ask("proxy", &request), self.ask("gateway", &request), strains::of(&self.context, &pods));
+        let (node, queries) = (&self.context.node, std::mem::take(&mut seen.lookups));
+        let host = if queries.is_empty() { Default::default() } else { dns::host_config(&node.resolv_conf) };
+        for pod in pods.iter().filter(|pod| !spec::is_host_network(pod)) {
+            let addresses = pod.status.iter().flat_map(|status| status.pod_ips.iter().flatten());
+            let own = addresses.flat_map(|address| queries.iter().filter(|query| query.client == address.ip));
+            let searches = dns::config_and_warnings(pod, &node.dns, &host).0.searches;
+            seen.lookups.extend(lookups::failed(own, &searches, &node.dns.domain, spec::uid(pod)));
+        }
+        for part in [of_gateway, strains] {
+            seen.responses.extend(part.responses);
+            seen.strains.extend(part.strains);
+            seen.unseen.extend(part.unseen);
+        }
+        Ok(Response::new(seen))
+    }
+
+    async fn dial(&self, request: Request<DialRequest>) -> Result<Response<DialResponse>, Status> {
+        let DialRequest { pod_uid, address } = request.into_inner();
+        let address: SocketAddr = address.parse().map_err(|_| Status::invalid_argument("expected ADDRESS:PORT"))?;
+        let sandbox = self.inspected(&pod_uid).await?;
+        let _permit = self.quota.take(&sandbox.pod.namespace, Kind::ForwardedConnection)?;
+        let netns = sandbox.netns.ok_or_else(|| Status::failed_precondition("the pod has no network namespace"))?;
+        let error = port_forward::dial(netns, address, DIAL_TIMEOUT).await.err().map(|error| error.kind().to_string());
+        Ok(Response::new(DialResponse { error: error.unwrap_or_default() }))
+    }
+}
+
+impl NodeService {
+    /// `process` is also the name of its runtime directory.
+    async fn ask(&self, process: &str, request: &ObserveRequest) -> Observations {
+        let socket = self.context.runtime.state_dir().join(process).join(SOCKET);
+        let response = local_socket::ask(&socket, &request.encode_to_vec(), TIMEOUT).await;
+        let unseen = match response.and_then(|bytes| Ok(Observations::decode(&bytes[..])?)) {
+            Ok(seen) => return seen,
+            // A machine may have switched its gateway off.
+            Err(error) if process == "gateway" && error.kind() == ErrorKind::NotFound => Vec::new(),
+            Err(error) => vec![format!("what its {process} has seen ({})", error.kind())],
+        };
+        Observations { unseen, ..Observations::default() }
+    }
+}
