@@ -7,12 +7,14 @@ mod applications;
 pub(crate) mod asking;
 mod bad_input;
 mod between_nodes;
+mod bounds;
 mod configuration;
 mod conformance;
 mod disks;
 mod explain;
 mod faults;
 mod gateway_api;
+mod hangs;
 mod history;
 mod host_ports;
 mod in_cluster;
@@ -22,6 +24,7 @@ mod joining;
 mod kubectl;
 mod leaving;
 mod life_cycle;
+mod liveness;
 mod lost_quorum;
 mod machines;
 mod marks;
@@ -93,6 +96,9 @@ pub fn all() -> Vec<Scenario<World>> {
     scenarios.extend(disks::SCENARIOS);
     scenarios.extend(one_node::SCENARIOS);
     scenarios.extend(steady::SCENARIOS);
+    scenarios.extend(liveness::SCENARIOS);
+    scenarios.extend(hangs::SCENARIOS);
+    scenarios.extend(bounds::SCENARIOS);
     scenarios.extend(configuration::SCENARIOS);
     scenarios.extend(explain::SCENARIOS);
     scenarios.push(marks::SCENARIO);
@@ -113,6 +119,9 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(explain::LONG)
         .chain(acme::LONG)
         .chain(steady::LONG)
+        .chain(liveness::LONG)
+        .chain(hangs::LONG)
+        .chain(bounds::LONG)
         .chain(incarnations::LONG)
         .chain([store_power::LONG, tenfold::LONG])
         .chain(disks::LONG)
