@@ -2,14 +2,16 @@
 //!
 //! A [`Handle`] never opens a named pipe or a device, follows no symlink out of its directory, and reads no more than it is told.
 //! [`walk`] and [`remove_tree`] take bounded memory, stack and descriptors. All of it blocks, a network file system perhaps for
-//! ever, so callers run it through [`blocking`].
+//! ever, so callers run it through [`blocking`] or [`blocking_within`].
 
+mod deadline;
 mod handle;
 mod tree;
 
 use std::io;
 use std::path::PathBuf;
 
+pub use deadline::{FILE_SYSTEM_TIMEOUT, blocking_within};
 pub use handle::Handle;
 pub use tree::{Mounts, is_too_deep, remove_tree, walk};
 

@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::sync::{Notify, watch};
 
 use super::directories::Directories;
+use crate::untrusted::{FILE_SYSTEM_TIMEOUT, blocking_within};
 
 /// How long ago an earlier release's provisioner may have created a volume that counts as new.
 const NEW: SignedDuration = SignedDuration::from_mins(10);
@@ -58,13 +59,13 @@ impl Provision {
         let path = volume.spec.as_ref().and_then(|spec| spec.local.as_ref()).map(|local| local.path.clone());
         let path = path.unwrap_or_default();
         let looked_for = path.clone();
-        let exists = crate::untrusted::blocking(move || std::fs::exists(looked_for)).await.flatten();
+        let exists = blocking_within(&path, FILE_SYSTEM_TIMEOUT, move || std::fs::exists(looked_for)).await.flatten();
         if !exists.map_err(|error| Error::Failed(format!("cannot read {path}: {error}")))? {
             if !directories.keeps(volume) || !self.may_create(volume).await? {
                 return Err(Error::Lost { name, path });
             }
             let (directories, volume) = (directories.clone(), volume.clone());
-            let created = crate::untrusted::blocking(move || directories.ensure(&volume)).await;
+            let created = blocking_within(&path, FILE_SYSTEM_TIMEOUT, move || directories.ensure(&volume)).await;
             let created = created.map_err(|error| Error::Failed(error.to_string()))?;
             created.map_err(|failure| Error::Failed(failure.to_string()))?;
         }
