@@ -45,12 +45,16 @@ pub mod directories {
 #[doc(hidden)]
 pub mod damage {
     /// Conditions of a Node, each with what to do about it.
-    pub const CONDITIONS: [(&str, &str); 2] = [
+    pub const CONDITIONS: [(&str, &str); 3] = [
         (IMAGES_DAMAGED, "let the node reach their registry, or on its machine type `keelson images load FILE`"),
         (VOLUMES_LOST, RECOVER_VOLUME),
+        (PODS_STALLED, RECOVER_POD),
     ];
     pub const IMAGES_DAMAGED: &str = "ImagesDamaged";
     pub const VOLUMES_LOST: &str = "VolumesLost";
+    /// Its message lists what hangs, each as `WHAT of pod NAMESPACE/NAME`, after a colon and separated by commas.
+    pub const PODS_STALLED: &str = "PodsStalled";
+    pub const RECOVER_POD: &str = "for a volume, check its file server or disk; for a shim, delete the pod";
     pub const RECOVER_VOLUME: &str = "mount the disk or put the directory back, or accept the loss: \
         kubectl annotate pv NAME keelson.dev/create-directory=true --overwrite";
     /// Reasons of events of a volume and its claim.
