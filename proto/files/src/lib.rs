@@ -9,6 +9,7 @@
 mod checksum;
 pub mod damage;
 mod draft;
+mod inodes;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use std::sync::{Mutex, PoisonError};
 pub use Durability::{Durable, Volatile};
 pub use checksum::{add_checksum, read, read_editable};
 pub use draft::{Draft, is_draft};
+pub use inodes::{describe, lacks_inodes};
 
 /// The mode of directories that are created on the way to another one, such as /var/lib.
 pub const PARENTS: u32 = 0o755;
