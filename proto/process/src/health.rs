@@ -1,6 +1,6 @@
 //! `/healthz`, `/livez`, `/readyz`, `/metrics` and `/metrics/slis`.
 //!
-//! A process is live while its runtime responds; it is ready when each of its named checks is. A check starts as
+//! A process is live while the work that waits in it makes progress; it is ready when each of its named checks is, too. A check starts as
 //! failed ("not started yet"), so that nothing is ready by having been forgotten.
 
 mod indicators;
@@ -21,13 +21,15 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
-use crate::Shutdown;
 use crate::metrics::Metrics;
+use crate::{Shutdown, liveness};
 
 /// Connections to the health listener that are served at once; more wait in the kernel's queue.
 const CONNECTIONS: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECTION_TIME: Duration = Duration::from_secs(60);
+/// The check of all three endpoints that is listed only while it fails.
+const PROGRESS: &str = "progress";
 
 type Checks = Arc<RwLock<BTreeMap<String, Result<(), String>>>>;
 
@@ -76,13 +78,15 @@ impl Health {
     /// The same, where the checks of these names do not count.
     pub fn report_without(&self, endpoint: &str, verbose: bool, excluded: &[String]) -> (StatusCode, String) {
         self.count(endpoint, excluded);
+        let stall = liveness::stall().filter(|it| it.is_failure() && !excluded.iter().any(|name| name == PROGRESS));
         let checks = self.checks.read();
         let live_only = endpoint != "readyz";
         let ready = live_only || checks.iter().all(|(name, state)| state.is_ok() || excluded.contains(name));
+        let ready = ready && stall.is_none();
         if ready && !verbose {
             return (StatusCode::OK, "ok".to_owned());
         }
-        let mut text = String::new();
+        let mut text = stall.map(|stall| format!("[-]{PROGRESS} failed: {stall}\n")).unwrap_or_default();
         let ping = "ping".to_owned();
         let shown = checks.iter().filter(|(name, _)| !live_only || excluded.contains(name));
         for (name, state) in [(&ping, &Ok(()))].into_iter().chain(shown) {
@@ -92,7 +96,7 @@ impl Health {
                 Err(reason) => writeln!(text, "[-]{name} failed: {reason}"),
             };
         }
-        let unknown = excluded.iter().filter(|name| **name != ping && !checks.contains_key(*name));
+        let unknown = excluded.iter().filter(|name| **name != ping && *name != PROGRESS && !checks.contains_key(*name));
         let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
         if !unknown.is_empty() {
             let _ = writeln!(text, "warn: some health checks cannot be excluded: no matches for {}", unknown.join(","));

@@ -16,6 +16,8 @@ mod file_stream;
 pub mod health;
 pub mod identity;
 #[doc(hidden)]
+pub mod liveness;
+#[doc(hidden)]
 pub mod local_socket;
 pub mod metrics;
 mod polling;

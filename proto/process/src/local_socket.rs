@@ -31,7 +31,9 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
 pub async fn serve<Response: Future<Output = Vec<u8>>>(path: &Path, respond: impl Fn(Vec<u8>) -> Response) {
     match bind(path) {
         Ok(listener) => drop(futures::future::join_all((0..AT_ONCE).map(|_| accept(&listener, &respond))).await),
-        Err(error) => tracing::warn!(%error, path = %path.display(), "cannot open a socket for the node's agent"),
+        Err(error) => {
+            tracing::warn!(%error, path = %path.display(), "cannot open a socket for the node's other processes")
+        }
     }
     std::future::pending().await
 }

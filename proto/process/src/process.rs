@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::health::Health;
 use crate::metrics::Metrics;
 use crate::supervision::Arbiters;
-use crate::{BoxError, Shutdown, telemetry};
+use crate::{BoxError, Shutdown, liveness, telemetry};
 
 /// How long a component may take to end after it was asked to, before the process leaves without it.
 const GRACE: Duration = Duration::from_secs(10);
@@ -73,6 +73,7 @@ where
                 return ExitCode::FAILURE;
             }
         };
+        report_liveness().await;
         let process = Process::within_system(name, Shutdown::new());
         let outcome = match listen_for_signals(&process.shutdown) {
             Ok(()) => until_ended(run(process.clone()), &process.shutdown).await,
@@ -104,7 +105,10 @@ fn use_small_pages() {
 /// The multi-thread runtime of a process: a worker for each two cores, but no more than eight. The processes of a control
 /// plane share the machine, and what one worker does for itself costs no wake-up of another.
 fn runtime() -> tokio::runtime::Runtime {
-    let workers = std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 8));
+    // Tests ask for the threads of a larger machine, on which one that blocks does not stop the others.
+    let pretended = std::env::var("KEELSON_TEST_CORES").ok().and_then(|cores| cores.parse().ok());
+    let cores = pretended.or_else(|| std::thread::available_parallelism().ok());
+    let workers = cores.map_or(1, |cores| (cores.get() / 2).clamp(1, 8));
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .max_blocking_threads(64)
@@ -149,6 +153,16 @@ where
             tracing::warn!(grace_seconds = GRACE.as_secs(), "did not end in time, leaving");
             Ok(())
         }
+    }
+}
+
+/// It is a task of the main thread, and not a part of the component's future, which would poll it at each of its own wake-ups.
+async fn report_liveness() {
+    liveness::watch_workers();
+    if let Some(socket) = std::env::var_os(liveness::SOCKET) {
+        tokio::task::spawn_local(async move { liveness::serve(socket.as_ref()).await });
+        // The socket is open before the component can block this thread.
+        tokio::task::yield_now().await;
     }
 }
 

@@ -111,6 +111,7 @@ impl Listener {
             (self.acceptor.clone(), self.router.clone(), builder.graceful_shutdown_signal());
         let large_heads = Arc::new(Semaphore::new(heads::LARGE_AT_ONCE));
         let of_worker = move || {
+            tokio::task::spawn_local(keelson_process::liveness::event_loop("a thread of the REST listener"));
             let (worker, stopping) =
                 (Worker::new(acceptor.clone(), router.clone(), large_heads.clone()), stopping.clone());
             actix_service::fn_service(move |socket| {

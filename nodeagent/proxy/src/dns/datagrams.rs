@@ -72,7 +72,7 @@ pub fn serve(server: Arc<Server>, sockets: Vec<std::net::UdpSocket>) -> io::Resu
     }
     drop(within);
     let thread = std::thread::Builder::new().name("dns".to_owned());
-    thread.spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+    thread.spawn(move || runtime.block_on(keelson_process::liveness::event_loop("the DNS thread")))?;
     Ok(())
 }
 

@@ -26,7 +26,7 @@ impl Arbiters {
     /// Starts the threads; called on a thread of an actix system.
     pub(crate) fn start(metrics: &Metrics) -> Self {
         super::counters::register(metrics);
-        let handles = (0..ARBITERS).map(|_| Arbiter::new().handle()).collect();
+        let handles = (0..ARBITERS).map(|_| start_arbiter()).collect();
         Self { system: System::current(), handles: Arc::new(RwLock::new(handles)), next: Arc::default() }
     }
 
@@ -44,9 +44,15 @@ impl Arbiters {
     /// Puts a fresh thread in the place of one that does not respond. Only the first report of a handle replaces it.
     pub(super) fn replace(&self, index: usize) {
         System::set_current(self.system.clone());
-        let fresh = Arbiter::new().handle();
+        let fresh = start_arbiter();
         let old = std::mem::replace(&mut self.handles.write()[index], fresh);
         // It ends when what blocks it ends.
         old.stop();
     }
+}
+
+fn start_arbiter() -> ArbiterHandle {
+    let arbiter = Arbiter::new().handle();
+    arbiter.spawn(crate::liveness::event_loop("a thread of actors"));
+    arbiter
 }
