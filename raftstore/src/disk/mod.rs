@@ -18,7 +18,7 @@ mod states;
 mod synchronous;
 
 use std::ops::Bound;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -36,9 +36,9 @@ pub use states::StateDirectory;
 /// What a disk could not do.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the database in {path} failed: {source}")]
+    #[error("the database in {path} failed: {}", describe_engine(.path, .source))]
     Engine { path: PathBuf, source: sled::Error },
-    #[error("cannot {what} {path}: {source}")]
+    #[error("cannot {what} {path}: {}", keelson_files::describe(.path, .source))]
     File { what: &'static str, path: PathBuf, source: std::io::Error },
     #[error("{path} is in use by another process")]
     InUse { path: PathBuf },
@@ -50,6 +50,13 @@ pub enum Error {
     Buffer { cause: String },
     #[error("a record cannot be decoded: {0}")]
     Record(#[from] prost::DecodeError),
+}
+
+fn describe_engine(path: &Path, error: &sled::Error) -> String {
+    match error {
+        sled::Error::Io(error) => format!("IO error: {}", keelson_files::describe(path, error)),
+        other => other.to_string(),
+    }
 }
 
 impl AsEvidence for Error {

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use keelson_process::liveness::Work;
 use parking_lot::RwLock;
 
 use super::bundles::Engine;
@@ -40,6 +41,7 @@ pub struct SledStorage {
     reader: Reader,
     file: File,
     blobs: PathBuf,
+    writes: Arc<Work>,
 }
 
 /// What iterators need of the database beyond their borrow of it.
@@ -186,7 +188,8 @@ impl SledStorage {
             }
         };
         let reader = Reader { path: path.to_owned(), database, visits: Arc::default(), batches: Arc::default() };
-        let storage = Self { reader, file, blobs: path.join("blobs") };
+        let writes = Work::of_disk("a write to the database", file.try_clone().ok());
+        let storage = Self { reader, file, blobs: path.join("blobs"), writes };
         storage.sync()?;
         // sled syncs neither its settings nor the names of its files, among which is the page table that its recovery has just written.
         for unsynced in [&path.join("conf"), path, path.parent().unwrap_or(path)] {
@@ -268,6 +271,7 @@ impl Storage for SledStorage {
             let mark: &[u8] = if following == 0 { &[WHOLE] } else { &[IS_HEAD, high, low] };
             changes.insert(key, marked(mark, first));
         }
+        let _pending = self.writes.begin();
         guarded(&self.reader.path, || quiesce(&self.reader.database))?;
         let no_reader = self.reader.batches.write();
         guarded(&self.reader.path, || self.reader.database.apply_batch(changes))?;
@@ -277,6 +281,7 @@ impl Storage for SledStorage {
     }
 
     fn sync(&self) -> Result<()> {
+        let _pending = self.writes.begin();
         guarded(&self.reader.path, || self.reader.database.flush())?;
         self.sync_blobs()?;
         let path = || self.reader.path.join("db");

@@ -85,6 +85,7 @@ impl maintenance_server::Maintenance for Maintenance {
         if leadership.leader.is_none() {
             errors.push(crate::rejection::Rejection::NoLeader.to_string());
         }
+        errors.extend(keelson_process::liveness::stall().filter(|stall| stall.is_failure()).map(|it| it.to_string()));
         Ok(Response::new(StatusResponse {
             header: Some(self.0.header(state.revision)),
             version: API_VERSION.to_owned(),

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use keelson_process::liveness::{Pending, Work};
 use keelson_wire::raft as wire;
 use keelson_wire::raft::{JournalFrame, JournalRun};
 use openraft::storage::IOFlushed;
@@ -100,7 +101,7 @@ pub struct LogWriter {
 
 enum Jobs {
     Thread {
-        queue: mpsc::Sender<Job>,
+        queue: mpsc::Sender<(Job, Pending)>,
         shared: Arc<Shared>,
     },
     #[cfg(test)]
@@ -110,6 +111,7 @@ enum Jobs {
 /// What the writer's thread shares with the one that appends.
 struct Shared {
     writer: Mutex<Writer>,
+    writes: Arc<Work>,
     lone_writes: Arc<LoneWrites>,
     /// Jobs that were given to the thread and are not done.
     queued: AtomicUsize,
@@ -117,6 +119,7 @@ struct Shared {
 
 struct Writer {
     journal: Journal,
+    writes: Arc<Work>,
     progress: Arc<Progress>,
     space: Option<Space>,
     space_checked: Option<Instant>,
@@ -154,8 +157,9 @@ impl LogWriter {
         let (queue, jobs) = mpsc::channel();
         let lone_writes = progress.lone_writes.clone();
         let space = Space { directory: File::open(&directory)?, path: directory, reserve };
-        let writer = Mutex::new(Writer::new(journal, progress, Some(space)));
-        let shared = Arc::new(Shared { writer, lone_writes, queued: AtomicUsize::new(0) });
+        let writer = Writer::new(journal, progress, Some(space));
+        let (writes, writer) = (writer.writes.clone(), Mutex::new(writer));
+        let shared = Arc::new(Shared { writer, writes, lone_writes, queued: AtomicUsize::new(0) });
         let working = shared.clone();
         std::thread::Builder::new().name("log-writer".to_owned()).spawn(move || working.run(&jobs))?;
         Ok(Self { jobs: Jobs::Thread { queue, shared } })
@@ -198,7 +202,7 @@ impl LogWriter {
             Jobs::Thread { queue, shared } => {
                 let Some(job) = shared.do_at_once(job) else { return Ok(()) };
                 shared.queued.fetch_add(1, Ordering::AcqRel);
-                queue.send(job).is_ok()
+                queue.send((job, shared.writes.begin())).is_ok()
             }
             #[cfg(test)]
             Jobs::Task(jobs) => jobs.send(job).is_ok(),
@@ -208,13 +212,13 @@ impl LogWriter {
 }
 
 impl Shared {
-    fn run(&self, queue: &mpsc::Receiver<Job>) {
+    fn run(&self, queue: &mpsc::Receiver<(Job, Pending)>) {
         self.writer.lock().check_space();
         let mut waiting = None;
         while let Some(first) = waiting.take().or_else(|| self.next(queue)) {
             let mut writer = self.writer.lock();
             let mut group = Group::default();
-            waiting = writer.gather(&mut group, first, || queue.try_recv().ok());
+            waiting = writer.gather(&mut group, first, || queue.try_recv().ok().map(|(job, _)| job));
             let jobs = group.jobs();
             if jobs > 0 {
                 if group.acknowledge_if_planted() {
@@ -228,12 +232,12 @@ impl Shared {
     }
 
     /// Waits for work. Meanwhile files go that a purge has left, one at a time: who comes waits for one at most.
-    fn next(&self, queue: &mpsc::Receiver<Job>) -> Option<Job> {
+    fn next(&self, queue: &mpsc::Receiver<(Job, Pending)>) -> Option<Job> {
         loop {
             match queue.try_recv() {
-                Ok(job) => return Some(job),
+                Ok((job, _)) => return Some(job),
                 Err(mpsc::TryRecvError::Empty) if self.writer.lock().reclaim_step() => {}
-                Err(_) => return queue.recv().ok(),
+                Err(_) => return queue.recv().ok().map(|(job, _)| job),
             }
         }
     }
@@ -256,7 +260,8 @@ impl Shared {
 impl Writer {
     fn new(journal: Journal, progress: Arc<Progress>, space: Option<Space>) -> Self {
         let (space_checked, was_slow) = (None, None);
-        Self { journal, progress, space, space_checked, unlooked: 0, was_slow, failed: None }
+        let writes = Work::of_disk("a write to the Raft log", None);
+        Self { journal, writes, progress, space, space_checked, unlooked: 0, was_slow, failed: None }
     }
 
     fn is_quick(&self) -> bool {
@@ -267,6 +272,7 @@ impl Writer {
         if self.failed.is_some() {
             return false;
         }
+        let _pending = self.writes.begin();
         let reclaimed = self.journal.reclaim_step();
         self.progress.old_files.store(self.journal.old_files(), Ordering::Release);
         reclaimed.unwrap_or_else(|error| {
@@ -318,6 +324,7 @@ impl Writer {
     }
 
     fn commit(&mut self, mut group: Group) {
+        let _pending = self.writes.begin();
         self.unlooked += group.bytes as u64;
         let begun = Instant::now();
         let outcome = match &self.failed {

@@ -68,12 +68,22 @@ impl Member {
 
     /// The value of one of its metrics, if it was started with --listen-metrics-urls at this address.
     pub async fn metric(address: std::net::SocketAddr, name: &str) -> Option<f64> {
+        let text = Self::page(address, "metrics").await?;
+        text.lines().find_map(|line| line.split_once(' ').filter(|(found, _)| *found == name))?.1.parse().ok()
+    }
+
+    /// A whole response from the same listener.
+    pub async fn page(address: std::net::SocketAddr, path: &str) -> Option<String> {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.ok()?;
+        stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
         let mut text = String::new();
         stream.read_to_string(&mut text).await.ok()?;
-        text.lines().find_map(|line| line.split_once(' ').filter(|(found, _)| *found == name))?.1.parse().ok()
+        Some(text)
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().expect("it was started").id()
     }
 
     pub fn client_url(&self) -> String {

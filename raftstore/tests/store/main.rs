@@ -14,5 +14,6 @@ mod retention;
 mod slow_disk;
 mod socket;
 mod space;
+mod stalls;
 mod tls;
 mod watching;

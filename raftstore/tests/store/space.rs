@@ -15,9 +15,12 @@ struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     fn mount(path: &Path, megabytes: u32) -> Self {
+        Self::with_options(path, &format!("size={megabytes}m"))
+    }
+
+    fn with_options(path: &Path, options: &str) -> Self {
         std::fs::create_dir_all(path).expect("a directory");
-        let size = format!("size={megabytes}m");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(path).status();
+        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(path).status();
         assert!(mounted.expect("mount runs").success(), "the tests of a full disk need root");
         Self(path.to_owned())
     }
@@ -34,6 +37,17 @@ async fn disarm(cluster: &Cluster) {
     let alarm = etcd::AlarmType::Nospace as i32;
     let request = etcd::AlarmRequest { action: AlarmAction::Deactivate as i32, member_id: 0, alarm };
     maintenance.alarm(request).await.expect("disarmed");
+}
+
+#[tokio::test]
+async fn a_lack_of_inodes_is_named() {
+    for inodes in [1, 3, 5] {
+        let mut cluster = Cluster::new(1);
+        let _disk = SmallDisk::with_options(&cluster.members[0].data_dir, &format!("nr_inodes={inodes}"));
+        cluster.members[0].start();
+        let log = cluster.members[0].fails().await;
+        assert!(log.lines().last().is_some_and(|line| line.contains("no free inodes")), "{log}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

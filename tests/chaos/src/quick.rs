@@ -1,4 +1,4 @@
-//! The short fixed runs that `deploy/test all` makes: one of all faults, one of members that are killed at chosen
+//! The short fixed runs that `deploy/test all` makes: one of all faults with the threads of eight cores, one of members that are killed at chosen
 //! points, one of an only member (whose lone writes go another way to the disk), and one for each planted bug, which must
 //! be found.
 //!
@@ -13,7 +13,7 @@ use crate::{Error, Result};
 /// Internal to `deploy/test`.
 #[doc(hidden)]
 pub const RUNS: [(&str, &str); 7] = [
-    ("chaos-all-faults", "--seed 20261124 --seconds 25"),
+    ("chaos-all-faults", "--seed 20261124 --seconds 25 --member-env KEELSON_TEST_CORES=8"),
     ("chaos-kill-points", "--seed 20261124 --seconds 12 --failpoints --fault partition,move,kill"),
     (
         "chaos-kill-points-of-one-member",

@@ -3,6 +3,7 @@
 mod departure;
 mod forward;
 mod guards;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
