@@ -49,8 +49,11 @@ impl Error {
 
     /// `cannot <verb> <path>: <why>`.
     pub fn file(verb: &str, path: &Path, error: std::io::Error) -> Self {
+        let kind = error.kind();
+        #[cfg(target_os = "linux")]
+        let error = keelson_files::describe(path, &error);
         let this = Self::new(format!("cannot {verb} {}: {error}", path.display()));
-        match error.kind() {
+        match kind {
             ErrorKind::PermissionDenied => this.hint("run the command as root, for example with sudo"),
             ErrorKind::StorageFull => this.hint("make room on that disk and type the command again"),
             _ => this,

@@ -68,6 +68,21 @@ pub fn link_targets(layout: &Layout) -> Vec<PathBuf> {
     targets
 }
 
+/// One line for each of the cluster's disks that has run out of inodes. Those of volumes are left out: their server may hang.
+pub fn without_inodes(layout: &Layout, nodes: &[String]) -> Vec<String> {
+    let mut devices = std::collections::BTreeSet::new();
+    let mut directories = written(layout, nodes);
+    directories.retain(|(path, _)| {
+        !path.ends_with("volumes")
+            && keelson_files::lacks_inodes(path)
+            && path.metadata().is_ok_and(|it| devices.insert(it.dev()))
+    });
+    directories
+        .iter()
+        .map(|(path, _)| format!("the disk of {} has no free inodes; delete files on it", path.display()))
+        .collect()
+}
+
 struct Disk {
     usage: Statvfs,
     device: u64,
@@ -122,7 +137,8 @@ impl Disk {
         let scratch = match tempfile::Builder::new().prefix(".keelson-draft-probe-").tempdir_in(&self.probed) {
             Ok(scratch) => scratch,
             Err(error) => {
-                let reason = format!("{} takes no writes: {}", of(&self.first), error.kind());
+                let cause = keelson_files::describe(&self.probed, &error.kind().into());
+                let reason = format!("{} takes no writes: {cause}", of(&self.first));
                 return fail(reason, "make room on it, mount a writable disk there, or use --root");
             }
         };
@@ -158,6 +174,7 @@ mod tests {
             ("var/log/keelson".to_owned(), "mount -t tmpfs -o ro none $d", Status::Fail, "takes no writes"),
             ("var/lib/keelson/store/m".to_owned(), "mount -t tmpfs -o size=9m none $d", Status::Warn, "nearly full"),
             (format!("{NODE}/agent/volumes"), "mount -t tmpfs -o nr_inodes=99 none $d", Status::Warn, "inodes"),
+            ("var/lib/keelson".to_owned(), "mount -t tmpfs -o nr_inodes=1 none $d", Status::Fail, "no free inodes"),
             (format!("{NODE}/agent"), "rmdir $d; ln -s $PWD/gone $d", Status::Fail, "a link to"),
         ] {
             in_a_namespace(|layout, shell| {
@@ -175,6 +192,16 @@ mod tests {
                 shell("test -z \"$(find . -name '.keelson-draft-*')\"");
             });
         }
+    }
+
+    #[test]
+    fn a_lack_of_inodes_is_named_in_the_status_and_in_errors() {
+        in_a_namespace(|layout, shell| {
+            shell("d=var/lib/keelson; mkdir -p $d; mount -t tmpfs -o nr_inodes=2 none $d; mkdir $d/store");
+            assert_eq!(without_inodes(layout, &[]).len(), 1);
+            let error = files::write(&layout.state().join("file"), b"", 0o600).expect_err("no inode is left");
+            assert!(error.to_string().contains("no free inodes"), "{error}");
+        });
     }
 
     #[test]
