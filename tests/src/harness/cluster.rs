@@ -38,12 +38,14 @@ pub struct Cluster {
     root: PathBuf,
     keelson: PathBuf,
     purged: bool,
+    /// For `keelson` and all that it starts, as NAME=VALUE.
+    pub(crate) environment: Vec<String>,
 }
 
 impl Cluster {
     /// A directory for a cluster; nothing runs yet.
     pub fn at(root: &Path) -> Result<Self> {
-        Ok(Self { root: root.to_owned(), keelson: program("keelson")?, purged: false })
+        Ok(Self { root: root.to_owned(), keelson: program("keelson")?, purged: false, environment: Vec::new() })
     }
 
     /// `keelson up`.
@@ -82,9 +84,15 @@ impl Cluster {
 
     /// Runs a keelson subcommand and demands success.
     pub fn keelson(&self, action: &str, arguments: &[String]) -> Result<Output> {
-        let mut words = vec![action.to_owned(), "--root".to_owned(), self.root.display().to_string()];
+        let mut words = self.environment.clone();
+        words.extend([
+            self.keelson.display().to_string(),
+            action.to_owned(),
+            "--root".to_owned(),
+            self.root.display().to_string(),
+        ]);
         words.extend_from_slice(arguments);
-        let output = run(&self.keelson, &words, None)?;
+        let output = run("env", &words, None)?;
         if output.succeeded() {
             return Ok(output);
         }
@@ -159,6 +167,10 @@ impl Cluster {
         }
         names.sort();
         Ok(names)
+    }
+
+    pub(crate) fn pids(&self) -> Result<BTreeMap<String, i32>> {
+        self.processes()?.into_iter().map(|name| Ok((name.clone(), self.pid_of(&name)?))).collect()
     }
 
     /// The last lines of every log, for a failure's report.

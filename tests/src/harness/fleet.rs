@@ -238,6 +238,15 @@ impl Machine {
         Ok(())
     }
 
+    /// Stops processes until [`Self::resume`], and with them the supervisor, which would replace them.
+    pub(crate) fn suspend(&self, beginning: &str) -> Result<()> {
+        ["supervisor", beginning].iter().try_for_each(|name| self.signal(name, Signal::SIGSTOP))
+    }
+
+    pub(crate) fn resume(&self) -> Result<()> {
+        self.signal("", Signal::SIGCONT)
+    }
+
     /// As a DHCP server would do it.
     pub fn move_to(&mut self, address: &str) -> Result<()> {
         address.clone_into(&mut self.address);

@@ -75,6 +75,15 @@ pub fn busybox() -> Result<Image> {
     Image::new(root.finish()?, json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }))
 }
 
+/// Debian's busybox has no `flock`.
+pub(crate) fn with_flock() -> Result<Image> {
+    let mut root = Root::new();
+    root.busybox()?;
+    root.program(Path::new("/usr/bin/flock"), "bin/flock")?;
+    root.skeleton()?;
+    Image::new(root.finish()?, json!({ "Env": ["PATH=/bin"] }))
+}
+
 /// A busybox with a layer that only this `text` gives, and with `/checksums` for `sha256sum -c`.
 #[doc(hidden)]
 pub fn self_checking(text: &str) -> Result<Image> {

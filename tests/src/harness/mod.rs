@@ -36,6 +36,7 @@ pub(crate) use directories::{LOGS_VARIABLE, kept_logs, scratch_directory};
 pub use disk::{Disk, FileSystem};
 pub use fleet::{Fleet, Machine, WIRE};
 pub(crate) use http::exchange;
+pub(crate) use images::with_flock;
 pub use images::{Image, busybox, csi_driver, device_driver, digest, nginx, peer, redis, self_checking};
 pub use installed::Installed;
 pub use json_server::JsonServer;

@@ -42,10 +42,6 @@ pub fn on_one_node(members: u8, story: fn(&mut World) -> Result<()>) -> Result<(
     })
 }
 
-fn pids(world: &World) -> Result<BTreeMap<String, i32>> {
-    world.cluster.processes()?.into_iter().map(|name| Ok((name.clone(), world.cluster.pid_of(&name)?))).collect()
-}
-
 fn signal(world: &World, process: &str, signal: Signal) -> Result<()> {
     Ok(kill(Pid::from_raw(world.cluster.pid_of(process)?), signal)?)
 }
@@ -61,7 +57,7 @@ fn deploy(world: &World, kubectl: &Kubectl, name: &str, replicas: u32) -> Result
 }
 
 fn assert_undisturbed(world: &World, kubectl: &Kubectl, before: &BTreeMap<String, i32>, pods: usize) -> Result<()> {
-    assert_eq!(pids(world)?, *before, "no process was restarted");
+    assert_eq!(world.cluster.pids()?, *before, "no process was restarted");
     let events = kubectl.run("get events --all-namespaces")?;
     for reason in ["NodeNotReady", "TaintManagerEviction"] {
         assert!(!events.contains(reason), "{events}");
@@ -83,7 +79,7 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
     kubectl.run("create ingress before --rule=/*=backend:80")?;
     let port_80 = [SocketAddr::from(([127, 0, 0, 1], 80))];
     let load = Load::start(&port_80, Attempt::Request)?;
-    let before = pids(world)?;
+    let before = world.cluster.pids()?;
 
     for process in CONTROL_PLANE.into_iter().chain(NODE) {
         world.cluster.panic_every_actor(process)?;
@@ -122,14 +118,16 @@ fn panics_and_stalls(world: &mut World) -> Result<()> {
         assert!(status.contains(actor), "status shows {actor}:\n{status}");
     }
 
-    signal(world, "raftstore-member-1", Signal::SIGSTOP)?;
+    // On a busy machine the stall may last until the supervisor would replace the member.
+    let stalled = ["supervisor", "raftstore-member-1"];
+    stalled.iter().try_for_each(|process| signal(world, process, Signal::SIGSTOP))?;
     let have_stopped = eventually("both leaders have stopped acting", || {
         ["controllers", "scheduler"].into_iter().try_for_each(|process| {
             let log = std::fs::read_to_string(world.cluster.root().join(format!("var/log/keelson/{process}.log")))?;
             if log.contains("standing for election again") { Ok(()) } else { Err(format!("{process} leads").into()) }
         })
     });
-    signal(world, "raftstore-member-1", Signal::SIGCONT)?;
+    stalled.iter().try_for_each(|process| signal(world, process, Signal::SIGCONT))?;
     have_stopped?;
     deploy(world, &kubectl, "after-the-stall", 1)?;
     assert_undisturbed(world, &kubectl, &before, 4)?;
@@ -212,7 +210,7 @@ impl Starvation {
             starvation.busy.push(Background::start("sh", &["-c", "while :; do :; done"])?);
         }
         let busy = starvation.busy.iter().map(|busy| busy.pid().to_string());
-        for pid in pids(world)?.values().map(i32::to_string).chain(busy) {
+        for pid in world.cluster.pids()?.values().map(i32::to_string).chain(busy) {
             std::fs::write(starvation.group.join("cgroup.procs"), pid)?;
         }
         Ok(starvation)
@@ -236,7 +234,7 @@ impl Drop for Starvation {
 fn starved_cpu(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("starved")?;
     deploy(world, &kubectl, "before", 1)?;
-    let before = pids(world)?;
+    let before = world.cluster.pids()?;
     let starvation = Starvation::begin(world, number_from("STARVED_PERCENT", 10)?)?;
     // With too little CPU the store has no leader, and nothing is rolled out. Nothing may be disturbed then either.
     let (begun, lasting) = (std::time::Instant::now(), Duration::from_secs(100));
@@ -260,7 +258,7 @@ fn starved_cpu(world: &mut World) -> Result<()> {
 fn slow_disk(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("slow")?;
     deploy(world, &kubectl, "before", 1)?;
-    let before = pids(world)?;
+    let before = world.cluster.pids()?;
     let mut delays = Vec::new();
     for (_, pid) in before.iter().filter(|(name, _)| name.starts_with("raftstore")) {
         let (pid, inject) = (pid.to_string(), "--inject=fsync,fdatasync:delay_exit=2s");
@@ -325,7 +323,7 @@ fn small_node(world: &mut World) -> Result<()> {
     let up = run("sh", &["-c", r#"echo $$ >"$0" && exec "$1" up --root "$2""#, &procs, &keelson, &root], None)?;
     assert!(up.succeeded(), "{}{}", up.stdout, up.stderr);
 
-    let (kubectl, before) = (world.namespace("small")?, pids(world)?);
+    let (kubectl, before) = (world.namespace("small")?, world.cluster.pids()?);
     deploy(world, &kubectl, "web", 10)?;
     let pods = kubectl.get("pods")?;
     let addresses = pods["items"].as_array().into_iter().flatten().filter_map(|pod| pod["status"]["podIP"].as_str());

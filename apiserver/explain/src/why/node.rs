@@ -17,7 +17,11 @@ use crate::view::selector_of;
 
 /// The condition by which a machine's supervisor says that a firewall or a sysctl is in the way of its pods.
 const TRAFFIC_BLOCKED: (&str, &str) = ("PodTrafficBlocked", "type that as root on the node's machine");
-const PRESSURES: [(&str, &str); 5] = [
+/// The same for a process that hangs.
+const PROCESS_HUNG: (&str, &str) =
+    ("ProcessHung", "wait a minute for the supervisor to replace it; if it stays, check that machine's disks and load");
+const PRESSURES: [(&str, &str); 6] = [
+    PROCESS_HUNG,
     TRAFFIC_BLOCKED,
     ("MemoryPressure", "give its pods memory limits, or add memory"),
     ("DiskPressure", "free or enlarge the disk of its pods and images"),
@@ -27,6 +31,9 @@ const PRESSURES: [(&str, &str); 5] = [
 
 pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
     let this = Ref::of(node);
+    if let Some(replaced) = condition_if(node, "ProcessReplaced", "True") {
+        inquiry.note(format!("On the machine of {this}, {}.", replaced.text("message")));
+    }
     if !is_ready(node) {
         let ready = condition(node, "Ready").unwrap_or(&Value::Null);
         let (since, recorded) = (duration(inquiry.age(ready.text("lastTransitionTime"))), ready.text("message"));
@@ -39,7 +46,8 @@ pub fn node(inquiry: &Inquiry, node: &Value) -> Finding {
             "on that machine: keelson status; if it is gone for good: keelson node remove {}",
             quoted(&this.name)
         );
-        return Finding::new("is NotReady", [Cause::new("NodeNotReady", this, message, next)]);
+        let not_ready = Cause::new("NodeNotReady", this, message, next);
+        return Finding::new("is NotReady", [not_ready].into_iter().chain(cause_of(node, PROCESS_HUNG)));
     }
     let pressed = |condition| cause_of(node, condition);
     let mut causes: Vec<Cause> = PRESSURES.into_iter().chain(damage::CONDITIONS).filter_map(pressed).collect();

@@ -233,9 +233,8 @@ fn refuse_while_it_runs_here(draft: &Layout, cluster: &Cluster) -> Result<()> {
 
 /// Processes outlive their supervisor.
 fn has_processes(layout: &Layout) -> bool {
-    let records = files::names(&layout.runtime().join("processes"));
-    let mut names = records.iter().filter_map(|file| file.strip_suffix(".json"));
-    supervisor::is_running(layout) || names.any(|name| processes::Record::of_running(layout, name).is_some())
+    let may_run = |name: &String| !matches!(processes::Record::find(layout, name), processes::Presence::Gone);
+    supervisor::is_running(layout) || processes::Record::names(layout).iter().any(may_run)
 }
 
 fn refuse_while_it_serves(serving: &[Serving], is_forced: bool) -> Result<()> {

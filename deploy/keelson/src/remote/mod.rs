@@ -4,14 +4,17 @@ mod support;
 mod target;
 mod trace;
 
+use std::time::Duration;
+
 use keelson_cli::explain::why;
-use keelson_cli::{Result, output};
+use keelson_cli::{Error, Result, output};
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::store::records;
-use keelson_supervisor::{duplicate, runtime};
+use keelson_supervisor::{duplicate, hangs, runtime};
 use serde_json::Value;
 
 use crate::backup::trial;
+use crate::doctor::disks;
 use crate::host::integrity;
 use crate::status::damaged_store;
 use crate::status::standing::refuse_stopped;
@@ -20,27 +23,53 @@ pub use support::support;
 pub use target::Target;
 pub use trace::trace_here;
 
+const HANG_POLL: Duration = Duration::from_secs(8);
+
 pub async fn why(target: &Target, options: &why::Options) -> Result<()> {
     explain(target, why_with_notes(target, options).await)
 }
 
 async fn why_with_notes(target: &Target, options: &why::Options) -> Result<()> {
     let own = own_cluster(target);
-    let mut report = match (why::fetch(&target.remote(), options).await, &own) {
+    let remote = target.remote();
+    let fetched = tokio::select! {
+        fetched = why::fetch(&remote, options) => fetched,
+        error = until_api_hangs(own.as_ref().map(|(layout, _)| layout)) => return Err(error),
+    };
+    let mut report = match (fetched, &own) {
         (Ok(report), _) => report,
         (Err(error), None) => return Err(error),
         // An API server whose store does not start cannot say so.
         (Err(error), Some((layout, cluster))) => {
-            return Err(damaged_store::failure(layout, cluster).await.unwrap_or(error));
+            let error = damaged_store::failure(layout, cluster).await.unwrap_or(error);
+            return Err(error
+                .listing(hangs::notes::hanging(layout))
+                .listing(disks::without_inodes(layout, &cluster.node_names())));
         }
     };
+    let told = report.to_string();
     if let (Some((layout, cluster)), None, Some(notes)) = (own, &options.object, report["notes"].as_array_mut()) {
         let problems = [records::problems(&layout, &cluster), integrity::problems(&layout, &cluster)];
-        let problems = problems.into_iter().chain([runtime::problems(&layout, &cluster)]);
+        // The Node's conditions tell of hangs too, but later, and only while the store takes writes.
+        let mut hangs = [hangs::notes::hanging(&layout), hangs::notes::replaced(&layout)].concat();
+        hangs.retain(|line| !told.contains(line));
+        let inodes = disks::without_inodes(&layout, &cluster.node_names());
+        let problems = problems.into_iter().chain([runtime::problems(&layout, &cluster), hangs, inodes]);
         let problems = problems.flatten().map(|problem| format!("On this machine, {problem}."));
         notes.extend(problems.chain(records::notes(&layout, &cluster)).map(Value::from));
     }
     why::show(&report, target.given.output)
+}
+
+/// Spares the user the whole timeout of a request that a process of this machine holds up.
+async fn until_api_hangs(layout: Option<&Layout>) -> Error {
+    loop {
+        tokio::time::sleep(HANG_POLL).await;
+        let hanging = layout.map(hangs::notes::hanging).unwrap_or_default();
+        if hanging.iter().any(|line| line.starts_with("apiserver") || line.starts_with("raftstore")) {
+            return Error::new("the API server does not respond").listing(hanging).hint("see `keelson status`");
+        }
+    }
 }
 
 /// The cluster on this machine, if it is the one that is asked, by its administrator.

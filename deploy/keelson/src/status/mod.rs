@@ -7,15 +7,16 @@ use k8s_openapi::api::core::v1::Node;
 use keelson_cli::{Error, Format, Result, output};
 use keelson_supervisor::backup::report;
 use keelson_supervisor::cluster::{Cluster, Layout};
+use keelson_supervisor::daemon::conditions::{Condition, POD_TRAFFIC_BLOCKED, PROCESS_HUNG};
 use keelson_supervisor::daemon::pod_traffic;
 use keelson_supervisor::plan::{self, ProcessSpec};
 use keelson_supervisor::processes::{Record, supervisor};
 use keelson_supervisor::store::{Access, Report, records};
-use keelson_supervisor::{api, machine, manifests};
+use keelson_supervisor::{api, hangs, machine, manifests};
 use serde::Serialize;
 
 use crate::host::{health, integrity, logs};
-use crate::{images, store};
+use crate::{doctor, images, store};
 use standing::Standing;
 
 #[derive(Default, Serialize)]
@@ -101,12 +102,22 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     } else {
         status.problems.push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
     }
+    status.problems.extend(hangs::notes::hanging(layout));
+    status.notes.extend(hangs::notes::replaced(layout));
+    status.problems.extend(doctor::disks::without_inodes(layout, &cluster.node_names()));
     status.problems.extend(damaged_store::problems(layout, &cluster).await);
     status.notes.extend(records::notes(layout, &cluster));
     let specs = plan::processes(&cluster, layout, &machine::facts());
     let probes = futures::future::join_all(specs.iter().map(|spec| health::probe(layout, spec)));
-    let (probes, members, servers) =
-        tokio::join!(probes, members(layout, &cluster), api::nodes_by_server(layout, &cluster));
+    let (probes, members, servers, is_silent) = tokio::join!(
+        probes,
+        members(layout, &cluster),
+        api::nodes_by_server(layout, &cluster),
+        hangs::is_supervisor_silent(layout)
+    );
+    if is_silent {
+        status.problems.push("the supervisor does not respond; `keelson up` replaces it".to_owned());
+    }
     for (spec, probe) in specs.iter().zip(probes) {
         status.add_process(layout, spec, probe.err());
     }
@@ -124,7 +135,7 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     if supervisor_running {
         status.problems.extend(pod_traffic::problems(&cluster));
     }
-    status.problems.extend(nodes.into_iter().flatten().filter_map(|node| blocked_elsewhere(&cluster, node)));
+    status.problems.extend(nodes.into_iter().flatten().flat_map(|node| problems_elsewhere(&cluster, node)));
     for (url, nodes) in servers {
         let error = nodes.err().map(|error| error.to_string());
         status.problems.extend(error.iter().map(|error| format!("API server {url}: {error}")));
@@ -150,15 +161,17 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     }
 }
 
-fn blocked_elsewhere(cluster: &Cluster, node: &Node) -> Option<String> {
-    let name = node.metadata.name.as_ref().filter(|name| !cluster.node_names().contains(name))?;
-    Some(format!("on the machine of node {name}, {}", pod_traffic::message(node)?))
+fn problems_elsewhere(cluster: &Cluster, node: &Node) -> Vec<String> {
+    let name = node.metadata.name.as_ref().filter(|name| !cluster.node_names().contains(name));
+    let describe =
+        |condition: &Condition| Some(format!("on the machine of node {}, {}", name?, condition.message(node)?));
+    [POD_TRAFFIC_BLOCKED, PROCESS_HUNG].iter().filter_map(describe).collect()
 }
 
 fn disk_pressure(node: &Node) -> Option<String> {
     let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
     conditions.find(|condition| condition.type_ == "DiskPressure" && condition.status == "True")?;
-    Some(format!("Node {} is short of disk space, and takes no new pods.", node.metadata.name.as_ref()?))
+    Some(format!("Node {} is short of disk space or inodes, and takes no new pods.", node.metadata.name.as_ref()?))
 }
 
 fn restarted_actors(layout: &Layout, process: &str) -> Vec<Actor> {

@@ -18,7 +18,7 @@ use keelson_supervisor::machine::{self, binaries, network};
 use keelson_supervisor::pki::{self, kubeconfig};
 use keelson_supervisor::plan::{self, Facts, containerd};
 use keelson_supervisor::processes::supervisor;
-use keelson_supervisor::{api, duplicate, files, keys};
+use keelson_supervisor::{api, duplicate, files, hangs, keys};
 
 use crate::backup::{self, trial};
 use crate::config::{self, node_metadata};
@@ -78,7 +78,7 @@ async fn replace_binaries(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
     if !outdated.is_empty() {
         config::validate(cluster, layout, facts)?;
     }
-    if supervisor::is_outdated(layout) {
+    if supervisor::is_outdated(layout) || hangs::is_supervisor_silent(layout).await {
         supervisor::end(layout).await;
     }
     if outdated.is_empty() {

@@ -11,7 +11,7 @@ use keelson_supervisor::api;
 use keelson_supervisor::cluster::{Cluster, Layout};
 use keelson_supervisor::plan::{self, Facts, ProcessSpec, Stage};
 use keelson_supervisor::processes::{self, Record};
-use keelson_supervisor::store::Access;
+use keelson_supervisor::store::{Access, records};
 use nix::sched::{CloneFlags, setns};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -47,13 +47,8 @@ pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) 
 
 async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
     let started = Instant::now();
-    while process.stage == Stage::Store && is_needed(layout, process).await.unwrap_or(false) {
-        if started.elapsed() > RESPONSE_TIMEOUT * 3 {
-            return Err(Error::new("without this member the store would have no quorum").hint(
-                "bring back or remove the servers that are away (`keelson store status`), then `keelson upgrade`",
-            ));
-        }
-        tokio::time::sleep(PAUSE * 10).await;
+    if process.stage == Stage::Store {
+        until_dispensable(layout, process).await?;
     }
     processes::end_if_outdated(layout, process).await;
     loop {
@@ -69,6 +64,25 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
             )));
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn until_dispensable(layout: &Layout, member: &ProcessSpec) -> Result<()> {
+    let started = Instant::now();
+    let could_be_needed = costs_the_quorum(records::peer_urls(layout, member.owner()).len() + 1, 0);
+    loop {
+        let is_late = started.elapsed() > RESPONSE_TIMEOUT * 3;
+        match is_needed(layout, member).await {
+            Ok(false) => return Ok(()),
+            // One error may be an election. If it lasts there is no quorum to lose, and the new binary may be the remedy.
+            Err(_) if is_late || !could_be_needed => return Ok(()),
+            Ok(true) if is_late => {
+                return Err(Error::new("without this member the store would have no quorum").hint(
+                    "bring back or remove the servers that are away (`keelson store status`), then `keelson upgrade`",
+                ));
+            }
+            Ok(true) | Err(_) => tokio::time::sleep(PAUSE * 10).await,
+        }
     }
 }
 

@@ -175,6 +175,21 @@ impl Layout {
         self.runtime().join("processes").join(format!("{process}.actors"))
     }
 
+    /// Where the supervisor notes that a process hangs or has hung.
+    pub fn hangs(&self, process: &str) -> PathBuf {
+        self.runtime().join("processes").join(format!("{process}.hangs"))
+    }
+
+    /// Where a process tells whether it makes progress. It is not beside the record, because a socket's path must be short.
+    pub fn liveness_socket(&self, process: &str) -> PathBuf {
+        self.runtime().join(format!("{process}.live"))
+    }
+
+    /// The `PIDFile=` of the systemd unit.
+    pub fn supervisor_pid(&self) -> PathBuf {
+        self.runtime().join("supervisor.pid")
+    }
+
     pub fn supervisor_lock(&self) -> PathBuf {
         self.runtime().join("supervisor.lock")
     }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::Command;
 
 use keelson_cli::{Error, Result};
 use nix::fcntl::{Flock, FlockArg};
@@ -18,7 +17,7 @@ pub fn boot(layout: &Layout, keelson: Option<PathBuf>) -> Result<()> {
     let is_free =
         File::open(layout.configuration()).is_ok_and(|it| Flock::lock(it, FlockArg::LockExclusiveNonblock).is_ok());
     if is_free {
-        let mut up = Command::new(&binary);
+        let mut up = supervisor::command(&binary);
         up.args(["up", "--root"]).arg(layout.root()).env(IN_UNIT, "1");
         let failed = |error| Error::file("run", &binary, error);
         // A mistake in the configuration file must not keep the machine's pods from starting.
@@ -31,5 +30,5 @@ pub fn boot(layout: &Layout, keelson: Option<PathBuf>) -> Result<()> {
         spawn(layout, &binary)?;
     }
     let record = appeared(layout, || std::thread::sleep(PAUSE))?;
-    files::write_volatile(&layout.runtime().join("supervisor.pid"), record.pid.to_string().as_bytes(), 0o644)
+    files::write_volatile(&layout.supervisor_pid(), record.pid.to_string().as_bytes(), 0o644)
 }

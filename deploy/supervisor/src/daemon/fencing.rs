@@ -1,12 +1,10 @@
 //! On a superseded server everything is stopped. Only the supervisor runs, to tell the other machines.
 
-use std::time::Duration;
-
 use super::stopping;
 use crate::cluster::{Cluster, Layout};
 use crate::incarnation::{self, superseded};
 use crate::plan::{self, Facts};
-use crate::processes::{self, Child};
+use crate::processes;
 
 /// The new incarnation may be starting the same pods elsewhere.
 const GRACE_SECONDS: u32 = 30;
@@ -26,8 +24,8 @@ pub async fn stay_stopped(layout: &Layout, cluster: &Cluster, facts: &Facts) {
 async fn stop(layout: &Layout, cluster: &Cluster, facts: &Facts) {
     let processes = plan::processes(cluster, layout, facts);
     // At once: whatever it still acknowledged would be lost, and an orderly end would keep the virtual IP for its successor.
-    if let Some((server, _)) = processes.iter().find(|it| it.is("apiserver")).and_then(|it| Child::adopt(layout, it)) {
-        server.stop(Duration::ZERO).await;
+    if let Some(server) = processes.iter().find(|it| it.is("apiserver")) {
+        processes::kill_process(layout, server).await;
     }
     let ends = processes.iter().filter(|it| !it.is("containerd")).map(|it| processes::end_process(layout, it));
     futures::future::join_all(ends).await;

@@ -3,6 +3,7 @@
 //! Keelson supervises its processes itself, so that it needs no systemd.
 
 mod boot;
+pub mod conditions;
 mod fencing;
 pub mod pod_traffic;
 mod restarts;
@@ -10,10 +11,11 @@ pub mod second_family;
 mod stopping;
 mod surveillance;
 mod trial_relay;
+mod watchdog;
 
 use futures::future::LocalBoxFuture;
 use keelson_cli::{Error, Result};
-use keelson_process::{next_poll, supervised, supervision};
+use keelson_process::{liveness, next_poll, supervised, supervision};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -56,6 +58,7 @@ async fn supervise(layout: Layout) -> Result<()> {
     // Only now: who finds the record sends signals.
     Record::of_this_process().save(&layout, NAME)?;
     limit_open_files();
+    tokio::spawn(show_liveness(layout.clone()));
     incarnation::inquire_before_start(&layout, &Cluster::demand(&layout)?).await;
     let mut running_chores: Option<tokio::task::JoinHandle<()>> = None;
     loop {
@@ -90,6 +93,7 @@ async fn supervise(layout: Layout) -> Result<()> {
             _ = reload.recv() => false,
             () = supervised!("server-list", surveillance::keep(&layout, &cluster)) => false,
             () = supervised!("firewall", pod_traffic::keep(&layout, &cluster)), if !cluster.is_trial => false,
+            () = supervised!("hang-reports", conditions::report_hangs(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("incarnation", incarnation::keep(&layout, &cluster)), if !cluster.is_trial => false,
             () = supervised!("trial-relay", trial_relay::relay(&cluster)), if cluster.is_trial => false,
         };
@@ -126,6 +130,12 @@ fn limit_open_files() {
     if let Err(error) = up_to(OPEN_FILES).or_else(|_| up_to(getrlimit(Resource::RLIMIT_NOFILE)?.1)) {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
+}
+
+/// The supervisor has one thread for all of its loops, so any of them that blocks silences these two.
+async fn show_liveness(layout: Layout) {
+    let socket = layout.liveness_socket(NAME);
+    tokio::join!(supervised!("liveness", liveness::serve(&socket)), supervised!("watchdog", watchdog::keep(&layout)));
 }
 
 /// What does not hang on the plan.

@@ -3,28 +3,20 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
-use keelson_cli::{Result, in_time};
-use keelson_client::Patch;
 use keelson_nftables::dump;
 use keelson_process::next_poll;
-use serde_json::json;
 use tokio::sync::watch;
 
-use crate::api;
+use super::conditions::{POD_TRAFFIC_BLOCKED, RETRY};
 use crate::cluster::{Cluster, Layout};
 use crate::machine::firewall::{self, Filter};
 use crate::machine::forwarding;
 
-/// A Node has it only while it is true.
-const CONDITION: &str = "PodTrafficBlocked";
 const PERIOD: Duration = Duration::from_secs(2);
 /// The legacy iptables does not tell whether anything has changed, so it is listed at every so many polls.
 const LEGACY_POLLS: u64 = 3;
 /// A firewall that stays closed may only have been busy.
 const RECHECK_POLLS: u64 = 30;
-const TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_secs(10);
 
 /// Never returns.
 pub(super) async fn keep(layout: &Layout, cluster: &Cluster) {
@@ -87,7 +79,7 @@ fn forward(cluster: &Cluster) -> Vec<String> {
 async fn report(layout: &Layout, cluster: &Cluster, mut problems: watch::Receiver<String>) {
     loop {
         let message = problems.borrow_and_update().clone();
-        if let Err(error) = set_condition(layout, cluster, &message).await {
+        if let Err(error) = POD_TRAFFIC_BLOCKED.set(layout, cluster, &message).await {
             tracing::debug!(%error, "the nodes do not show yet whether the traffic of pods is blocked");
             let _ = tokio::time::timeout(RETRY, problems.changed()).await;
         } else if problems.changed().await.is_err() {
@@ -96,33 +88,7 @@ async fn report(layout: &Layout, cluster: &Cluster, mut problems: watch::Receive
     }
 }
 
-/// An empty message removes it.
-async fn set_condition(layout: &Layout, cluster: &Cluster, message: &str) -> Result<()> {
-    let nodes = api::client(layout)?.all::<Node>();
-    for name in cluster.node_names() {
-        let node = in_time("read the node", TIMEOUT, nodes.get(&name)).await?;
-        if self::message(&node).unwrap_or_default() == message {
-            continue;
-        }
-        let now = format!("{:.0}", jiff::Timestamp::now());
-        let condition = match message {
-            "" => json!({ "type": CONDITION, "$patch": "delete" }),
-            _ => json!({ "type": CONDITION, "status": "True", "reason": "HostNetworkSettings", "message": message,
-                "lastHeartbeatTime": now, "lastTransitionTime": now }),
-        };
-        let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
-        in_time("set the node's condition", TIMEOUT, nodes.patch_status(&name, &patch)).await?;
-    }
-    Ok(())
-}
-
-/// What blocks the traffic of a node's pods, by its machine's word.
-pub fn message(node: &Node) -> Option<&str> {
-    let conditions = node.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|condition| condition.type_ == CONDITION)?.message.as_deref()
-}
-
-/// The same for this machine, as it is now.
+/// What blocks the traffic of pods on this machine now.
 pub fn problems(cluster: &Cluster) -> Vec<String> {
     if cluster.is_trial {
         return Vec::new();

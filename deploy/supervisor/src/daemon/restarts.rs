@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use keelson_cli::{Error, Result};
 use keelson_process::{Backoff, SocketStore, next_poll, supervised};
 use tokio::sync::watch;
@@ -10,10 +11,10 @@ use tokio::time::Instant;
 
 use super::stopping::note_stop;
 use crate::cluster::Layout;
-use crate::files;
 use crate::plan::{ProcessSpec, Stage, gateway};
-use crate::processes::{Child, GRACE, Record};
+use crate::processes::{Child, GRACE, Presence, Record};
 use crate::runtime::{self, images};
+use crate::{files, hangs};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// A process that ran this long was well: its next restart is quick again.
@@ -62,38 +63,51 @@ pub async fn keep(layout: Layout, spec: ProcessSpec, stages: watch::Receiver<Opt
 }
 
 /// The store that keeps a gateway's ports and an agent's CRI socket open from one process to the next.
-fn socket_store(spec: &ProcessSpec, running: Option<&Child>) -> Option<SocketStore> {
+fn socket_store(spec: &ProcessSpec, found: &Presence<(Child, Record)>) -> Option<SocketStore> {
     if !spec.is(gateway::NAME) && !spec.is("nodeagent") {
         return None;
     }
     let failed = |error: &std::io::Error| tracing::warn!(%error, process = spec.name, "its sockets will be closed while it restarts");
-    running.and_then(Child::socket_store).or_else(|| SocketStore::new().inspect_err(failed).ok())
+    let inherited = match found {
+        Presence::Running((child, _)) => child.socket_store(),
+        Presence::Gone => None,
+        Presence::Unknown(_) => return None,
+    };
+    inherited.or_else(|| SocketStore::new().inspect_err(failed).ok())
 }
 
 async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Option<Stage>>) {
     let (mut restarts, mut quick_ends) = (0, 0);
-    let mut found = Child::adopt(&layout, &spec);
-    let sockets = socket_store(&spec, found.as_ref().map(|(child, _)| child));
-    if let Some((child, record)) = found.take_if(|(_, record)| !Child::fits(record, &spec)) {
-        tracing::info!(process = spec.name, pid = record.pid, "replacing a process of an older plan");
-        child.stop(GRACE).await;
-    }
+    let mut sockets = None;
     loop {
-        let child = match found.take() {
-            Some((child, record)) => {
+        // Before each start, since even one that has failed may have left a process.
+        let found = Child::adopt(&layout, &spec);
+        sockets = sockets.or_else(|| socket_store(&spec, &found));
+        let child = match found {
+            Presence::Running((child, record)) if Child::fits(&record, &spec) => {
                 tracing::info!(process = spec.name, pid = record.pid, "took up a running process");
                 restarts = record.restarts;
                 Ok(child)
             }
-            None => start(&layout, &spec, restarts, sockets.as_ref()).await,
+            Presence::Running((child, record)) => {
+                tracing::info!(process = spec.name, pid = record.pid, "replacing a process of an older plan");
+                child.stop(GRACE).await;
+                continue;
+            }
+            Presence::Gone => start(&layout, &spec, restarts, sockets.as_ref()).await,
+            Presence::Unknown(error) => Err(error),
         };
         let since = Instant::now();
         match child {
             Err(error) => tracing::error!(process = spec.name, %error, "cannot start"),
             Ok(child) => {
                 let mut check = tokio::time::interval(LOG_CHECK);
+                let mut hung = std::pin::pin!(hangs::kill_when_hung(&layout, &spec, &child).fuse());
                 let outcome = loop {
                     tokio::select! {
+                        // What is known of a hang is kept before the end that follows it is seen.
+                        biased;
+                        () = &mut hung => {}
                         outcome = child.ended() => break outcome,
                         () = replaced(&layout, &spec) => {
                             child.stop(GRACE).await;

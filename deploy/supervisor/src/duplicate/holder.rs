@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::cluster::{Cluster, Layout, url};
 use crate::pki::Certificate;
-use crate::processes::Record;
+use crate::processes::{Presence, Record};
 use crate::store::{Access, records};
 use crate::{api, files, incarnation, machine, plan};
 
@@ -74,7 +74,7 @@ pub async fn by_the_cluster(layout: &Layout, cluster: &Cluster, is_other_hardwar
     }
     // A firewall may keep workers from each other.
     let address = api::address(&node).filter(|address| is_other_hardware || !machine::is_here(*address))?;
-    if !api::is_ready(&node) || Record::of_running(layout, &plan::agent_process(&name)).is_some() {
+    if !api::is_ready(&node) || !matches!(Record::find(layout, &plan::agent_process(&name)), Presence::Gone) {
         return None;
     }
     say!("The node {name} was Ready at {address}. Checking that no other machine renews its Lease.");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use keelson_cli::{Error, Result};
 use keelson_process::SocketStore;
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::sys::stat::{Mode, umask};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, sethostname, setsid};
@@ -16,10 +16,12 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::record::start_time;
-use super::{Record, supervisor};
+use super::{Presence, Record, supervisor};
 use crate::cluster::{Cluster, Layout, namespace_file};
 use crate::files;
 use crate::plan::ProcessSpec;
+
+const DUMP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Child {
     pid: Pid,
@@ -45,6 +47,7 @@ impl Child {
         let actors = layout.actors(&spec.name);
         files::remove(&actors)?;
         command.env(keelson_process::supervision::ACTORS_FILE, actors);
+        command.env(keelson_process::liveness::SOCKET, layout.liveness_socket(&spec.name));
         for (name, value) in &spec.inputs.environment {
             // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
             command.env(name, value).env(name.to_lowercase(), value);
@@ -69,19 +72,32 @@ impl Child {
         record.save(layout, &spec.name)?;
         let child = command.spawn().map_err(|error| Error::file("start", &spec.binary, error))?;
         record.pid = i32::try_from(child.id()).expect("the kernel's pids are positive");
-        // Gone already: then no record is right, and the pidfd tells of the end.
-        record.start_time = start_time(record.pid).unwrap_or(0);
+        let saved =
+            start_time(record.pid).map_err(|error| Error::tried("read its start time", error)).and_then(|time| {
+                // Gone already: then no record is right, and the pidfd tells of the end.
+                record.start_time = time.unwrap_or(0);
+                record.save(layout, &spec.name)
+            });
         // It runs, and must not be started twice: the first record finds it, too.
-        if let Err(error) = record.save(layout, &spec.name) {
+        if let Err(error) = saved {
             tracing::warn!(process = spec.name, %error, "its pid is not written down");
         }
         Self::open(record.pid)
     }
 
-    /// Takes up a process that runs from before, if it is the one that the plan wants.
-    pub fn adopt(layout: &Layout, spec: &ProcessSpec) -> Option<(Self, Record)> {
-        let record = Record::of_running(layout, &spec.name)?;
-        Some((Self::open(record.pid).ok()?, record))
+    /// Takes up a process that runs from before.
+    pub fn adopt(layout: &Layout, spec: &ProcessSpec) -> Presence<(Self, Record)> {
+        match Record::find(layout, &spec.name) {
+            Presence::Running(record) => {
+                Self::open(record.pid).map_or_else(Presence::Unknown, |child| Presence::Running((child, record)))
+            }
+            Presence::Gone => Presence::Gone,
+            Presence::Unknown(error) => Presence::Unknown(error),
+        }
+    }
+
+    pub fn pid(&self) -> i32 {
+        self.pid.as_raw()
     }
 
     /// Whether it may run on. One of another binary is left to `up`, which replaces those one after the other.
@@ -128,11 +144,28 @@ impl Child {
 
     /// Asks the process to end, and kills it if it has not done so in time.
     pub async fn stop(&self, grace: Duration) {
-        let _ = kill(self.pid, Signal::SIGTERM);
+        self.signal(Signal::SIGTERM);
         if tokio::time::timeout(grace, self.ended()).await.is_err() {
-            let _ = kill(self.pid, Signal::SIGKILL);
+            self.kill();
             self.ended().await;
         }
+    }
+
+    pub fn kill(&self) {
+        self.signal(Signal::SIGKILL);
+    }
+
+    /// On SIGQUIT, a program in Go writes what its goroutines wait for into its log, and exits.
+    pub async fn dump_goroutines(&self) {
+        self.signal(Signal::SIGQUIT);
+        let _ = tokio::time::timeout(DUMP_TIMEOUT, self.descriptor.readable()).await;
+    }
+
+    /// By the pidfd, because the pid of an adopted process can be another's as soon as it has ended.
+    fn signal(&self, signal: Signal) {
+        let (descriptor, no_info) = (self.descriptor.as_raw_fd(), std::ptr::null::<nix::libc::siginfo_t>());
+        // SAFETY: the descriptor is open, and the call reads no memory.
+        unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_send_signal, descriptor, signal as i32, no_info, 0) };
     }
 }
 

@@ -1,13 +1,24 @@
 //! What is known of a process on disk, and whether it is still that process.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use keelson_cli::Result;
+use keelson_cli::{Error, Result};
+use nix::libc::{ENOENT, ESRCH};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Layout;
 use crate::files;
+
+/// Whether a process runs.
+pub enum Presence<Found> {
+    Running(Found),
+    /// The kernel shows that it has ended, or it was never started.
+    Gone,
+    /// It may run, so neither may another be started nor its files be changed.
+    Unknown(Error),
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -38,7 +49,8 @@ impl Record {
 
     pub fn of_this_process() -> Self {
         let pid = i32::try_from(std::process::id()).expect("the kernel's pids are positive");
-        Self { pid, start_time: start_time(pid).unwrap_or(0), ..Self::of_a_start(vec!["/proc/self/exe".to_owned()], 0) }
+        let start_time = start_time(pid).ok().flatten().unwrap_or(0);
+        Self { pid, start_time, ..Self::of_a_start(vec!["/proc/self/exe".to_owned()], 0) }
     }
 
     /// Whether it was started from the file that has this name now.
@@ -51,16 +63,36 @@ impl Record {
         serde_json::from_slice(&std::fs::read(layout.process_record(process)).ok()?).ok()
     }
 
-    /// The record of a process, if it runs.
+    /// Of all processes that have a record.
+    pub fn names(layout: &Layout) -> Vec<String> {
+        let files = files::names(&layout.runtime().join("processes"));
+        files.iter().filter_map(|file| file.strip_suffix(".json")).map(str::to_owned).collect()
+    }
+
+    /// The record of a process that is known to run. Whoever acts on a process's absence needs [`Self::find`].
     pub fn of_running(layout: &Layout, process: &str) -> Option<Self> {
-        let mut record = Self::read(layout, process)?;
+        Self::search(layout, process).ok().flatten()
+    }
+
+    pub fn find(layout: &Layout, process: &str) -> Presence<Self> {
+        match Self::search(layout, process) {
+            Ok(Some(record)) => Presence::Running(record),
+            Ok(None) => Presence::Gone,
+            Err(error) => Presence::Unknown(Error::tried(format!("tell whether {process} runs"), error)),
+        }
+    }
+
+    fn search(layout: &Layout, process: &str) -> io::Result<Option<Self>> {
+        let json = read_if_present(&layout.process_record(process))?.unwrap_or_default();
+        // A record is replaced in one step. Only a power cut leaves a part of one, and no process outlives that.
+        let Ok(mut record) = serde_json::from_slice::<Self>(&json) else { return Ok(None) };
         if record.pid == 0 {
-            record.pid = pid_of(&record.command)?;
-            record.start_time = start_time(record.pid)?;
+            let Some(pid) = pid_of(&record.command)? else { return Ok(None) };
+            (record.pid, record.start_time) = (pid, start_time(pid)?.unwrap_or(0));
         }
         // The clock may have been set back since.
         record.started_at = record.started_at.min(latest_start(record.start_time).unwrap_or(i64::MAX));
-        record.is_alive().then_some(record)
+        Ok((start_time(record.pid)? == Some(record.start_time)).then_some(record))
     }
 
     pub fn save(&self, layout: &Layout, process: &str) -> Result<()> {
@@ -69,20 +101,29 @@ impl Record {
     }
 
     pub fn is_alive(&self) -> bool {
-        start_time(self.pid) == Some(self.start_time)
+        start_time(self.pid).is_ok_and(|time| time == Some(self.start_time))
     }
 }
 
-/// The kernel's start time of a process, or None if there is no such process or it is a zombie.
-pub fn start_time(pid: i32) -> Option<u64> {
-    let stat = std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat")).ok()?;
+/// The kernel's start time of a process, or None if all of its threads have ended.
+pub fn start_time(pid: i32) -> io::Result<Option<u64>> {
+    let stat = read_if_present(Path::new(&format!("/proc/{pid}/stat")))?;
+    Ok(stat.and_then(|stat| start_time_in(&String::from_utf8_lossy(&stat))))
+}
+
+fn start_time_in(stat: &str) -> Option<u64> {
     // The command in parentheses may hold anything; fields are counted after it.
-    let (_, fields) = stat.rsplit_once(") ")?;
-    let mut fields = fields.split(' ');
-    if fields.next()? == "Z" {
-        return None;
+    let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+    let (state, threads, start_time) = (fields.next()?, fields.nth(16)?, fields.nth(1)?);
+    // A killed process shows as a zombie at once, while another of its threads may still be in a write to a disk.
+    if state == "Z" && threads == "1" { None } else { start_time.parse().ok() }
+}
+
+fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if matches!(error.raw_os_error(), Some(ENOENT | ESRCH)) => Ok(None),
+        read => read.map(Some),
     }
-    fields.nth(18)?.parse().ok()
 }
 
 /// Unix seconds, by the clock as it goes now, before which a process of this start time was there.
@@ -99,16 +140,15 @@ const SCANS: u32 = 200;
 const BETWEEN_SCANS: Duration = Duration::from_millis(5);
 
 /// The process that was started with exactly this binary and these arguments.
-fn pid_of(command: &[String]) -> Option<i32> {
+fn pid_of(command: &[String]) -> io::Result<Option<i32>> {
     let wanted: Vec<u8> = command.iter().flat_map(|word| word.bytes().chain([0])).collect();
     for _ in 0..SCANS {
         let mut one_is_young = false;
-        for entry in std::fs::read_dir("/proc").ok()?.flatten() {
+        for entry in std::fs::read_dir("/proc")?.flatten() {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            // A process that cannot be read has ended meanwhile.
-            let Ok(found) = std::fs::read(entry.path().join("cmdline")) else { continue };
+            let Some(found) = read_if_present(&entry.path().join("cmdline"))? else { continue };
             if found == wanted {
-                return Some(pid);
+                return Ok(Some(pid));
             }
             // The kernel lets go of the starter, and of its files, a moment before it shows the new binary's arguments.
             // Its own threads and what has ended have no binary.
@@ -119,12 +159,27 @@ fn pid_of(command: &[String]) -> Option<i32> {
         }
         std::thread::sleep(BETWEEN_SCANS);
     }
-    None
+    Ok(None)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zombie_is_gone_only_with_its_last_thread() {
+        let stat = |threads| format!("7 (a) b) Z 1 7 7 0 -1 4228108 9 0 0 0 3 1 0 0 20 0 {threads} 0 4711 0 0");
+        assert_eq!([1, 2].map(|threads| start_time_in(&stat(threads))), [None, Some(4711)]);
+    }
+
+    #[test]
+    fn a_record_that_cannot_be_read_does_not_tell_that_its_process_is_gone() {
+        let root = tempfile::tempdir().expect("a directory");
+        let layout = Layout::new(root.path());
+        assert!(matches!(Record::find(&layout, "agent"), Presence::Gone));
+        std::fs::create_dir_all(layout.process_record("agent")).expect("a directory");
+        assert!(matches!(Record::find(&layout, "agent"), Presence::Unknown(_)));
+    }
 
     #[test]
     fn no_process_starts_in_the_future_after_the_clock_was_set_back() {
@@ -138,7 +193,7 @@ mod tests {
     #[test]
     fn this_process_is_alive_and_a_reused_pid_is_not() {
         let pid = i32::try_from(std::process::id()).expect("a pid");
-        let start_time = start_time(pid).expect("a start time");
+        let start_time = start_time(pid).expect("readable").expect("a start time");
         let record = Record { pid, start_time, ..Record::of_a_start(Vec::new(), 0) };
         assert!(record.is_alive());
         assert!(!Record { start_time: start_time + 1, ..record }.is_alive());

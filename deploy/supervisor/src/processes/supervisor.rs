@@ -26,6 +26,15 @@ pub const PAUSE: Duration = Duration::from_millis(10);
 pub const NAME: &str = "supervisor";
 /// In the environment of an `up` that nobody typed and that must not fail by an edit of the configuration.
 pub const STORED_SETTINGS: &str = "KEELSON_STORED_SETTINGS";
+/// systemd's `NOTIFY_SOCKET`, under a name that containerd and runc do not act on when they inherit it.
+pub const NOTIFY_SOCKET: &str = "KEELSON_NOTIFY_SOCKET";
+
+/// For a `keelson`, of any release, that is or starts a supervisor.
+pub fn command(binary: &Path) -> Command {
+    let mut command = Command::new(binary);
+    command.envs(std::env::var_os("NOTIFY_SOCKET").map(|socket| (NOTIFY_SOCKET, socket))).env_remove("NOTIFY_SOCKET");
+    command
+}
 
 pub fn lock(layout: &Layout) -> Result<Option<Flock<File>>> {
     let path = layout.supervisor_lock();
@@ -64,7 +73,7 @@ pub fn start(layout: &Layout) -> Result<()> {
 
 pub fn spawn(layout: &Layout, binary: &Path) -> Result<()> {
     let (log, errors) = open_log(layout, NAME)?;
-    let mut command = Command::new(binary);
+    let mut command = command(binary);
     command.arg("supervise").arg("--root").arg(layout.root()).stdin(Stdio::null()).stdout(log).stderr(errors);
     command.current_dir("/").env_remove(STORED_SETTINGS);
     // SAFETY: setsid is one system call without arguments.

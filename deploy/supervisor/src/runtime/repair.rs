@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, Layout};
 use crate::files;
 use crate::machine::{containers, mounts};
 use crate::plan::{self, containerd};
-use crate::processes::Record;
+use crate::processes::{Presence, Record};
 
 const GRACE_SECONDS: u32 = 10;
 
@@ -65,8 +65,10 @@ pub fn repair(layout: &Layout, node: &str) -> Result<()> {
     let (root, note) = (containerd::root(layout, node), under_way(layout, node));
     let checked = databases::check(&root);
     // After the check: one that has just been started creates its database before it locks it.
-    if Record::of_running(layout, &process(node)).is_some() {
-        return Ok(());
+    match Record::find(layout, &process(node)) {
+        Presence::Running(_) => return Ok(()),
+        Presence::Unknown(error) => return Err(error),
+        Presence::Gone => {}
     }
     match checked {
         Ok(Finding::InUse) => return Ok(()),
@@ -98,8 +100,10 @@ pub fn repair(layout: &Layout, node: &str) -> Result<()> {
 /// With all that containerd, runc and the agent remember of them outside the databases.
 fn end_containers(layout: &Layout, node: &str) -> Result<()> {
     // The supervisor starts it again when the lock is free.
-    if let Some(agent) = Record::of_running(layout, &plan::agent_process(node)) {
-        let _ = kill(Pid::from_raw(agent.pid), Signal::SIGKILL);
+    match Record::find(layout, &plan::agent_process(node)) {
+        Presence::Running(agent) => _ = kill(Pid::from_raw(agent.pid), Signal::SIGKILL),
+        Presence::Unknown(error) => return Err(error),
+        Presence::Gone => {}
     }
     let cluster = Cluster::demand(layout)?;
     tokio::runtime::Handle::current().block_on(containers::end_all(layout, &cluster, node, GRACE_SECONDS));

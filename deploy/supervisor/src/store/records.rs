@@ -19,10 +19,17 @@ struct Record {
     repair: Option<Repair>,
 }
 
-#[derive(Clone, Copy, Deserialize)]
+#[derive(Deserialize)]
 struct Identity {
     cluster_id: u64,
     member_id: u64,
+    #[serde(default)]
+    others: Vec<Peer>,
+}
+
+#[derive(Deserialize)]
+struct Peer {
+    urls: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -59,8 +66,15 @@ fn repairs(layout: &Layout, cluster: &Cluster) -> impl Iterator<Item = (String, 
 pub fn member_id(layout: &Layout, member: &str) -> Option<u64> {
     let of_data: Option<Identity> = read(&layout.store(member).join("member.json"));
     let recorded = record(layout, member).member;
-    let recorded = recorded.filter(|recorded| of_data.is_none_or(|data| data.cluster_id == recorded.cluster_id));
+    let recorded =
+        recorded.filter(|recorded| of_data.as_ref().is_none_or(|data| data.cluster_id == recorded.cluster_id));
     recorded.or(of_data).map(|identity| identity.member_id)
+}
+
+/// One for each other member of the store, as this member last knew them.
+pub fn peer_urls(layout: &Layout, member: &str) -> Vec<String> {
+    let others = record(layout, member).member.into_iter().flat_map(|own| own.others);
+    others.filter_map(|peer| peer.urls.into_iter().next()).collect()
 }
 
 /// The member changes its ID and gets its vote back by itself then.

@@ -20,9 +20,10 @@ const PERIOD: Duration = Duration::from_secs(2);
 const SELDOM: u64 = 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-fn is_short(directory: &Path) -> bool {
+/// False also if that is unknown.
+fn has_room(directory: &Path) -> bool {
     nix::sys::statvfs::statvfs(directory)
-        .is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < ENOUGH)
+        .is_ok_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) >= ENOUGH)
 }
 
 /// The supervisor's part; never returns.
@@ -33,7 +34,7 @@ pub async fn keep(layout: &Layout) {
         let Some(cluster) = followed.current(layout) else { continue };
         since_short += 1;
         for (index, member) in (0..).zip(cluster.member_names()) {
-            if is_short(&layout.store(&member)) {
+            if !has_room(&layout.store(&member)) {
                 since_short = 0;
             } else if is_time_to_ask(since_short)
                 && let Err(error) = lift(layout, &cluster.client_url(index)).await

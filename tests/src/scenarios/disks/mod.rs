@@ -36,7 +36,7 @@ const REGISTRY_PORT: u16 = 5000;
 const DISK_BYTES: u64 = 4 << 30;
 
 /// `SEEDS=3..10`
-fn seeds() -> Result<Range<u64>> {
+pub(super) fn seeds() -> Result<Range<u64>> {
     let text = std::env::var("SEEDS").unwrap_or_else(|_| "0..2".to_owned());
     let (first, end) = text.split_once("..").ok_or("SEEDS is a range, such as 0..10")?;
     Ok(first.parse()?..end.parse()?)

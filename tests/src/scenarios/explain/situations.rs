@@ -184,10 +184,12 @@ pub fn of_nodes(world: &World) -> Result<()> {
     kubectl.run(&format!("cordon {node}"))?;
     first(&format!("why node/{node}"), "EvictionBlocked")?;
 
-    let agent = Pid::from_raw(world.cluster.pid_of(&format!("nodeagent-{node}"))?);
-    kill(agent, Signal::SIGSTOP)?;
+    // The supervisor would replace the agent before the node is NotReady.
+    let pids = [world.cluster.pid_of("supervisor")?, world.cluster.pid_of(&format!("nodeagent-{node}"))?];
+    let signal = |signal| pids.iter().try_for_each(|pid| kill(Pid::from_raw(*pid), signal));
+    signal(Signal::SIGSTOP)?;
     let lost = first("why -n twin-crash deployment/web", "NodeNotReady").and_then(|_| report(world, "why", None));
-    kill(agent, Signal::SIGCONT)?;
+    signal(Signal::SIGCONT)?;
     let lost = lost?;
     assert_eq!(items(&lost, "causes").iter().filter(|cause| cause["reason"] == "NodeNotReady").count(), 1, "{lost:#}");
     Ok(())

@@ -1,8 +1,17 @@
 //! A process that hangs is replaced, and one that is slow is not.
 
+mod hung;
+mod site;
+mod slow;
+mod stops_and_kills;
+
 use super::World;
 use crate::harness::Scenario;
 
-pub(super) const SCENARIOS: [Scenario<World>; 0] = [];
+pub(super) const SCENARIOS: [Scenario<World>; 3] = [
+    Scenario::apart("hung-processes", hung::processes),
+    Scenario::apart("hung-threads", hung::threads).slow(),
+    Scenario::apart("slow-is-not-hung", slow::is_not_hung).slow(),
+];
 
-pub(super) const LONG: [Scenario<World>; 0] = [];
+pub(super) const LONG: [Scenario<World>; 1] = [Scenario::apart("stops-and-kills", stops_and_kills::seeded)];

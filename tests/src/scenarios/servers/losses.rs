@@ -38,12 +38,12 @@ pub fn hang_move_and_leave() -> Result<()> {
 
         // The leading member hangs; its own machine's API server goes on without it.
         eventually("the first leads", || first.keelson("store", &["move-leader", "member-1"]))?;
-        first.signal("raftstore", Signal::SIGSTOP)?;
+        first.suspend("raftstore")?;
         writers.go_on(&[0, 1, 2])?;
         let commands = [&["status"][..], &["member", "list"]];
         side_by_side(&commands, |words| until(1, "unreachable", || first.keelson("store", words)))?;
         refused(first.keelson("status", &[]), "store member member-1: cannot reach");
-        first.signal("raftstore", Signal::SIGCONT)?;
+        first.resume()?;
 
         // Two API servers hang: controllers, scheduler and every agent find the third.
         [&*first, third].iter().try_for_each(|server| server.signal("apiserver", Signal::SIGSTOP))?;

@@ -1,0 +1,75 @@
+//! The conditions that the supervisor gives to its machine's Nodes, so that `keelson why` knows of them anywhere. A Node has each
+//! only while it is true.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use keelson_cli::{Result, in_time};
+use keelson_client::Patch;
+use serde_json::json;
+
+use crate::api;
+use crate::cluster::{Cluster, Layout};
+use crate::hangs::notes;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RETRY: Duration = Duration::from_secs(10);
+/// Notes expire, and stopped processes continue, without telling anybody.
+const RECHECK: Duration = Duration::from_secs(60);
+
+pub const POD_TRAFFIC_BLOCKED: Condition = Condition { kind: "PodTrafficBlocked", reason: "HostNetworkSettings" };
+pub const PROCESS_HUNG: Condition = Condition { kind: "ProcessHung", reason: "NoProgress" };
+const PROCESS_REPLACED: Condition = Condition { kind: "ProcessReplaced", reason: "NoProgress" };
+
+pub struct Condition {
+    kind: &'static str,
+    reason: &'static str,
+}
+
+impl Condition {
+    pub fn message<'a>(&self, node: &'a Node) -> Option<&'a str> {
+        let conditions = node.status.as_ref()?.conditions.as_ref()?;
+        conditions.iter().find(|condition| condition.type_ == self.kind)?.message.as_deref()
+    }
+
+    /// An empty message removes it.
+    pub(super) async fn set(&self, layout: &Layout, cluster: &Cluster, message: &str) -> Result<()> {
+        let nodes = api::client(layout)?.all::<Node>();
+        for name in cluster.node_names() {
+            let node = in_time("read the node", TIMEOUT, nodes.get(&name)).await?;
+            if self.message(&node).unwrap_or_default() == message {
+                continue;
+            }
+            let now = format!("{:.0}", jiff::Timestamp::now());
+            let condition = match message {
+                "" => json!({ "type": self.kind, "$patch": "delete" }),
+                _ => json!({ "type": self.kind, "status": "True", "reason": self.reason, "message": message,
+                    "lastHeartbeatTime": now, "lastTransitionTime": now }),
+            };
+            let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
+            in_time("set the node's condition", TIMEOUT, nodes.patch_status(&name, &patch)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Never returns.
+pub(super) async fn report_hangs(layout: &Layout, cluster: &Cluster) {
+    loop {
+        let [hanging, replaced] = [notes::hanging(layout), notes::replaced(layout)].map(|lines| lines.join(". "));
+        let reported = async {
+            PROCESS_HUNG.set(layout, cluster, &hanging).await?;
+            PROCESS_REPLACED.set(layout, cluster, &replaced).await
+        };
+        let pause = match reported.await {
+            Ok(()) if !hanging.is_empty() => RETRY,
+            Ok(()) if !replaced.is_empty() => RECHECK,
+            Ok(()) => Duration::MAX,
+            Err(error) => {
+                tracing::debug!(%error, "the nodes do not show yet whether a process hangs");
+                RETRY
+            }
+        };
+        let _ = tokio::time::timeout(pause, notes::CHANGED.notified()).await;
+    }
+}
